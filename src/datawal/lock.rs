@@ -57,13 +57,14 @@ impl DirLock {
         }
         let lock = FileLock::held(file);
         let mut file = lock.file()?;
+        let has_log = has_log(dir)?;
+        if !has_log {
+            require_lock(&path, file)?;
+        }
         // The pid only improves error messages. A power cut may garble it, so it is written only in
         // a directory with a log, where the file cannot be mistaken for another program's.
-        if has_log(dir)? {
-            let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
-        } else {
-            require_lock(&path, file)?;
-            let _ = file.set_len(0);
+        if !lock.is_shared() && file.set_len(0).is_ok() && has_log {
+            let _ = writeln!(file, "{}", std::process::id());
         }
         Ok(DirLock { path, _lock: lock })
     }

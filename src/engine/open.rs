@@ -135,6 +135,7 @@ impl Builder {
             storage: Arc::clone(&inner.storage),
             state: Arc::clone(&inner.state),
             note_after: inner.options.note_after,
+            batch_check: inner.batch_check(),
         };
         housekeeping.start(&mut inner.running.get_mut().lock)?;
         trace_opened(&inner.options.dir, &inner.recovery, &inner.backend);

@@ -5,6 +5,8 @@ mod backlog;
 mod backpressure;
 mod cuts;
 mod deleted_spares;
+#[cfg(unix)]
+mod file_check;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 pub(crate) mod handover;
 #[cfg(not(ringwal_model))]

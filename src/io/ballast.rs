@@ -18,7 +18,7 @@ use std::path::PathBuf;
 
 use crate::error::{Error, Result};
 use crate::filesystem::free_bytes;
-use crate::io::{Access, Storage, StorageFile};
+use crate::io::{Access, Storage, StorageFile, remove_if_shared};
 use crate::sync::plain::Mutex;
 
 /// These are names of emergency segments that no log reaches, so earlier releases accept them.
@@ -141,6 +141,7 @@ fn release(storage: &dyn Storage) -> Result<bool> {
 }
 
 fn held_bytes(storage: &dyn Storage) -> Result<u64> {
+    remove_if_shared(storage, BALLAST_NAME)?;
     match storage.open(BALLAST_NAME, Access::Read) {
         Err(error) if has_kind(&error, ErrorKind::NotFound) => Ok(0),
         opened => opened?.bytes(),

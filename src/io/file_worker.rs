@@ -23,7 +23,10 @@ use std::thread::JoinHandle;
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::error::{Error, Result};
-use crate::io::{Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake, ballast};
+use crate::io::{
+    Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake, ballast, bytes_lost,
+    remove_if_shared,
+};
 use crate::sync::plain::Mutex;
 
 /// Opens a file with the flags that the backend needs for commits.
@@ -265,18 +268,27 @@ pub(crate) fn execute<F>(
             Ok(Done::Installed { file, name: to })
         }
         FileOp::Seal { name, bytes, .. } => {
+            // A trim is not worth a copy: readers and recovery ignore what follows the last batch.
+            let may_trim = !storage.is_shared(&name);
             // Reopen it by name, to detect a deleted segment.
             let file = match (storage.open(&name, Access::Write), closed) {
                 // A temporary lack of descriptors must not poison the log.
                 (Err(error), Some(open)) if error.is_shortage() => {
                     storage.keep_sealed(&name)?;
-                    open.shorten(bytes)?;
+                    if may_trim {
+                        storage.resizing(&name, &|| open.shorten(bytes))?;
+                    }
                     return Ok(Done::Nothing);
                 }
                 (opened, _) => opened?,
             };
             storage.keep_sealed(&name)?;
-            if file.bytes()? != bytes {
+            let found = file.bytes()?;
+            if found < bytes {
+                let evidence = format!("it has {found} of its {bytes} bytes");
+                return Err(bytes_lost(storage.dir().join(name), &evidence));
+            }
+            if found > bytes && may_trim {
                 ballast::retry(storage, || file.set_bytes(bytes))?;
             }
             file.sync()?;
@@ -324,8 +336,11 @@ fn prepare<F>(
 ) -> std::result::Result<(F, Option<Range<u64>>), NotPrepared> {
     let not_made = |error| NotPrepared { error, made: false };
     let made = |error| NotPrepared { error, made: true };
+    // The supply replaces a shared file as it does one that another program has deleted.
+    let reopen =
+        || remove_if_shared(storage, name).and_then(|()| storage.open(name, Access::Write));
     let file = match reuse {
-        Some(retired) if retired == name => storage.open(name, Access::Write).map_err(made)?,
+        Some(retired) if retired == name => reopen().map_err(made)?,
         Some(retired) => {
             if let Err(error) = storage.rename(retired, name) {
                 if error.is_shortage() {
@@ -334,7 +349,7 @@ fn prepare<F>(
                 }
                 return Err(not_made(error));
             }
-            storage.open(name, Access::Write).map_err(made)?
+            reopen().map_err(made)?
         }
         None => storage.open(name, Access::Create).map_err(not_made)?,
     };

@@ -133,14 +133,14 @@ pub trait Storage: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Fails if a file given to [`must_keep`](Self::must_keep) was removed or replaced.
+    /// Fails if a file given to [`must_keep`](Self::must_keep) was removed, replaced or shortened.
     fn check_kept(&self) -> Result<()> {
         Ok(())
     }
 
-    /// Fails if the directory was replaced, or a kept file was removed or replaced. Call it about
-    /// once a second. It looks at no more than `sealed_max` sealed segments, and returns false if
-    /// the next call must continue with the others.
+    /// Fails if the directory was replaced, or a kept file was removed, replaced or shortened. Call
+    /// it about once a second. It looks at no more than `sealed_max` sealed segments, and returns
+    /// false if the next call must follow soon, to continue with the others.
     fn check_present(&self, sealed_max: usize) -> Result<bool> {
         let _not_asked = sealed_max;
         Ok(true)
@@ -159,8 +159,27 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// The names of all entries, in unspecified order.
     fn list(&self) -> Result<Vec<String>>;
 
-    /// Opens a file.
+    /// Opens a file. If it [is shared](Self::is_shared) when the handle changes or locks it, it is
+    /// first replaced with a copy, which needs disk space.
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>>;
+
+    /// Opens a spare for the commit path, whose writes do not look for other hard links.
+    fn open_for_commits(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        self.open(name, Access::Write)
+    }
+
+    /// Whether the file is known to have another hard link.
+    fn is_shared(&self, name: &str) -> bool {
+        let _not_asked = name;
+        false
+    }
+
+    /// Runs `resize`, which changes the length of the kept file `name` through a descriptor of the
+    /// commit path, so that no check takes that for a loss.
+    fn resizing(&self, name: &str, resize: &dyn Fn() -> Result<()>) -> Result<()> {
+        let _not_asked = name;
+        resize()
+    }
 
     /// Renames the file `from` to `to`, replacing a file of that name. Durable only after
     /// [`sync_dir`](Self::sync_dir).
@@ -170,7 +189,8 @@ pub trait Storage: Send + Sync + fmt::Debug {
     }
 
     /// [`rename`](Self::rename) for a file that is to be overwritten. Returns false, and changes
-    /// nothing, if a reader may have [pinned](StorageFile::pin) it or the new name does not fit.
+    /// nothing, if it is shared, a reader may have [pinned](StorageFile::pin) it, or the new name
+    /// does not fit.
     fn recycle(&self, from: &str, to: &str) -> Result<bool> {
         self.rename(from, to).map(|()| true)
     }
@@ -214,6 +234,30 @@ pub trait Storage: Send + Sync + fmt::Debug {
         let _refused = name;
         Err(Error::ReadOnly)
     }
+}
+
+/// The ending of the temporary name under which a [shared](Storage::is_shared) file is copied.
+pub(crate) const UNSHARE_SUFFIX: &str = ".unshare";
+
+/// Removes a file that only holds disk space, if it is shared. That space can be neither written
+/// nor freed, and a new file is cheaper than a copy.
+fn remove_if_shared(storage: &dyn Storage, name: &str) -> Result<()> {
+    if !storage.is_shared(name) {
+        return Ok(());
+    }
+    match storage.remove(name) {
+        Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+/// The error for a file of an open log that no longer has the bytes that were written to it.
+pub(crate) fn bytes_lost(path: PathBuf, evidence: &str) -> Error {
+    let why = format!(
+        "the file was shortened or overwritten while the log was open ({evidence}); find the \
+         program that did it, then verify the log, and restore or salvage it"
+    );
+    Error::io("check", path, std::io::Error::other(why))
 }
 
 /// Change notifications for a directory. No change after the watch was created is missed.
@@ -332,6 +376,12 @@ pub trait StorageFile: Send + Sync + fmt::Debug {
     /// removed file; true if unknown.
     fn is_renamed(&self) -> Result<bool> {
         Ok(true)
+    }
+
+    /// Opens the file that has taken the name of this one, to read. `None` if this one still has
+    /// its name. Fails if no file has it.
+    fn replacement(&self) -> Result<Option<Box<dyn StorageFile>>> {
+        Ok(None)
     }
 
     /// Asks the operating system to evict the file from the page cache. Only a hint.

@@ -7,4 +7,5 @@
 pub(crate) mod headers;
 pub(crate) mod name;
 pub(crate) mod reader;
+pub(crate) mod sample;
 pub(crate) mod window;

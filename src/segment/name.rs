@@ -22,6 +22,7 @@
 use std::ops::Range;
 
 use crate::error::CONSUMER_NAME_BYTES_MAX;
+use crate::io::UNSHARE_SUFFIX;
 use crate::shard::ShardId;
 
 /// The subdirectory in which an event log keeps its files.
@@ -266,6 +267,16 @@ pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
         || of_consumers.iter().any(|file| file.parse(shard, name).is_some())
 }
 
+/// Whether `name` is an unfinished copy that the shard's writer made of a file with another hard
+/// link. Those of consumers do not count, because another process may be writing them.
+pub(crate) fn is_unfinished_copy(shard: ShardId, name: &str) -> bool {
+    let Some(original) = name.strip_suffix(UNSHARE_SUFFIX) else { return false };
+    let is_of_consumer = own_part(shard, original).is_some_and(|it| it.starts_with("consumer-"));
+    parse_segment(shard, original).is_some()
+        || is_spare(shard, original)
+        || is_auxiliary(shard, original) && !is_of_consumer
+}
+
 /// Whether a log of any shard, or the file system, may have created a file with this name.
 pub(crate) fn is_expected(name: &str) -> bool {
     let shard = match name.strip_prefix('s').and_then(|rest| rest.split_once('-')) {
@@ -276,6 +287,7 @@ pub(crate) fn is_expected(name: &str) -> bool {
     let is_deleted = [".nfs", ".fuse_hidden"].iter().any(|start| name.starts_with(start));
     name == "lost+found"
         || is_deleted
+        || name.strip_suffix(UNSHARE_SUFFIX).is_some_and(is_expected)
         || is_auxiliary(shard, name)
         || is_spare(shard, name)
         || parse_segment(shard, name).is_some()

@@ -10,10 +10,14 @@ mod cooperation;
 mod datawal;
 #[cfg(unix)]
 mod deleted;
+#[cfg(unix)]
+mod emptied;
 mod events;
 mod existing;
 mod failover;
 mod first_release;
+#[cfg(unix)]
+mod hard_links;
 mod idle_compaction;
 mod kv;
 #[cfg(feature = "machine")]

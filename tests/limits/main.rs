@@ -22,6 +22,7 @@ mod frozen;
 #[cfg(feature = "machine")]
 mod full_machine;
 mod full_store;
+mod hard_links;
 mod large_blocks;
 mod many;
 mod mounts;

@@ -6,11 +6,15 @@
 //!
 //! A check reads both slots, and decodes them only if they changed.
 //!
+//! A writer replaces `state` with a copy if the file has another hard link. The old file may then
+//! belong to another log, so the watch moves on to the new one.
+//!
 //! Threading: any thread may call. The lock is a leaf.
 
 use std::sync::Arc;
 
 use crate::engine::recovery::list;
+use crate::engine::recovery::live::is_successor;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::{Error, Result};
 use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, newest};
@@ -20,14 +24,19 @@ use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 
+/// The slots are not read atomically, so a file counts as foreign only after this many reads.
+const READS_MAX: usize = 3;
+
 /// The `state` of a log that another process may be writing.
 pub(crate) struct StateWatch {
-    file: Box<dyn StorageFile>,
     last: Mutex<Seen>,
 }
 
 /// The result of the last check.
 struct Seen {
+    file: Box<dyn StorageFile>,
+    /// The file was removed, or replaced with one that does not continue it.
+    is_detached: bool,
     slots: Vec<u8>,
     state: State,
     /// The last record that survives all tail truncations since the watch began.
@@ -49,8 +58,8 @@ impl StateWatch {
         };
         let slots = read(&*file)?;
         let Ok((state, _)) = newest(&slots) else { return Ok(None) };
-        let last = Mutex::new(Seen { slots, state, left: None });
-        Ok(Some(Arc::new(StateWatch { file, last })))
+        let last = Mutex::new(Seen { file, is_detached: false, slots, state, left: None });
+        Ok(Some(Arc::new(StateWatch { last })))
     }
 
     /// Watches for the changes since the log had the state `since`. `None` if there is no valid
@@ -61,7 +70,9 @@ impl StateWatch {
             opened => opened?,
         };
         Ok(watch.inspect(|watch| {
-            *watch.last.lock() = Seen { slots: Vec::new(), state: since.clone(), left: None };
+            let mut last = watch.last.lock();
+            last.slots.clear();
+            last.state = since.clone();
         }))
     }
 
@@ -76,28 +87,66 @@ impl StateWatch {
     /// The current state, and the result of [`left`](Self::left).
     pub(crate) fn state(&self) -> Result<(State, Option<u64>)> {
         let mut last = self.last.lock();
-        let left = self.refresh(&mut last)?;
+        let left = last.refresh()?;
         Ok((last.state.clone(), left))
     }
 
     /// The last record that survives the tail truncations since the watch began, if there were any.
     pub(crate) fn left(&self) -> Result<Option<u64>> {
-        self.refresh(&mut self.last.lock())
+        self.last.lock().refresh()
     }
 
-    fn refresh(&self, seen: &mut Seen) -> Result<Option<u64>> {
-        // An invalid slot is being written; use the other one, or keep the last state.
-        if read_changes(&*self.file, &mut seen.slots)?
-            && let Ok((newest, _)) = newest(&seen.slots)
+    /// Whether the last check found that the log's `state` is gone, or is that of another log.
+    pub(crate) fn is_detached(&self) -> bool {
+        self.last.lock().is_detached
+    }
+}
+
+impl Seen {
+    fn refresh(&mut self) -> Result<Option<u64>> {
+        let read = read_changes(&*self.file, &mut self.slots);
+        // The name is checked after the read, so it vouches for the bytes.
+        let has_changed = match self.follow_name() {
+            Ok(true) => Ok(true),
+            Ok(false) => read,
+            Err(error) => Err(error),
+        };
+        // After an error, the next check must decode the slots again. An invalid slot is being
+        // written; use the other one, or keep the last state.
+        if has_changed.inspect_err(|_| self.slots.clear())?
+            && let Ok((newest, _)) = newest(&self.slots)
         {
-            let before = std::mem::replace(&mut seen.state, newest);
+            let before = std::mem::replace(&mut self.state, newest);
             // `state` may have dropped tail truncations below the new first record.
-            let freed = Some(seen.state.first_seq).filter(|first| *first > before.first_seq);
-            let since = seen.state.cuts.lowest_since(before.cuts.count(), freed.unwrap_or(0));
-            seen.left = seen.left.into_iter().chain(since).min();
+            let freed = Some(self.state.first_seq).filter(|first| *first > before.first_seq);
+            let since = self.state.cuts.lowest_since(before.cuts.count(), freed.unwrap_or(0));
+            self.left = self.left.into_iter().chain(since).min();
         }
-        let in_progress = seen.state.cuts.newest().filter(|_| seen.state.cutting);
-        Ok(seen.left.or(in_progress))
+        let in_progress = self.state.cuts.newest().filter(|_| self.state.cutting);
+        Ok(self.left.or(in_progress))
+    }
+
+    /// Moves on to a file that has replaced `state` and continues it. Returns whether it did.
+    fn follow_name(&mut self) -> Result<bool> {
+        let file = match self.file.replacement() {
+            Ok(Some(file)) => file,
+            Err(error) if error.is_shortage() => return Err(error),
+            unchanged_or_gone => {
+                self.is_detached = unchanged_or_gone.is_err();
+                return Ok(false);
+            }
+        };
+        for _ in 0..READS_MAX {
+            let slots = read(&*file)?;
+            if newest(&slots).is_ok_and(|(state, _)| is_successor(&self.state, &state)) {
+                self.file = file;
+                self.slots = slots;
+                self.is_detached = false;
+                return Ok(true);
+            }
+        }
+        self.is_detached = true;
+        Ok(false)
     }
 }
 

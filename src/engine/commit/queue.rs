@@ -46,6 +46,7 @@ use crate::engine::commit::queue::wait_list::WaitList;
 use crate::engine::supply::{Spare, Supply};
 use crate::format::HEADER_SIZE;
 use crate::io::FileId;
+use crate::segment::sample::Sample;
 
 /// After a batch of this size, buffers are allocated in huge pages.
 const HUGE_FROM_BYTES: usize = 64 << 10;
@@ -103,6 +104,8 @@ pub(crate) struct WriteQueue {
     heads: Vec<Vec<u8>>,
     batches: VecDeque<QueuedBatch>,
     pub(crate) batches_in_flight: usize,
+    /// The batch that has left the queue last, for the check of the files.
+    pub(crate) last_taken: Option<Sample>,
     in_flight: Load,
     /// Batches up to this record are not delayed.
     urgent_seq: u64,
@@ -136,6 +139,7 @@ impl WriteQueue {
             batches: VecDeque::new(),
             owner: Owner::Ring,
             batches_in_flight: 0,
+            last_taken: None,
             in_flight: Load::default(),
             urgent_seq: 0,
             freezes: 0,

@@ -1,13 +1,16 @@
-//! Poisons the log soon after another program has deleted or replaced its files.
+//! Poisons the log soon after another program has deleted, replaced or emptied its files.
 //!
-//! Writes and syncs of a deleted file succeed, so the commit path never notices. This looks at the
-//! names on a timer instead, which costs an append nothing.
+//! Writes and syncs of such a file succeed, so the commit path never notices. This looks at the
+//! files on a timer instead, and opens none for writing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::committer::Shared;
+use crate::engine::for_readers::truncations::CutMark;
+use crate::error::Result;
 use crate::io::Storage;
+use crate::segment::sample::{SAMPLED_SEGMENTS_MAX, Sample, SampleCheck};
 
 /// The time between the starts of two checks of all files.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -19,6 +22,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct FileCheck {
     storage: Arc<dyn Storage>,
+    batches: BatchCheck,
     /// When the next check of all files begins.
     pass_at: Instant,
     /// When the next step is due; `None` once the log has ended.
@@ -26,9 +30,9 @@ pub(super) struct FileCheck {
 }
 
 impl FileCheck {
-    pub(super) fn new(storage: Arc<dyn Storage>) -> FileCheck {
+    pub(super) fn new(storage: Arc<dyn Storage>, batches: BatchCheck) -> FileCheck {
         let pass_at = Instant::now() + CHECK_INTERVAL;
-        FileCheck { storage, pass_at, due_at: Some(pass_at) }
+        FileCheck { storage, batches, pass_at, due_at: Some(pass_at) }
     }
 
     /// Returns when to call again, if ever. The caller must hold no lock.
@@ -37,16 +41,62 @@ impl FileCheck {
         if self.due_at.take_if(|due_at| *due_at <= now).is_none() || shared.check().is_err() {
             return self.due_at;
         }
-        if self.pass_at <= now {
+        let mut checked = self.storage.check_present(STEP_SEGMENTS);
+        if self.pass_at <= now && checked.is_ok() {
+            checked = self.batches.run(shared, &*self.storage).and(checked);
             self.pass_at = now + CHECK_INTERVAL;
             if shared.emergency.lack_one(&*self.storage) {
                 shared.queue().supply.request_emergency_segments();
                 shared.wake_ring();
             }
         }
-        let checked = shared.or_poison(self.storage.check_present(STEP_SEGMENTS));
+        let checked = shared.or_poison(checked);
         let next = |is_over| if is_over { self.pass_at } else { Instant::now() + STEP_INTERVAL };
         self.due_at = checked.ok().map(next);
         self.due_at
+    }
+}
+
+/// Reads back batches of a log that other threads append to and truncate meanwhile.
+#[derive(Clone)]
+pub(crate) struct BatchCheck {
+    samples: SampleCheck,
+    /// The newest batch at the last run, which may have been in flight then.
+    last_taken: Option<Sample>,
+    /// The cuts before the last run.
+    cuts: CutMark,
+}
+
+impl BatchCheck {
+    pub(crate) fn new(samples: SampleCheck) -> BatchCheck {
+        BatchCheck { samples, last_taken: None, cuts: CutMark::default() }
+    }
+
+    /// The caller may hold no lock but that of `state`.
+    pub(crate) fn run(&mut self, shared: &Shared, storage: &dyn Storage) -> Result<()> {
+        let cuts = shared.truncations.mark();
+        if let Some(seq) = shared.truncations.left_since(self.cuts) {
+            self.samples.cut(seq);
+            self.last_taken = None;
+        }
+        self.cuts = cuts;
+        let earlier = std::mem::replace(&mut self.last_taken, shared.queue().last_taken);
+        // The newest batch of a busy log is always in flight.
+        let is_written = |sample: &Sample| sample.first_seq <= shared.watermarks.written();
+        let Some(newest) = self.last_taken.into_iter().chain(earlier).find(is_written) else {
+            return Ok(());
+        };
+        let listed = shared.segments();
+        let segments = listed.iter().rev().map(|segment| segment.first_seq.get());
+        let segments = segments.skip_while(|&segment| segment > newest.segment);
+        let segments: Vec<_> = segments.take(SAMPLED_SEGMENTS_MAX).collect();
+        drop(listed);
+        // A cut is counted, and a freed segment leaves the list, before any file changes.
+        let is_live = |sample: Sample| {
+            let first_seq = shared.segments().first().map(|first| first.first_seq.get());
+            first_seq.is_some_and(|first_seq| first_seq <= sample.segment)
+                && shared.truncations.left_since(cuts).is_none_or(|seq| sample.first_seq <= seq)
+        };
+        self.samples.run(storage, newest, segments, is_live)
     }
 }

@@ -3,7 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | [`watermark_writer`] | stores the durable watermark in `state`, every second or on request |
-//! | [`file_check`] | notices that another program has deleted the log's files |
+//! | [`file_check`] | notices that another program has deleted or emptied the log's files |
 //! | [`memory`] | frees the memory of a burst |
 //!
 //! 1. The thread waits neither for the committer's lock, which a leader holds for a whole flush,
@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::engine::commit::committer::Shared;
-use crate::engine::housekeeping::file_check::FileCheck;
+use crate::engine::housekeeping::file_check::{BatchCheck, FileCheck};
 use crate::engine::housekeeping::memory::MemoryTimers;
 use crate::engine::housekeeping::watermark_writer::WatermarkWriter;
 use crate::engine::manifest::state_file::StateFile;
@@ -40,6 +40,7 @@ pub(crate) struct Housekeeping {
     pub(crate) storage: Arc<dyn Storage>,
     pub(crate) state: Arc<Mutex<StateFile>>,
     pub(crate) note_after: Option<Duration>,
+    pub(crate) batch_check: BatchCheck,
 }
 
 impl Housekeeping {
@@ -73,7 +74,7 @@ impl Housekeeping {
         let shared = &*self.shared;
         let waker = waker_of(thread::current());
         let mut writer = WatermarkWriter::new(Arc::clone(&self.state), self.note_after, waker);
-        let mut file_check = FileCheck::new(Arc::clone(&self.storage));
+        let mut file_check = FileCheck::new(Arc::clone(&self.storage), self.batch_check.clone());
         let mut memory = MemoryTimers::default();
         while !is_stopped.load(Ordering::Acquire) {
             let write_at = writer.write_if_due(shared, now());

@@ -8,10 +8,12 @@ use crate::engine::commit::committer::Shared;
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::housekeeping::file_check::BatchCheck;
 use crate::engine::log::OpenLog;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::io::LockGuard;
+use crate::segment::sample::SampleCheck;
 use crate::seq::Seq;
 use crate::sync::Mutex;
 use crate::sync::channel::bounded;
@@ -45,6 +47,12 @@ impl OpenLog {
         drop(queue);
         let _frozen = Frozen { shared: &self.shared };
         self.quiesce().map(drop)
+    }
+
+    /// A new check of the batches that were written since the log was opened.
+    pub(crate) fn batch_check(&self) -> BatchCheck {
+        let next_seq = self.recovery.last_seq.get().saturating_add(1);
+        BatchCheck::new(SampleCheck::new(self.options.shard, self.backend.direct_io, next_seq))
     }
 
     pub(crate) fn close(&self) -> Result<()> {
@@ -107,6 +115,8 @@ impl OpenLog {
                 Err(Error::NoSpace { .. }) => {}
                 written => written?,
             }
+            // After the mark, with which the next open reports the loss as well.
+            self.batch_check().run(&self.shared, &*self.storage)?;
             self.leave_emergency_files()
         });
         // A ticket may keep this log in memory. On Windows a removed file can keep its name while

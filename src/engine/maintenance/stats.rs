@@ -28,7 +28,7 @@ use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
 use crate::segment::headers::Headers;
 use crate::segment::name::{
-    count_truncated, incomplete_name, is_spare, replica_name, segments_among, state_name,
+    count_truncated, incomplete_name, is_spare, replica_name, segments_among,
 };
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -244,9 +244,8 @@ impl LogStats {
         let state = match read_state(&*storage, self.shard, &names)? {
             StateOnDisk::Valid(file) => {
                 let now = file.current();
-                match &self.last_state {
-                    Some(before) => check_same_log(&*storage, self.shard, before, now)?,
-                    None => storage.must_keep(&state_name(self.shard))?,
+                if let Some(before) = &self.last_state {
+                    check_same_log(&*storage, self.shard, before, now)?;
                 }
                 self.last_state = Some(now.clone());
                 Some(known(now))

@@ -318,7 +318,7 @@ impl Log {
         Ok(())
     }
 
-    /// Plans a cut after `seq` without changing anything. Recovery takes the same steps after a
+    /// Plans a cut after `seq` without changing any record. Recovery takes the same steps after a
     /// crash.
     fn plan_cut(&self, seq: Seq, state: &StateFile) -> Result<PlannedCut> {
         let storage = &*self.inner.storage;
@@ -352,7 +352,16 @@ impl Log {
             }
             last.last_seq = seq;
             plan.trim.push((last.name.clone(), last.bytes));
-            to_trim = Some(storage.open(&last.name, Access::Write)?);
+            let file = storage.open(&last.name, Access::Write)?;
+            if storage.is_shared(&last.name)
+                && !repair::is_blank_from(storage, &last.name, last.bytes)?
+            {
+                // This makes the copy that the trim needs, while a full disk can still refuse it.
+                let bytes = file.bytes()?;
+                let path = storage.dir().join(&last.name);
+                file.set_bytes(bytes).map_err(|error| error.or_no_space(path, bytes))?;
+            }
+            to_trim = Some(file);
         }
         Ok(PlannedCut { plan, kept, to_trim })
     }
@@ -371,7 +380,8 @@ impl Log {
     /// These errors change nothing, and the log stays open: [`Error::OutOfRange`] if `seq` is after
     /// the last record, before the last checkpoint, or more than one before the first record;
     /// [`Error::StatesUsedUp`]; [`Error::Io`] and [`Error::Corrupt`] if the segment that contains
-    /// `seq` cannot be read. Other errors are as for [`append`](Self::append).
+    /// `seq` cannot be read; [`Error::NoSpace`] if it has another hard link and its copy does not
+    /// fit. Other errors are as for [`append`](Self::append).
     pub fn truncate_after(&self, seq: Seq) -> Result<()> {
         self.shared().require_own_process()?;
         may_block()?;

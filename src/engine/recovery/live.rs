@@ -121,8 +121,6 @@ fn current_state(storage: &dyn Storage, shard: ShardId) -> Option<State> {
 }
 
 /// Fails if the log was deleted, replaced or rolled back between the states `before` and `now`.
-///
-/// The caller must have registered `state` with [`Storage::must_keep`].
 pub(crate) fn check_same_log(
     storage: &dyn Storage,
     shard: ShardId,
@@ -150,7 +148,7 @@ pub(crate) fn check_same_log(
 }
 
 /// Whether a writer can get from `before` to `now`.
-fn is_successor(before: &State, now: &State) -> bool {
+pub(crate) fn is_successor(before: &State, now: &State) -> bool {
     now == before
         || now.log_id == before.log_id
             && now.generation > before.generation

@@ -11,7 +11,7 @@ use crate::engine::recovery::{lost, repair, torn};
 use crate::error::Result;
 use crate::format::{State, v1};
 use crate::io::{Storage, ballast};
-use crate::segment::name::{is_emergency, is_spare, lost_temp_name};
+use crate::segment::name::{is_emergency, is_spare, is_unfinished_copy, lost_temp_name};
 use crate::shard::ShardId;
 
 /// Which log to recover, and how.
@@ -47,11 +47,16 @@ pub(crate) fn recover_showing(
     let RecoveryOptions { shard, policy, identity, mode, skip } = options;
     let start = Instant::now();
     let names = list(storage)?;
+    let copies: Vec<_> = names.iter().filter(|it| is_unfinished_copy(shard, it)).cloned().collect();
     let scan = DirScan::new(storage, shard, policy, identity, mode, names)?;
     on_state(scan.state())?;
     let (mut plan, mut recovered) = scan.run(skip, on_batch)?;
     if mode == Mode::Repair {
         assert!(recovered.report.corruption.is_none(), "refused damage is never repaired");
+        for name in &copies {
+            // Best effort: locking `state` may have used the name already, and nothing reads them.
+            let _removed = storage.remove(name);
+        }
         // Other shards may create and remove these files at any time.
         plan.remove.retain(|name| !ballast::owns(name));
         let needs_space =

@@ -131,6 +131,10 @@ pub(crate) fn carry_out(
     // Sync even if nothing was removed: a segment's name may not be durable yet.
     storage.sync_dir()?;
     for (name, bytes) in &plan.trim {
+        if storage.is_shared(name) && is_blank_from(storage, name, *bytes)? {
+            // A segment may end in zeros, and this trim would copy the file.
+            continue;
+        }
         let file = storage.open(name, Access::Write)?;
         file.set_bytes(*bytes)?;
         file.sync()?;
@@ -147,6 +151,23 @@ pub(crate) fn carry_out(
         }
     }
     Ok(())
+}
+
+/// Whether the file has only zeros from `offset` on.
+pub(crate) fn is_blank_from(storage: &dyn Storage, name: &str, mut offset: u64) -> Result<bool> {
+    let file = storage.open(name, Access::Read)?;
+    let mut buf = vec![0; 64 << 10];
+    while let Some(data) = file.next_data(offset)? {
+        let len = file.read_at(&mut buf, data)?;
+        if len == 0 {
+            break;
+        }
+        if buf[..len].iter().any(|&byte| byte != 0) {
+            return Ok(false);
+        }
+        offset = data + len as u64;
+    }
+    Ok(true)
 }
 
 /// The state of a log that ends with `last_seq`, with no evidence of any later record.

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use crate::error::{Error, Result};
 use crate::filesystem::free_bytes;
 use crate::io::emergency::{Cover, EmergencyFiles, Size};
-use crate::io::{Access, Storage, StorageFile, ballast};
+use crate::io::{Access, Storage, StorageFile, ballast, remove_if_shared};
 
 /// Free space is ample if it exceeds both of these.
 const AMPLE_SEGMENTS: u64 = 8;
@@ -63,14 +63,14 @@ impl EmergencyFiles {
         self.resize_with(storage, cover, true)
     }
 
-    /// Whether another program has deleted a file.
+    /// Whether another program has deleted a file, or made a hard link to it.
     pub(crate) fn lack_one(&self, storage: &dyn Storage) -> bool {
         let sizes = self.sizes.lock().clone();
         let mut held = self.names.iter().zip(sizes).filter(|(_, size)| size.bytes > 0);
         // To a watcher of the directory, closing a file that was open for writing is a change.
         held.any(|(name, _)| match storage.open(name, Access::Read) {
             Err(Error::Io { source, .. }) => source.kind() == ErrorKind::NotFound,
-            _ => false,
+            _ => storage.is_shared(name),
         })
     }
 
@@ -99,6 +99,7 @@ impl EmergencyFiles {
 }
 
 fn open_existing(storage: &dyn Storage, name: &str) -> Result<Option<Box<dyn StorageFile>>> {
+    remove_if_shared(storage, name)?;
     match storage.open(name, Access::Write) {
         Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
         opened => opened.map(Some),

@@ -126,7 +126,8 @@ impl Dir {
             let identity = (found.st_dev, found.st_ino);
             #[allow(clippy::useless_conversion, reason = "the times have 32 bits on some targets")]
             let version = (found.st_size as u64, found.st_mtime.into(), found.st_mtime_nsec.into());
-            return Ok(Entry { is_file, identity, uid, gid, mode, version });
+            let is_shared = found.st_nlink > 1;
+            return Ok(Entry { is_file, is_shared, identity, uid, gid, mode, version });
         }
         fs::symlink_metadata(self.path.join(name)).map(|found| Entry::of(&found))
     }

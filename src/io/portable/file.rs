@@ -5,9 +5,9 @@
 //! 2. [`write_zeros`](StorageFile::write_zeros) changes only the requested range, even if its ends
 //!    share blocks with other data.
 
-use std::fs::File;
 #[cfg(unix)]
 use std::fs::TryLockError;
+use std::fs::{File, Metadata};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use crate::io::portable::fs::{FileLock, identity};
 use crate::io::portable::fs::{read_at, write_all_at};
 #[cfg(target_os = "linux")]
 use crate::io::portable::read_ahead::ReadAhead;
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 use crate::io::{Access, portable::fs::OpenMode};
 use crate::io::{AlignedBuf, StorageFile};
 #[cfg(target_os = "linux")]
@@ -38,6 +38,8 @@ pub(super) struct StdFile {
     bytes: AtomicU64,
     /// The next sync has to write the length as well.
     resized: AtomicBool,
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix pins files"))]
+    is_pinned: AtomicBool,
 }
 
 impl StdFile {
@@ -45,12 +47,24 @@ impl StdFile {
     pub(super) fn new(file: File, dir: Arc<Dir>, name: &str, bytes: u64, is_new: bool) -> StdFile {
         let bytes = AtomicU64::new(bytes);
         let resized = AtomicBool::new(is_new);
-        StdFile { file: ProcessFile::new(file), dir, name: name.to_owned(), bytes, resized }
+        let is_pinned = AtomicBool::new(false);
+        StdFile {
+            file: ProcessFile::new(file),
+            dir,
+            name: name.to_owned(),
+            bytes,
+            resized,
+            is_pinned,
+        }
     }
 
     /// Fails in a forked child.
     fn file(&self) -> Result<&File> {
         self.file.get().map_err(|_| Error::Forked { path: self.dir.shown().to_path_buf() })
+    }
+
+    pub(super) fn metadata(&self) -> Result<Metadata> {
+        self.file()?.metadata().map_err(self.failed("stat"))
     }
 
     fn path(&self) -> PathBuf {
@@ -141,7 +155,7 @@ impl StdFile {
 
 impl StorageFile for StdFile {
     fn bytes(&self) -> Result<u64> {
-        Ok(self.file()?.metadata().map_err(self.failed("stat"))?.len())
+        Ok(self.metadata()?.len())
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
@@ -204,11 +218,25 @@ impl StorageFile for StdFile {
     #[cfg(unix)]
     fn is_renamed(&self) -> Result<bool> {
         use std::os::unix::fs::MetadataExt;
-        let own = || self.file()?.metadata().map_err(self.failed("stat"));
-        let before = identity(&own()?);
+        // A removed file with another hard link looks renamed, but nobody recycles a pinned one.
+        if self.is_pinned.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        let before = identity(&self.metadata()?);
         let is_named = self.dir.entry(&self.name).is_ok_and(|named| named.identity == before);
         // A removed file has no links. Check them last: it may have been removed just now.
-        Ok(!is_named && own()?.nlink() > 0)
+        Ok(!is_named && self.metadata()?.nlink() > 0)
+    }
+
+    #[cfg(unix)]
+    fn replacement(&self) -> Result<Option<Box<dyn StorageFile>>> {
+        let own = identity(&self.metadata()?);
+        if self.dir.entry(&self.name).map_err(self.failed("stat"))?.identity == own {
+            return Ok(None);
+        }
+        let opened = self.dir.open(&self.name, OpenMode::Buffered(Access::Read));
+        let (file, bytes) = opened.map_err(self.failed("open"))?;
+        Ok(Some(Box::new(StdFile::new(file, self.dir.clone(), &self.name, bytes, false))))
     }
 
     fn sync(&self) -> Result<()> {
@@ -246,7 +274,7 @@ impl StorageFile for StdFile {
             Err(TryLockError::Error(source)) => return Err(self.failed("lock")(source)),
         }
         let lock = FileLock::held(file);
-        let mine = identity(&self.file()?.metadata().map_err(self.failed("stat"))?);
+        let mine = identity(&self.metadata()?);
         match self.dir.entry(&self.name) {
             Ok(found) if found.identity == mine => Ok(Some(Box::new(lock))),
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
@@ -264,7 +292,11 @@ impl StorageFile for StdFile {
             return Ok(true);
         }
         match self.file()?.try_lock_shared() {
-            Ok(()) => Ok(!self.is_renamed()?),
+            Ok(()) => {
+                let is_pinned = !self.is_renamed()?;
+                self.is_pinned.store(is_pinned, Ordering::Relaxed);
+                Ok(is_pinned)
+            }
             Err(TryLockError::WouldBlock) => Ok(false),
             // The file system has no locks. Readers verify checksums regardless.
             Err(TryLockError::Error(_)) => Ok(true),

@@ -98,6 +98,8 @@ fn not_regular() -> io::Error {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
     pub(super) is_file: bool,
+    /// The file has another hard link.
+    pub(super) is_shared: bool,
     #[cfg(unix)]
     pub(super) identity: FileIdentity,
     #[cfg(unix)]
@@ -114,6 +116,7 @@ impl Entry {
     pub(super) fn of(found: &Metadata) -> Entry {
         Entry {
             is_file: found.is_file(),
+            is_shared: is_shared(found),
             #[cfg(unix)]
             identity: identity(found),
             #[cfg(unix)]
@@ -126,6 +129,17 @@ impl Entry {
             version: (found.len(), found.mtime(), found.mtime_nsec()),
         }
     }
+}
+
+#[cfg(unix)]
+fn is_shared(found: &Metadata) -> bool {
+    found.nlink() > 1
+}
+
+/// The standard library does not report the links of a file here.
+#[cfg(not(unix))]
+fn is_shared(_: &Metadata) -> bool {
+    false
 }
 
 /// Device and inode, which identify a file regardless of its name.
@@ -209,6 +223,11 @@ impl FileLock {
     /// Wraps a file that is already locked.
     pub(crate) fn held(file: File) -> FileLock {
         FileLock { file: ProcessFile::new(file) }
+    }
+
+    /// Whether the file has another hard link, and so must not be written.
+    pub(crate) fn is_shared(&self) -> bool {
+        self.file().and_then(File::metadata).is_ok_and(|found| is_shared(&found))
     }
 
     /// Fails in a forked child.

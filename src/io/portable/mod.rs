@@ -13,6 +13,8 @@ pub(crate) mod queue;
 #[cfg(target_os = "linux")]
 mod read_ahead;
 mod storage;
+#[cfg(unix)]
+mod writable;
 
 #[cfg(feature = "datawal")]
 pub(crate) use fs::FileLock;

@@ -17,8 +17,8 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 use crate::io::file_worker::{Done, FileWorker, Outcome, Shorten};
 use crate::io::{
-    Access, AlignedBuf, CommitFile, Completion, FileId, IoQueue, Op, Storage, StorageFile,
-    Strategy, Wake, timed,
+    AlignedBuf, CommitFile, Completion, FileId, IoQueue, Op, Storage, StorageFile, Strategy, Wake,
+    timed,
 };
 
 /// An [`IoQueue`] over any [`Storage`].
@@ -93,7 +93,7 @@ impl StdQueue {
         let wake = Arc::new(StdWake::default());
         let opener = {
             let storage = storage.clone();
-            Box::new(move |name: &str| storage.open(name, Access::Write))
+            Box::new(move |name: &str| storage.open_for_commits(name))
         };
         let as_wake: Arc<dyn Wake> = wake.clone();
         let file_worker = FileWorker::new(&storage, opener, &as_wake)?;

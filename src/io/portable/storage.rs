@@ -25,7 +25,9 @@ use crate::io::portable::fs::{FileLock, OpenMode, read_at, write_all_at};
 #[cfg(target_os = "linux")]
 use crate::io::portable::inotify::Inotify;
 #[cfg(unix)]
-use crate::io::portable::kept::Kept;
+use crate::io::portable::kept::{self, Kept};
+#[cfg(unix)]
+use crate::io::portable::writable::{WritableFile, replace_lock_file};
 use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
 use crate::sync::plain::Mutex;
 #[cfg(unix)]
@@ -37,7 +39,7 @@ pub struct StdStorage {
     dir: Arc<Dir>,
     /// The files that must keep their names; see [`Storage::must_keep`].
     #[cfg(unix)]
-    kept: Mutex<Kept>,
+    kept: Arc<Mutex<Kept>>,
     /// The oldest lock that is held, which is the log's. The headroom is past its file's end.
     first_lock: Mutex<Weak<FileLock>>,
     copies_on_write: bool,
@@ -55,7 +57,7 @@ impl StdStorage {
             ballast_lock: BallastLock::default(),
             dir,
             #[cfg(unix)]
-            kept: Mutex::default(),
+            kept: Arc::default(),
             first_lock: Mutex::default(),
         }
     }
@@ -76,6 +78,41 @@ impl StdStorage {
     /// Whether `name` exists and is not a regular file.
     pub(crate) fn is_irregular(&self, name: &str) -> bool {
         self.dir.entry(name).is_ok_and(|entry| !entry.is_file)
+    }
+
+    fn open_file(&self, name: &str, access: Access) -> Result<StdFile> {
+        self.dir.require_own_process()?;
+        let is_new = access == Access::Create;
+        let op = if is_new { "create" } else { "open" };
+        let opened = self.dir.open(name, OpenMode::Buffered(access));
+        let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
+        #[cfg(unix)]
+        if is_new {
+            super::owner::inherit_owner(&file, name, &self.dir);
+        }
+        Ok(StdFile::new(file, self.dir.clone(), name, bytes, is_new))
+    }
+
+    /// Moves a lock that was just taken to a file that no other directory shares.
+    #[cfg(unix)]
+    fn unshare_lock(&self, name: &str, lock: FileLock) -> Result<FileLock> {
+        // This lock is the only one there, and a locked file may not be replaceable.
+        if self.dir.has_mandatory_locks {
+            return Ok(lock);
+        }
+        let own = lock.file().and_then(File::metadata);
+        let (Ok(own), Ok(named)) = (own, self.dir.entry(name)) else { return Ok(lock) };
+        if named.identity != super::fs::identity(&own) {
+            // Another process has replaced the file since it was opened, and holds the new one.
+            return Err(Error::Locked { pid: None, path: self.path(name) });
+        }
+        // On a full disk the shared file has to do. It is then not written.
+        if named.is_shared
+            && let Ok(file) = replace_lock_file(&self.dir, name, &own)
+        {
+            return Ok(FileLock::held(file));
+        }
+        Ok(lock)
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -137,16 +174,26 @@ impl Storage for StdStorage {
     }
 
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        self.dir.require_own_process()?;
-        let is_new = access == Access::Create;
-        let op = if is_new { "create" } else { "open" };
-        let opened = self.dir.open(name, OpenMode::Buffered(access));
-        let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
+        let file = self.open_file(name, access)?;
         #[cfg(unix)]
-        if access == Access::Create {
-            super::owner::inherit_owner(&file, name, &self.dir);
+        if access != Access::Read {
+            let kept = Arc::clone(&self.kept);
+            return Ok(Box::new(WritableFile::new(file, name, Arc::clone(&self.dir), kept)));
         }
-        Ok(Box::new(StdFile::new(file, self.dir.clone(), name, bytes, is_new)))
+        Ok(Box::new(file))
+    }
+
+    fn open_for_commits(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        Ok(Box::new(self.open_file(name, Access::Write)?))
+    }
+
+    fn is_shared(&self, name: &str) -> bool {
+        self.dir.entry(name).is_ok_and(|entry| entry.is_file && entry.is_shared)
+    }
+
+    #[cfg(unix)]
+    fn resizing(&self, name: &str, resize: &dyn Fn() -> Result<()>) -> Result<()> {
+        kept::resizing(&self.kept, &self.dir, name, resize)
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -160,6 +207,9 @@ impl Storage for StdStorage {
         self.dir.require_own_process()?;
         // Readers cannot pin files there, so any file may be in use.
         if self.dir.has_mandatory_locks {
+            return Ok(false);
+        }
+        if self.is_shared(from) {
             return Ok(false);
         }
         // NFS grants an exclusive lock only on a file that is open for writing.
@@ -248,7 +298,10 @@ impl Storage for StdStorage {
             }
             Err(TryLockError::Error(source)) => return Err(Error::io("lock", path, source)),
         }
-        let lock = LockFile { lock: Arc::new(FileLock::held(file)), path, is_new: bytes == 0 };
+        let lock = FileLock::held(file);
+        #[cfg(unix)]
+        let lock = self.unshare_lock(name, lock)?;
+        let lock = LockFile { lock: Arc::new(lock), path, is_new: bytes == 0 };
         if !lock.is_new {
             // Write it now, or the file would name the previous process during recovery.
             lock.write_pid()?;
@@ -271,6 +324,9 @@ struct LockFile {
 
 impl LockFile {
     fn write_pid(&self) -> Result<()> {
+        if self.lock.is_shared() {
+            return Ok(());
+        }
         let file = self.lock.file().map_err(|source| Error::io("write", &self.path, source))?;
         let pid = format!("{}\n", std::process::id());
         // Overwrite in place, which works even on a full disk.

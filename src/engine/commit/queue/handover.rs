@@ -9,6 +9,7 @@ use crate::engine::commit::policy::{Load, Observed};
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::format::RECORD_HEAD_SIZE;
+use crate::segment::sample::Sample;
 
 impl WriteQueue {
     pub(crate) fn oldest(&self) -> Option<&QueuedBatch> {
@@ -60,6 +61,8 @@ impl WriteQueue {
         }
         let batch = self.batches.pop_front().expect("a batch is due");
         self.batches_in_flight += 1;
+        let QueuedBatch { segment, offset, first_seq, .. } = batch;
+        self.last_taken = Some(Sample { segment, offset, first_seq });
         self.in_flight.appends += batch.load.appends;
         self.in_flight.threads += batch.load.threads;
         self.policy.delay.taken(batch.load.appends, batch.opened, now);

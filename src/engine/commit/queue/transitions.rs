@@ -70,6 +70,7 @@ impl WriteQueue {
         assert!(self.batches.is_empty() && self.active.is_none());
         self.next_seq = next_seq;
         self.urgent_seq = 0;
+        self.last_taken = None;
         self.cuts = cuts as u16;
     }
 

@@ -6,7 +6,7 @@
 //! 3. Each batch states the durable watermark at the time it was written.
 //! 4. A writer never appends to a segment that it did not create.
 //! 5. A record counts as durable only while its segment and the directory still have their names.
-//!    The names of the earlier segments are checked about once a second.
+//!    The earlier segments, and a sample of the batches, are checked about once a second.
 
 use std::io;
 use std::path::PathBuf;
@@ -23,6 +23,7 @@ use crate::format::{BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZ
 use crate::io::{Access, Storage, StorageFile, ballast};
 use crate::random::random_bytes;
 use crate::segment::name::{segment_filename, spare_name};
+use crate::segment::sample::{SAMPLED_SEGMENTS_MAX, Sample, SampleCheck};
 use crate::shard::ShardId;
 
 /// Padded batches are written once they have this size.
@@ -45,6 +46,8 @@ pub(super) struct SegmentWriter {
     kept: Option<String>,
     /// When the earlier segments were last checked.
     checked_at: Instant,
+    last_batch: Option<Sample>,
+    samples: SampleCheck,
     buffer: Vec<u8>,
 }
 
@@ -80,6 +83,8 @@ impl SegmentWriter {
             active: None,
             kept: None,
             checked_at: Instant::now(),
+            last_batch: None,
+            samples: SampleCheck::new(shard, false, last.seq.get().saturating_add(1)),
             buffer: Vec::new(),
         }
     }
@@ -113,6 +118,9 @@ impl SegmentWriter {
                 heads.extend_from_slice(&frame[record.offset as usize..][..RECORD_HEAD_SIZE]);
             }
             let at = self.buffer.len();
+            let segment = active.place.segment;
+            let offset = active.bytes + at as u64;
+            self.last_batch = Some(Sample { segment, offset, first_seq: header.first_seq });
             if header.frame_bytes() >= WRITE_BYTES as u64 {
                 let reserved = self.buffer.try_reserve_exact(header.frame_bytes() as usize);
                 reserved.map_err(|_| self.out_of_memory(header.frame_bytes()))?;
@@ -172,7 +180,11 @@ impl SegmentWriter {
     }
 
     fn end_segment(&mut self) -> Result<()> {
-        if let Some(active) = self.active.take().filter(|it| it.zeros_end > it.bytes) {
+        // A trim is not worth the copy that it would make of a shared file.
+        if let Some(active) = self.active.take()
+            && active.zeros_end > active.bytes
+            && !self.storage.is_shared(&segment_filename(self.shard, active.place.segment))
+        {
             // No sync: a segment may end in zeros.
             active.file.set_bytes(active.bytes)?;
         }
@@ -208,6 +220,12 @@ impl SegmentWriter {
         if self.checked_at.elapsed() >= CHECK_INTERVAL * 3 / 4 {
             self.checked_at = Instant::now();
             self.storage.check_present(usize::MAX)?;
+            if let Some(newest) = self.last_batch {
+                let segments = self.segments.iter().rev().take(SAMPLED_SEGMENTS_MAX);
+                let segments = segments.map(|segment| segment.first_seq.get());
+                // A replica recycles no file, and gets a new writer after a cut.
+                self.samples.run(&*self.storage, newest, segments, |_| true)?;
+            }
         }
         Ok(())
     }

@@ -87,6 +87,19 @@ impl Storage for Watched<Arc<dyn Storage>> {
         Ok(Box::new(Watched::new(file, &self.activity)))
     }
 
+    fn open_for_commits(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        let file = self.run("file open", |storage| storage.open_for_commits(name))?;
+        Ok(Box::new(Watched::new(file, &self.activity)))
+    }
+
+    fn is_shared(&self, name: &str) -> bool {
+        self.inner.is_shared(name)
+    }
+
+    fn resizing(&self, name: &str, resize: &dyn Fn() -> Result<()>) -> Result<()> {
+        self.inner.resizing(name, resize)
+    }
+
     fn rename(&self, from: &str, to: &str) -> Result<()> {
         self.run("rename", |storage| storage.rename(from, to))
     }

@@ -39,7 +39,6 @@ use crate::engine::record::Record;
 use crate::error::{Error, Result};
 use crate::io::{StdStorage, Storage};
 use crate::kind::Kind;
-use crate::segment::name::state_name;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::{now, park_timeout, thread};
@@ -155,12 +154,7 @@ impl Tail {
         shard: ShardId,
         from: TailFrom,
     ) -> Result<Tail> {
-        // Registered before `state` is opened, so that no replacement goes unnoticed. If the file
-        // is missing, `Proof::new` has the better error, unless the log was created in between.
-        let name = state_name(shard);
-        let registered = storage.must_keep(&name);
         let proof = Box::new(Proof::new(Arc::clone(&storage), shard)?);
-        registered.or_else(|_| storage.must_keep(&name))?;
         let state = proof.state();
         let first = Seq::new(state.first_seq);
         let checkpoint = state.checkpoint.as_ref().map(|last| Seq::new(last.seq));

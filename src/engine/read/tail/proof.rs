@@ -192,6 +192,9 @@ impl Proof {
         // Read after the anchor: a writer records a truncation before it changes a segment.
         let (state, left) = self.watch.state()?;
         check_same_log(storage, shard, &self.checked, &state)?;
+        if self.watch.is_detached() {
+            return Err(replaced(storage.dir(), "its `state` file is gone, or is another one"));
+        }
         let live = state.first_seq..=left.unwrap_or(u64::MAX);
         if let Some(seq) = missing.into_iter().chain(self.conflict).find(|seq| live.contains(seq)) {
             let evidence = format!("durable record {seq} has changed or disappeared");

@@ -186,15 +186,17 @@ fn sealed_files_are_checked_in_steps_and_only_those_that_the_storage_still_has()
 
 #[cfg(unix)]
 #[test]
-fn sealed_files_are_not_checked_while_the_directory_is_unchanged() {
-    let (_dir, storage) = storage();
-    storage.open("a", Access::Create).unwrap();
+fn sealed_files_are_checked_without_haste_while_the_directory_is_unchanged() {
+    let (dir, storage) = storage();
+    storage.open("a", Access::Create).unwrap().write_at(b"batch", 0).unwrap();
     storage.keep_sealed("a").unwrap();
     let mut passes = 0;
     for _ in 0..10 {
-        // A step without any file ends only a pass that is skipped.
+        // A step without any file asks for another one only in an urgent pass.
         passes +=
             usize::from(!storage.check_present(0).unwrap() && storage.check_present(1).unwrap());
     }
     assert_eq!(passes, 3);
+    std::fs::write(dir.path().join("a"), "").unwrap();
+    assert!(storage.check_present(1).unwrap_err().to_string().contains("0 of its 5 bytes"));
 }
