@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, InProcessTransport, ShardId, WalShipper};
 use ringwal::streams::Streams;
-use ringwal::{BackendKind, Builder, Error, Log, Seq, TailFrom};
+use ringwal::{BackendKind, Builder, ConsumerOptions, Error, Log, Seq, TailFrom};
 use support::releases::{edit, segment};
 use support::{contents, files, poll_until, snapshot};
 
@@ -136,6 +136,28 @@ fn a_replica_follows_rewinds_and_changes_roles_without_changing_its_links() {
     assert_links_unchanged(&dir, || drop(builder(&dir).demote().unwrap()));
     let copy = link(&dir, "copy");
     let _both = (replica(), builder(&copy).replica().unwrap());
+}
+
+#[test]
+fn a_tail_continues_when_an_open_replica_gets_links() {
+    let (parent, leader) = closed_log(0);
+    let log = builder(&leader).open().unwrap();
+    let dir = parent.path().join("replica");
+    let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+    let mut replica = builder(&dir).replica().unwrap();
+    replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
+    let mut tail = builder(&dir).tail(TailFrom::First).unwrap();
+    for round in 0..3 {
+        let seq = log.append("record").unwrap();
+        poll_until(|| {
+            let update = feed.next(Duration::ZERO).unwrap();
+            update.batches.iter().for_each(|batches| replica.append(batches).unwrap());
+            replica.sync().unwrap().seq() == seq
+        });
+        replica.publish().unwrap();
+        assert_eq!(tail.next_timeout(Duration::ZERO).unwrap().unwrap().seq(), seq);
+        link(&dir, &round.to_string());
+    }
 }
 
 #[test]

@@ -173,7 +173,10 @@ impl SegmentWriter {
         ballast::require(&*self.storage)?;
         let first_seq = self.written.seq.next();
         let salt = CutHistory::new_salt(state.cuts.count(), random_bytes()?);
-        let file = self.storage.open(&spare_name(self.shard, first_seq.get()), Access::Create)?;
+        let name = spare_name(self.shard, first_seq.get());
+        drop(self.storage.open(&name, Access::Create)?);
+        // Tails have the active segment open, so a hard link must not move it to another file.
+        let file = self.storage.open_for_commits(&name)?;
         self.segments.push(Span { first_seq, last_seq: self.written.seq, bytes: 0 });
         let place = Place { log: Some(state.log_tag()), segment: first_seq.get() };
         Ok(Active { file, place, salt, unit, bytes: 0, zeros_end: 0, is_named: false })

@@ -32,6 +32,13 @@ impl BatchMark {
         Ok(found.is_ok_and(|(header, _)| header == self.header) && self.end() <= file.bytes()?)
     }
 
+    /// Whether `file` has a batch that continues this one.
+    pub(super) fn has_next_in(&self, file: &dyn StorageFile) -> Result<bool> {
+        let mut bytes = [0; HEADER_SIZE];
+        let len = file.read_at(&mut bytes, self.offset + self.header.frame_bytes())?;
+        Ok(parse_either(&bytes[..len]).is_ok_and(|(next, _)| next.salt == self.header.salt))
+    }
+
     fn end(&self) -> u64 {
         self.offset + self.header.end_bytes()
     }

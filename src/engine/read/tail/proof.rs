@@ -168,6 +168,9 @@ impl Proof {
             }
             let (state, _) = self.watch.state()?;
             if state != self.state || self.may_have_more_segments() {
+                if self.continues_in_another_file()? {
+                    return Err(replaced(self.storage.dir(), "its last segment is another file"));
+                }
                 self.state = state;
                 self.list()?;
                 self.scan(Depth::ValidBatches)?;
@@ -244,6 +247,17 @@ impl Proof {
             Some(batch) => Ok(!batch.exists(&*self.storage, self.shard)?),
             None => Ok(false),
         }
+    }
+
+    /// Whether a copy with more batches has replaced the last segment, as `rsync` does it. The
+    /// scanner would take those for missing. A writer replaces a segment only to shorten it.
+    fn continues_in_another_file(&self) -> Result<bool> {
+        let (Some(last), Some(segment)) = (self.last_batch, self.segments.last()) else {
+            return Ok(false);
+        };
+        let Ok(old) = self.files.get(segment, || true) else { return Ok(false) };
+        let Ok(Some(new)) = old.replacement() else { return Ok(false) };
+        Ok(last.has_next_in(&*new)? && !last.has_next_in(&*old)?)
     }
 
     /// Whether `segments` may be outdated. Recovery removes a segment without batches, and another

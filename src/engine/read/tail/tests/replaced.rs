@@ -112,6 +112,22 @@ fn a_rollback_that_leaves_state_unchanged_ends_a_tail_with_an_error() {
 }
 
 #[test]
+fn a_tail_of_a_copy_that_rsync_updates_ends_with_an_error_and_reports_no_damage() {
+    let parent = tempfile::tempdir().unwrap();
+    let (dir, mirror) = (parent.path().join("log"), parent.path().join("mirror"));
+    let log = builder(&dir).segment_bytes(1 << 20).open().unwrap();
+    append(&log, 1..=2);
+    copy(&dir, &mirror);
+    let mut tail = builder(&mirror).tail(TailFrom::First).unwrap();
+    now_there(&mut tail);
+    append(&log, 3..=3);
+    log.close().unwrap();
+    let (how, restore) = RESTORES[3];
+    restore(&dir, &mirror);
+    assert_replaced(&mut tail, how);
+}
+
+#[test]
 fn deleting_state_or_the_last_segment_ends_a_tail_with_an_error() {
     for name in ["state".to_owned(), segment_filename(ShardId::SINGLE, 1)] {
         let dir = tempfile::tempdir().unwrap();
