@@ -194,6 +194,10 @@ impl StorageFile for Watched<Box<dyn StorageFile>> {
         self.inner.is_renamed()
     }
 
+    fn replacement(&self) -> Result<Option<Box<dyn StorageFile>>> {
+        self.inner.replacement()
+    }
+
     fn drop_cache(&self) {
         self.inner.drop_cache();
     }
