@@ -21,14 +21,19 @@ fn btrfs(args: &[&str], path: &Path) {
     assert!(output.status.success(), "{output:?}");
 }
 
-/// Runs `case` in a subvolume with a quota, and then on the rest of the disk.
-pub(crate) fn with_and_without_quota(dir: &Path, backend: BackendKind, case: Case) {
+/// Creates a subvolume with a quota next to `dir`, and returns the path for a log in it.
+fn with_quota(dir: &Path) -> PathBuf {
     let volume = dir.with_file_name("volume");
     btrfs(&["quota", "enable"], dir.parent().unwrap());
     btrfs(&["subvolume", "create"], &volume);
     btrfs(&["qgroup", "limit", "16M"], &volume);
+    volume.join("log")
+}
+
+/// Runs `case` in a subvolume with a quota, and then on the rest of the disk.
+pub(crate) fn with_and_without_quota(dir: &Path, backend: BackendKind, case: Case) {
     eprintln!("at a quota");
-    case(&volume.join("log"), backend);
+    case(&with_quota(dir), backend);
     eprintln!("on a full disk");
     case(dir, backend);
 }
@@ -63,10 +68,11 @@ fn short_segments_give_back_their_unused_space_on_btrfs() {
 }
 
 fn short_segments(dir: &Path, backend: BackendKind) {
-    // Together, the preallocated segments are larger than the disk.
+    let dir = &with_quota(dir);
+    // Together, the preallocated segments are larger than the quota.
     for key in 0..12_u8 {
-        let builder = DataWal::builder(dir).backend(backend).first_segment_bytes(4 << 20);
-        builder.segment_bytes(4 << 20).open().unwrap().put([key], "value").unwrap();
+        let builder = DataWal::builder(dir).backend(backend).first_segment_bytes(2 << 20);
+        builder.segment_bytes(2 << 20).open().unwrap().put([key], "value").unwrap();
     }
 }
 
@@ -76,9 +82,10 @@ fn the_large_extent_of_an_earlier_release_is_freed_on_btrfs() {
 }
 
 fn large_extent(dir: &Path, backend: BackendKind) {
+    let dir = &with_quota(dir);
     let open = || DataWal::builder(dir).backend(backend).open().unwrap();
     let allocate =
-        |path| Command::new("fallocate").arg("-l30M").arg(path).status().unwrap().success();
+        |path| Command::new("fallocate").arg("-l10M").arg(path).status().unwrap().success();
     open().put("colour", "green").unwrap();
     remove_ballast(dir);
     let emergency = dir.join("spare-04000000000000000000.tmp");
@@ -184,6 +191,21 @@ fn log_frees_space(dir: &Path, backend: BackendKind) {
     assert_eq!(log.checkpoint_and_truncate(Seq::new(299), "").unwrap().segments, 1);
     append(&log, 40);
     log.close().unwrap();
+}
+
+#[test]
+fn a_write_gets_the_space_that_was_just_freed_at_a_quota() {
+    run_case("a_write_gets_the_space_that_was_just_freed_at_a_quota", just_freed, Some(BTRFS));
+}
+
+fn just_freed(dir: &Path, backend: BackendKind) {
+    let dir = &with_quota(dir);
+    let log = Log::builder(dir).backend(backend).inline(false).note_after(None);
+    let log = log.preallocate(Some(Blocks::Reserved)).spare_segments(0).open().unwrap();
+    append(&log, 1);
+    take_free_space(dir);
+    fs::remove_file(dir.with_extension("filler")).unwrap();
+    append(&log, 2);
 }
 
 #[test]

@@ -5,7 +5,8 @@
 //!    completion cannot be mistaken for that of a later operation.
 //! 3. The result of a chain is its first failure, never the `ECANCELED` that follows from it.
 //! 4. An operation is redone only if no part of it failed: its write was short, interrupted,
-//!    cancelled or answered with `EAGAIN`, or its sync was cancelled before it started.
+//!    cancelled or answered with `EAGAIN`, or its sync was cancelled before it started. On
+//!    btrfs, `EDQUOT` can stand for `EAGAIN`.
 //! 5. Joined writes are one vectored write with one sync, and all get its result.
 
 use crate::sync::plain::Mutex;
@@ -22,6 +23,7 @@ use io_uring::{opcode, types};
 
 use crate::buf::AlignedBuf;
 use crate::error::{Error, Result};
+use crate::filesystem::copies_on_write;
 use crate::io::file_worker::Shorten;
 use crate::io::{CommitFile, Completion, Strategy, timed};
 use crate::sys;
@@ -230,6 +232,7 @@ impl RingOp {
                 self.write_seen = true;
                 match res.saturating_neg() {
                     libc::ECANCELED | libc::EINTR | libc::EAGAIN => self.write_incomplete = true,
+                    libc::EDQUOT if self.may_fit_quota() => self.write_incomplete = true,
                     errno @ 1.. => self.fail("write", io::Error::from_raw_os_error(errno)),
                     _ => {
                         self.write_incomplete = u64::from(res.unsigned_abs()) != self.bytes();
@@ -279,6 +282,13 @@ impl RingOp {
         };
         self.error = redone.err();
         if syncs_later && self.error.is_none() { Step::Written } else { Step::Finished }
+    }
+
+    /// Whether a write that a quota has refused may succeed as a blocking call. btrfs credits freed
+    /// space to a quota at its next commit, and only a blocking write waits for that.
+    fn may_fit_quota(&self) -> bool {
+        // With `Dsync`, or on a network file system, the error could be that of a writeback.
+        self.strategy() != Some(Strategy::Dsync) && copies_on_write(&self.file.file)
     }
 
     fn strategy(&self) -> Option<Strategy> {
