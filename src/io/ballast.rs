@@ -42,6 +42,11 @@ pub(crate) fn owns(name: &str) -> bool {
     name == BALLAST_NAME || name == PROBE_NAME
 }
 
+/// Whether the directory should have a ballast, and has none.
+pub(crate) fn is_missing(storage: &dyn Storage) -> Result<bool> {
+    Ok(storage.ballast_lock().is_some() && held_bytes(storage)? == 0)
+}
+
 /// Completes the ballast. If the disk is too full, takes what is free and fails.
 pub(crate) fn require(storage: &dyn Storage) -> Result<()> {
     let Some(lock) = storage.ballast_lock() else { return Ok(()) };

@@ -363,12 +363,14 @@ fn prepare<F>(
             file.set_bytes(bytes).map_err(made)?;
         }
         let allocate = || {
-            if blocks == Blocks::Reserved && file.reserve(bytes)? {
+            if file.reserve(bytes)? {
                 return Ok(Some(had..bytes));
             }
             fill(&*file, had..bytes, stop).map(|()| None)
         };
-        if had < bytes {
+        if blocks == Blocks::Written {
+            fill(&*file, had..bytes, stop).map_err(made)?;
+        } else if had < bytes {
             never_written = ballast::leaving_slack(storage, bytes - had, allocate).map_err(made)?;
         }
         file.sync().map_err(made)?;

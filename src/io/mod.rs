@@ -20,7 +20,7 @@
 //!    ([`Strategy::syncs_file`]) guarantees the same.
 //! 4. `Ok` for a [`FileOp::Install`] means that the new name is on stable storage.
 //! 5. A write or sync that ran and failed is never retried. A queue may redo a short or interrupted
-//!    write, and a request that never started.
+//!    write, a request that never started, and a non-blocking write that a btrfs quota refused.
 //! 6. Dropping a queue waits for the operations in flight.
 //! 7. An [`Op::Sync`] or an [`Op::File`] runs in the background: writes complete meanwhile.
 //!

@@ -194,21 +194,6 @@ fn log_frees_space(dir: &Path, backend: BackendKind) {
 }
 
 #[test]
-fn a_write_gets_the_space_that_was_just_freed_at_a_quota() {
-    run_case("a_write_gets_the_space_that_was_just_freed_at_a_quota", just_freed, Some(BTRFS));
-}
-
-fn just_freed(dir: &Path, backend: BackendKind) {
-    let dir = &with_quota(dir);
-    let log = Log::builder(dir).backend(backend).inline(false).note_after(None);
-    let log = log.preallocate(Some(Blocks::Reserved)).spare_segments(0).open().unwrap();
-    append(&log, 1);
-    take_free_space(dir);
-    fs::remove_file(dir.with_extension("filler")).unwrap();
-    append(&log, 2);
-}
-
-#[test]
 fn a_log_beyond_its_quota_asks_for_space_and_opens_with_it() {
     run_case("a_log_beyond_its_quota_asks_for_space_and_opens_with_it", beyond, Some(BTRFS));
 }

@@ -1,7 +1,7 @@
 //! Counts a log's files against the byte limit of its retention.
 //!
-//! 1. The limit counts every file of the log, and space for the next spare. A recycled file takes
-//!    that space.
+//! 1. The limit counts every file of the log except the ballast, and space for the next spare. A
+//!    recycled file takes that space.
 //! 2. A quota is renewed under the `state` lock, when every freed file is gone or recycled.
 //! 3. A round of retention takes time in proportion to the number of segments, so a long log frees
 //!    space for a proportional number of spares in each round.
@@ -85,11 +85,12 @@ impl Log {
     /// Under the committer's lock, each file is either sealed or the committer's.
     fn usage(&self, committer: &Committer) -> Usage {
         let segment_bytes = padded(self.backend(), self.options().segment_bytes);
+        let granted = self.shared().queue().supply.granted_bytes();
         let segments = self.shared().segments();
         let sealed: u64 = segments.iter().map(|it| padded(self.backend(), it.bytes)).sum();
         // Segments can be far smaller or larger than `segment_bytes`, so both measures must agree.
         let whole = (segments.len() as u64).min(sealed / segment_bytes);
-        let unsealed: u64 = committer.unsealed_sizes(segment_bytes).sum();
+        let unsealed = granted + committer.unsealed_sizes(segment_bytes).sum::<u64>();
         Usage { used_bytes: sealed + unsealed, ahead_bytes: whole / AHEAD_PART * segment_bytes }
     }
 

@@ -158,6 +158,14 @@ impl Supply {
         }
     }
 
+    /// The size of a spare that has been granted its quota, but has no file yet.
+    pub(crate) fn granted_bytes(&self) -> u64 {
+        match self.state {
+            State::Filling { bytes } => bytes.next_multiple_of(self.config.unit),
+            _ => 0,
+        }
+    }
+
     /// What the emergency files must cover in a log with files of `sizes` and one of `added` bytes.
     pub(crate) fn cover(&self, sizes: &[u64], added: u64) -> Cover {
         Cover::of(self.config.segment_bytes, self.config.unit, sizes.iter().copied().chain([added]))

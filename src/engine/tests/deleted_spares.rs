@@ -23,7 +23,8 @@ fn deleted_spares_are_replaced_on_a_real_disk() {
         let dir = tempfile::tempdir().unwrap();
         let storage = StdStorage::new(dir.path());
         let log = Log::builder(dir.path()).backend(backend).segment_bytes(16_384).open().unwrap();
-        assert_eq!(clean(&storage), 1);
+        let ballasts = usize::from(log.backend().copy_on_write);
+        assert_eq!(clean(&storage), 1 + ballasts);
         for n in 0..16 {
             log.append(record(n)).unwrap();
             clean(&storage);

@@ -21,6 +21,9 @@ impl EmergencyFiles {
             // Copying or restoring a directory can turn zeros into holes, which hold no space.
             let Some(file) = open_existing(storage, name)? else { continue };
             let bytes = file.bytes()?;
+            if ballast::is_missing(storage)? {
+                reallocate(storage, &*file, bytes)?;
+            }
             match (bytes > 0).then(|| file.reserve(bytes)) {
                 Some(Err(error)) if error.is_shortage() => {
                     drop(file);
@@ -95,6 +98,16 @@ impl EmergencyFiles {
             outcome = outcome.and(shortage.map_or(Ok(()), Err));
         }
         outcome
+    }
+}
+
+/// Allocates a file again, if the disk has space to spare. Releases without a ballast made it one
+/// extent of a full segment, all of which btrfs keeps however short the file has become.
+fn reallocate(storage: &dyn Storage, file: &dyn StorageFile, bytes: u64) -> Result<()> {
+    match ballast::leaving_slack(storage, bytes, || file.set_bytes(0)) {
+        Ok(()) if bytes > 0 => grow(storage, file, &mut 0, bytes).map(drop),
+        Err(error) if error.is_shortage() => Ok(()),
+        other => other,
     }
 }
 

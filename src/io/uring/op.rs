@@ -358,6 +358,23 @@ mod tests {
     }
 
     #[test]
+    fn a_write_that_a_quota_refuses_is_redone_only_on_btrfs_and_without_dsync() {
+        let refuse = |file: File, sync| {
+            let file = Arc::new(RingFile::new(file, "segment".into()));
+            RingOp { file, ..op(sync) }.complete(ChainPart::Write, -libc::EDQUOT, true)
+        };
+        let Some(btrfs) = support::subprocess::own_dir() else {
+            assert_eq!(refuse(File::open("/dev/null").unwrap(), None), Step::Finished);
+            let test = "a_write_that_a_quota_refuses_is_redone_only_on_btrfs_and_without_dsync";
+            let make = "truncate -s 120M \"$IMAGE\" && mkfs.btrfs -q \"$IMAGE\"";
+            return support::subprocess::run(test, &tempfile::tempdir().unwrap(), Some(make), &[]);
+        };
+        let file = || tempfile::tempfile_in(&btrfs).unwrap();
+        assert_eq!(refuse(file(), Some(Strategy::LinkedFsync)), Step::Redo);
+        assert_eq!(refuse(file(), Some(Strategy::Dsync)), Step::Finished);
+    }
+
+    #[test]
     fn user_data_comes_apart_as_it_was_put_together() {
         for (key, generation, part) in [
             (0, 0, ChainPart::Write),

@@ -132,11 +132,16 @@ pub fn contents(log: &Log) -> Vec<Vec<u8>> {
     records.into_iter().map(ringwal::Record::into_data).collect()
 }
 
-/// The names of the files in a directory, sorted.
+/// The ballast and its probe, which exist only on a copy-on-write file system.
+const BALLAST_NAMES: [&str; 2] =
+    ["spare-04000000000000000099.tmp", "spare-04000000000000000098.tmp"];
+
+/// The names of the files in a directory, sorted, without the ballast.
 pub fn files(dir: &Path) -> Vec<String> {
     let mut names: Vec<_> = std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .filter(|name| !BALLAST_NAMES.contains(&name.as_str()))
         .collect();
     names.sort();
     names
