@@ -19,7 +19,6 @@ use std::path::PathBuf;
 use crate::error::{Error, Result};
 use crate::filesystem::free_bytes;
 use crate::io::{Access, Storage, StorageFile, remove_if_shared};
-use crate::sync::plain::Mutex;
 
 /// These are names of emergency segments that no log reaches, so earlier releases accept them.
 const BALLAST_NAME: &str = "spare-04000000000000000099.tmp";
@@ -32,10 +31,6 @@ const STEP_BYTES: u64 = 256 << 10;
 
 /// How often a step is tried that another shard or process can get in the way of.
 const ATTEMPTS: usize = 4;
-
-/// Keeps a log's own preallocation from taking the space that was released for another thread.
-#[derive(Debug, Default)]
-pub struct BallastLock(Mutex<()>);
 
 /// Whether the file belongs to this module.
 pub(crate) fn owns(name: &str) -> bool {

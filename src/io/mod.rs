@@ -44,10 +44,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
+use crate::sync::plain::Mutex;
 
 pub use crate::buf::{AlignedBuf, BUF_ALIGN};
 pub use backend::{Backend, BackendKind, QueueOptions, Refusal};
-pub use ballast::BallastLock;
 pub use emergency::{Cover, EmergencyFiles};
 pub use op::{Blocks, Completion, FileId, FileOp, Op, Strategy};
 #[cfg(feature = "datawal")]
@@ -259,6 +259,10 @@ pub(crate) fn bytes_lost(path: PathBuf, evidence: &str) -> Error {
     );
     Error::io("check", path, std::io::Error::other(why))
 }
+
+/// Keeps a log's own preallocation from taking the space that was released for another thread.
+#[derive(Debug, Default)]
+pub struct BallastLock(Mutex<()>);
 
 /// Change notifications for a directory. No change after the watch was created is missed.
 pub trait DirWatch: Send + Sync + fmt::Debug {
