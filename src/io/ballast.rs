@@ -14,7 +14,6 @@
 //! consumers of a directory share the file.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
 
 use crate::error::{Error, Result};
 use crate::filesystem::free_bytes;
@@ -125,9 +124,12 @@ pub(crate) fn retry<T>(storage: &dyn Storage, mut step: impl FnMut() -> Result<T
     result
 }
 
+/// A limit on the size of files does not count, because free space would not help.
 fn is_full<T>(result: &Result<T>) -> bool {
-    let Err(error) = result else { return false };
-    matches!(error.clone().or_no_space(PathBuf::new(), 0), Error::NoSpace { .. })
+    let Err(Error::Io { source, .. } | Error::NoSpace { source, .. }) = result else {
+        return false;
+    };
+    matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
 }
 
 /// Returns whether there was a ballast.
