@@ -24,6 +24,7 @@ declare -A commands=(
     [shipping]="env RINGWAL_SHIPPING_KILLS=$(scaled 500) RINGWAL_SHIPPING_SWAPS=$(scaled 100) ci/test.sh --test cli shipping::"
     [alerts]="scripts/alerts.sh"
     [damage]="scripts/damage-table.sh $([ "$percent" -ge 100 ] || scaled 2000)"
+    [damage-combined]="env RINGWAL_DAMAGE_SEED=$seed RINGWAL_DAMAGE_TRIALS=$(scaled 20000) ci/test.sh --test damage combined -- --nocapture"
     [dashboard]="scripts/dashboard.sh"
     [datawal-import]="env ROUNDS=$(scaled 300) SEED=$seed scripts/datawal-import.sh"
     [datawal-suite]="scripts/datawal-suite.sh"

@@ -5,4 +5,4 @@ set -eu
 cd "$(dirname "$0")/.."
 export RINGWAL_DAMAGE_PLACES="${1:-all}"
 export RINGWAL_DAMAGE_SEED="${RINGWAL_DAMAGE_SEED:-$(date +%s)}"
-exec cargo test --locked --quiet --all-features --test damage -- --nocapture
+exec cargo test --locked --quiet --all-features --test damage nothing_with_a_witness -- --nocapture

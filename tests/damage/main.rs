@@ -19,6 +19,7 @@ use model::Shape;
 use table::Table;
 
 mod check;
+mod combined;
 mod kinds;
 mod making;
 mod model;
@@ -31,10 +32,9 @@ const PLACES: usize = 20;
 
 #[test]
 fn nothing_with_a_witness_is_lost_in_silence_whatever_is_damaged() {
-    let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let seed = number("RINGWAL_DAMAGE_SEED").unwrap_or(1);
+    let seed = number_from_env("RINGWAL_DAMAGE_SEED").unwrap_or(1);
     let all = std::env::var("RINGWAL_DAMAGE_PLACES").is_ok_and(|text| text == "all");
-    let places = number("RINGWAL_DAMAGE_PLACES").map_or(PLACES, |places| places as usize);
+    let places = number_from_env("RINGWAL_DAMAGE_PLACES").map_or(PLACES, |places| places as usize);
     let places = if all { usize::MAX } else { places };
     println!("seed {seed}: RINGWAL_DAMAGE_SEED={seed} cargo test --all-features --test damage");
 
@@ -60,6 +60,10 @@ fn nothing_with_a_witness_is_lost_in_silence_whatever_is_damaged() {
     assert!(broken.is_empty(), "seed {seed}, {} promises broken: {some:#?}", broken.len());
     assert!(table.total(Outcome::Refused) > table.total(Outcome::TornTail), "{table}");
     assert_little_memory();
+}
+
+fn number_from_env(name: &str) -> Option<u64> {
+    std::env::var(name).ok()?.parse().ok()
 }
 
 /// The next kind of damage to the next shape.
@@ -92,7 +96,7 @@ fn run(
     (outcomes, broken)
 }
 
-/// The logs have a few kilobytes, so high memory use means that a damaged length was trusted.
+/// No log has more than a few MiB, so high memory use means that a damaged length was trusted.
 fn assert_little_memory() {
     const PEAK_KIB_MAX: u64 = 256 * 1024;
     let Ok(status) = std::fs::read_to_string("/proc/self/status") else {

@@ -18,6 +18,7 @@ mod outliving;
 mod replay;
 mod retention;
 mod segment_waits;
+mod silent_loss;
 mod spool;
 mod strategy;
 mod tasks;

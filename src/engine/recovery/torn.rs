@@ -62,3 +62,48 @@ pub(super) fn save(storage: &dyn Storage, shard: ShardId, tail: &TornTail) -> Re
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::{SimDisk, StdStorage};
+
+    const SHARD: ShardId = ShardId(7);
+
+    fn create_segment(storage: &dyn Storage, bytes: u64) {
+        let file = storage.open(&segment_filename(SHARD, 1), Access::Create).unwrap();
+        file.write_at(&[1; 4096], 0).unwrap();
+        file.set_bytes(bytes).unwrap();
+    }
+
+    /// Saves a tail, and returns the sizes of all saved files.
+    fn sizes_after(storage: &dyn Storage, time_nanos: u64, bytes: u64) -> Vec<u64> {
+        save(storage, SHARD, &TornTail { segment: 1, bytes: 0..bytes, time_nanos }).unwrap();
+        let names = saved_among(Path::new(""), SHARD, &storage.list().unwrap());
+        let open = |name: &PathBuf| storage.open(name.to_str().unwrap(), Access::Read).unwrap();
+        names.iter().map(|name| open(name).bytes().unwrap()).collect()
+    }
+
+    #[test]
+    fn the_newest_files_are_kept_within_both_limits_and_none_is_saved_twice() {
+        let dir = tempfile::tempdir().unwrap();
+        let storage = StdStorage::new(dir.path());
+        create_segment(&storage, 2 * BYTES_MAX);
+        for time in 1..=10 {
+            sizes_after(&storage, time, time);
+        }
+        assert_eq!(sizes_after(&storage, 10, 10), [3, 4, 5, 6, 7, 8, 9, 10]);
+        assert_eq!(sizes_after(&storage, 11, BYTES_MAX - 19), [9, 10, BYTES_MAX - 19]);
+        assert_eq!(sizes_after(&storage, 0, 2 * BYTES_MAX), [BYTES_MAX]);
+    }
+
+    #[test]
+    fn a_full_disk_is_no_error_and_costs_no_earlier_file() {
+        let disk = SimDisk::new(1);
+        create_segment(&disk, 4096);
+        disk.set_capacity(Some(6000));
+        assert_eq!(sizes_after(&disk, 1, 512), [512]);
+        assert_eq!(sizes_after(&disk, 2, 4096), [512]);
+        assert_eq!(disk.names().len(), 2);
+    }
+}

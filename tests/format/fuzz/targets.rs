@@ -5,10 +5,11 @@
 //! taken: with bit 0 set, checksums are made to hold first, which few mutations achieve.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use ringwal::format::{
-    HEADER_SIZE, Place, RecordHead, State, VERSION, decode, encode_stand_alone, newest,
-    push_record, seal, slot_of, state_file,
+    BatchHeader, HEADER_SIZE, Place, RecordHead, State, VERSION, decode, encode_stand_alone,
+    newest, push_record, seal, slot_of, state_file,
 };
 use ringwal::io::{Access, SimDisk, Storage};
 use ringwal::wal::format::EventRecord;
@@ -111,8 +112,15 @@ pub fn state(input: &[u8]) {
 pub fn segment(input: &[u8]) {
     let Some((_, bytes)) = split(input, |bytes| sign_frames(bytes, 1)) else { return };
     let (expected, next_seq) = plain_scan(&bytes);
-    let state =
-        state_file(&State { generation: 1, adopted: true, ..State::new(LOG_ID, 0, 1) }, None);
+    // After this many cuts, which remove nothing, no salt is newer than the `state`.
+    static STATE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+        let mut state = State { generation: 1, adopted: true, ..State::new(LOG_ID, 0, 1) };
+        for _ in 0..u16::MAX {
+            state.cuts.add(u64::MAX - 1);
+        }
+        state_file(&state, None)
+    });
+    let state = STATE.clone();
     let files = Files::from([("state".to_owned(), state), (SEGMENT.to_owned(), bytes.clone())]);
     let report = Log::builder("sim").verify_sim(&disk_of(&files));
     match open(&files, RecoveryPolicy::Strict) {
@@ -125,7 +133,9 @@ pub fn segment(input: &[u8]) {
             assert_eq!(found.first_seq.get(), next_seq, "{found}");
             assert_eq!(report.expect("damage is in the report").corruption, Some(found));
             let later = valid_batches(&bytes).into_iter().any(|first_seq| first_seq >= next_seq);
-            assert!(later || bytes.is_empty(), "damage without a witness");
+            let mut headers = (0..bytes.len()).flat_map(|at| BatchHeader::parse(&bytes[at..]));
+            let is_stated = headers.any(|(header, _)| header.durable_seq >= next_seq);
+            assert!(later || is_stated || bytes.is_empty(), "damage without a witness");
         }
         Err(Error::UnsupportedVersion { version, .. }) => assert!(version != VERSION),
         Err(error) => panic!("{error}"),

@@ -312,12 +312,14 @@ impl Salvage {
 
     /// The last record that a segment name or `state` proves to have been durable.
     fn proven_seq(&self, damage: &Corruption, files: &[(u64, String)], runs: &[Run]) -> u64 {
-        // A file that has only batches of other segments is misnamed, so its name proves nothing.
         let found: BTreeSet<(&str, u64)> =
             runs.iter().map(|run| (run.name.as_str(), run.segment)).collect();
+        let has_file = |segment: u64| files.binary_search_by_key(&segment, |it| it.0).is_ok();
+        // The name of a renamed file proves nothing. But batches of a segment that still has its
+        // file may be stale blocks in a later segment, so such a name counts, as in recovery.
         let is_own = |(first, name): &&(u64, String)| {
             let mut of_file = found.range((name.as_str(), 0)..=(name.as_str(), u64::MAX));
-            found.contains(&(name.as_str(), *first)) || of_file.next().is_none()
+            found.contains(&(name.as_str(), *first)) || of_file.all(|it| has_file(it.1))
         };
         let names = files.iter().filter(is_own);
         let named = names.map(|(first, _)| first - 1).max().unwrap_or(0);

@@ -105,3 +105,38 @@ fn what_is_left_of_a_log_after_a_loss_has_a_witness() {
     let damage = corruption(&memory, RecoveryPolicy::Strict, "R-C4");
     assert_eq!((damage.first_seq.get(), damage.last_seq.get()), (3, 3));
 }
+
+#[test]
+fn a_state_from_the_middle_of_a_cut_removes_no_segment_from_after_it_s_9() {
+    let cutting = |state: &mut State| {
+        cut_at(&[5], 5)(state);
+        state.cutting = true;
+    };
+    let first = (1, begun(1, 0).batch(5).bytes);
+    let crashed = log(cutting, &[first.clone(), (6, begun(6, 0).batch(3).bytes)]);
+    assert_eq!(repair(&crashed).next_seq, Seq::new(6));
+    let restored = log(cutting, &[first, (6, begun(6, 1).batch(3).bytes)]);
+    assert_eq!(strict_corruption(&restored, "S-9").0, CorruptionKind::OlderState);
+}
+
+#[test]
+fn a_state_that_replaces_a_lost_one_is_not_taken_for_an_older_one() {
+    let segments = [(1, begun(1, 0).batch(5).bytes), (6, begun(6, 3).batch(3).bytes)];
+    let lost = log(no_state, &segments);
+    lost.remove("state").unwrap();
+    tolerate(&lost);
+    let of_an_earlier_release = log(known_to(8), &segments);
+    for memory in [lost, of_an_earlier_release] {
+        assert_eq!(repair(&memory).state.unwrap().current().cuts.count(), 3);
+        is_settled(&memory, 9);
+    }
+}
+
+#[test]
+fn batches_that_the_next_segment_replaces_without_a_cut_are_saved() {
+    let first = begun(1, 0).batch(2).batch(2).batch(2).bytes;
+    let memory = log(no_state, &[(1, first.clone()), (3, begun(3, 0).batch(1).bytes)]);
+    let saved = &repair(&memory).report.torn_tails[0];
+    let saved = memory.get(saved.file_name().unwrap().to_str().unwrap()).unwrap();
+    assert_eq!(saved, first[UNIT as usize..]);
+}
