@@ -127,6 +127,15 @@ impl CutHistory {
             || salt.wrapping_sub(cut.count) % CUT_COUNT_MODULUS <= span
     }
 
+    /// The cut count in the salt of a live segment, if a cut before the segment tells it.
+    pub(crate) fn count_in_salt(&self, segment: u64) -> Option<u16> {
+        if segment < self.v1_before {
+            return None;
+        }
+        // A later cut before the segment would have removed it, so it was created after this one.
+        self.cuts.iter().rfind(|cut| cut.seq < segment).map(|cut| cut.count as u16)
+    }
+
     /// Whether a segment whose salt has this cut count was created after a cut that the history
     /// lacks, or after the end of the newest cut although that `is_pending`.
     pub(crate) fn lacks(&self, segment: u64, count: u16, is_pending: bool) -> bool {

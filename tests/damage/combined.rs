@@ -17,13 +17,16 @@ mod writers;
 const TRIALS: u64 = 480;
 const TRIALS_PER_LOG: u64 = 10;
 
+/// Logs in which a tail once returned records that a cut had removed.
+const FOUND: [u64; 3] = [84, 100, 228];
+
 #[test]
 fn several_faults_at_once_take_no_record_that_the_guarantee_covers() {
     let first_seed = number_from_env("RINGWAL_DAMAGE_SEED").unwrap_or(1);
     let logs = number_from_env("RINGWAL_DAMAGE_TRIALS").unwrap_or(TRIALS).div_ceil(TRIALS_PER_LOG);
     let mut counts = BTreeMap::new();
     let mut broken = Vec::new();
-    for seed in first_seed..first_seed + logs {
+    for seed in (first_seed..first_seed + logs).chain(FOUND) {
         let original = original::Original::write(seed);
         for trial in 0..TRIALS_PER_LOG {
             let (files, faults) = faults::apply(&original, &mut Rng::of_step(seed, trial));
@@ -36,7 +39,7 @@ fn several_faults_at_once_take_no_record_that_the_guarantee_covers() {
             }
         }
     }
-    println!("{logs} logs: {counts:?}");
+    println!("outcomes: {counts:?}");
     assert!(broken.is_empty(), "{} trials failed:\n{}", broken.len(), broken.join("\n"));
     if logs * TRIALS_PER_LOG >= TRIALS {
         assert_eq!(counts.len(), 4, "the trials reach every outcome");

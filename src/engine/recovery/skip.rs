@@ -87,8 +87,6 @@ pub(super) fn unread(
     if bytes == 0 || has_gap || first_seq < state.first_seq {
         return Ok(None);
     }
-    // A later cut before the segment would have removed it, so it was created after this one.
-    let cut = state.cuts.iter().take_while(|cut| cut.seq < first_seq).last();
     let is_v1 = first_seq < state.cuts.v1_before();
     Ok(Some(SegmentInfo {
         first_seq: Seq::new(first_seq),
@@ -96,6 +94,6 @@ pub(super) fn unread(
         bytes,
         payload_bytes: None,
         name: name.to_owned(),
-        cuts: if is_v1 { Some(0) } else { cut.map(|cut| cut.count as u16) },
+        cuts: if is_v1 { Some(0) } else { state.cuts.count_in_salt(first_seq) },
     }))
 }

@@ -8,12 +8,13 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ringwal::format::BatchHeader;
 use ringwal::{Error, Recovery, SimDisk, TailFrom};
 
 use super::original::{Frame, Original, state_of};
 use super::writers::Writer;
 use crate::check::{Check, Records, builder, disk_of, ensure, is_unchanged, read};
-use crate::model::{Files, HEADER, segment_number};
+use crate::model::{Files, HEADER, segment_name, segment_number};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Outcome {
@@ -81,8 +82,12 @@ impl Trial<'_> {
 
     /// The last record that anything in the damaged files proves to have been durable.
     fn proven_seq(&self) -> u64 {
-        let last_segment = self.files.keys().filter_map(|name| segment_number(name)).max();
-        let mut proven = last_segment.unwrap_or(1) - 1;
+        self.proven_with(self.files.keys())
+    }
+
+    /// The same, if of the files' names only these count.
+    fn proven_with<'n>(&self, names: impl Iterator<Item = &'n String>) -> u64 {
+        let mut proven = names.filter_map(|name| segment_number(name)).max().unwrap_or(1) - 1;
         // After a further cut, the watermark is about other records.
         if self.knows_cuts() {
             proven = proven.max(state_of(self.files).unwrap().last_seq);
@@ -143,13 +148,21 @@ impl Trial<'_> {
         }
     }
 
+    /// Whether stale blocks make a file look like another segment that was renamed or copied.
+    /// Salvage reports the damage then, but cannot tell where the log ended.
+    fn looks_misnamed(&self, name: &str) -> bool {
+        let Ok((header, _)) = BatchHeader::parse(&self.files[name]) else { return false };
+        let other = segment_name(header.first_seq);
+        other != name && self.files.get(&other).is_none_or(|it| it.len() == self.files[name].len())
+    }
+
     /// Salvage saves every proven record whose batch is intact, and lists the others.
     fn check_salvage(&self, disk: &SimDisk) -> Check<()> {
         let found = builder().salvage_sim(disk).map_err(|error| format!("salvage: {error}"))?;
         if found.is_state_lost {
             return ensure(state_of(self.files).is_none(), || "salvage lacks state".to_owned());
         }
-        let proven = self.proven_seq();
+        let proven = self.proven_with(self.files.keys().filter(|it| !self.looks_misnamed(it)));
         for frame in self.original.frames.iter().filter(|it| it.header.first_seq <= proven) {
             let seq = frame.header.first_seq.into();
             let is_saved = found.islands.iter().any(|it| it.first_seq <= seq && seq <= it.last_seq);

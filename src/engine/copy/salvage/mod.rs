@@ -23,7 +23,6 @@ mod survey;
 mod truncate;
 mod write;
 
-use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -37,7 +36,7 @@ use crate::engine::recovery::snapshot::{DirSnapshot, look_again};
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, known};
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::format::{CutHistory, State};
-use crate::io::{StdStorage, Storage};
+use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
 use crate::segment::name::{segment_filename, segments_among};
 use crate::segment::reader::Origin;
@@ -295,7 +294,8 @@ impl Salvage {
                 found.or(files.first().map(|(first, _)| *first)).unwrap_or(1)
             }
         };
-        let proven_seq = self.proven_seq(damage, &files, &runs).max(durable_seq);
+        let proven_seq =
+            self.proven_seq(damage).max(self.named_seq(&files, &runs)?).max(durable_seq);
         let mut bounds = Bounds { first_seq, cuts, proven_seq };
         let damaged = survey.damaged_batches(&Plan::of(runs.clone(), &bounds))?;
         for batch in &damaged {
@@ -310,19 +310,28 @@ impl Salvage {
         Ok(plan)
     }
 
-    /// The last record that a segment name or `state` proves to have been durable.
-    fn proven_seq(&self, damage: &Corruption, files: &[(u64, String)], runs: &[Run]) -> u64 {
-        let found: BTreeSet<(&str, u64)> =
-            runs.iter().map(|run| (run.name.as_str(), run.segment)).collect();
-        let has_file = |segment: u64| files.binary_search_by_key(&segment, |it| it.0).is_ok();
-        // The name of a renamed file proves nothing. But batches of a segment that still has its
-        // file may be stale blocks in a later segment, so such a name counts, as in recovery.
-        let is_own = |(first, name): &&(u64, String)| {
-            let mut of_file = found.range((name.as_str(), 0)..=(name.as_str(), u64::MAX));
-            found.contains(&(name.as_str(), *first)) || of_file.all(|it| has_file(it.1))
-        };
-        let names = files.iter().filter(is_own);
-        let named = names.map(|(first, _)| first - 1).max().unwrap_or(0);
+    /// The last record that the name of a later segment proves to have been durable.
+    fn named_seq(&self, files: &[(u64, String)], runs: &[Run]) -> Result<u64> {
+        let bytes_of = |name: &str| self.storage.open(name, Access::Read)?.bytes();
+        for (first, name) in files.iter().rev() {
+            let of_file = || runs.iter().filter(|run| run.name == *name);
+            let Some(opening) = of_file().find(|run| run.offset == 0) else { return Ok(first - 1) };
+            if of_file().any(|run| run.segment == *first) {
+                return Ok(first - 1);
+            }
+            // The file begins like another segment. If it is that segment under a wrong name, or a
+            // copy of it, its name proves nothing. Otherwise it is a real one with stale blocks.
+            if let Some((_, other)) = files.iter().find(|(first, _)| *first == opening.segment)
+                && bytes_of(other)? != bytes_of(name)?
+            {
+                return Ok(first - 1);
+            }
+        }
+        Ok(0)
+    }
+
+    /// The last record that `state` or the damage itself proves to have been durable.
+    fn proven_seq(&self, damage: &Corruption) -> u64 {
         let noted = self.state.as_ref().map_or(0, |state| {
             state.last_seq.max(state.checkpoint.as_ref().map_or(0, |last| last.seq))
         });
@@ -331,7 +340,7 @@ impl Salvage {
             && damage.kind != CorruptionKind::StateUnreadable
             && self.state.is_some();
         let seen = if is_seen { damage.first_seq.get() } else { 0 };
-        named.max(noted).max(seen)
+        noted.max(seen)
     }
 
     /// The log that most of the files' first headers name, unless one of them has this log's tag.

@@ -281,14 +281,18 @@ impl Proof {
         if let (true, Some(cut)) = (state.cutting, state.cuts.newest()) {
             named.retain(|(first_seq, _)| *first_seq <= cut);
         }
-        let next = |index: usize| named.get(index + 1).map(|(next, _)| next - 1);
+        // If the segment after a cut is missing, the next name alone would revive the cut records.
+        let end = |index: usize| {
+            let before_next = named.get(index + 1).map(|(next, _)| next - 1);
+            before_next.into_iter().chain(state.cuts.end_of(named[index].0)).min()
+        };
         let segment = |(index, (first_seq, name)): (usize, &(u64, String))| SegmentInfo {
             first_seq: Seq::new(*first_seq),
-            last_seq: Seq::new(next(index).or(state.cuts.end_of(*first_seq)).unwrap_or(0)),
+            last_seq: Seq::new(end(index).unwrap_or(0)),
             bytes: 0,
             payload_bytes: None,
             name: name.clone(),
-            cuts: None,
+            cuts: state.cuts.count_in_salt(*first_seq),
         };
         let segments: Arc<[SegmentInfo]> = named.iter().enumerate().map(segment).collect();
         self.find_conflict(&segments)?;
