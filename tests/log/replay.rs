@@ -299,8 +299,10 @@ fn opening_and_reading_take_each_byte_of_a_segment_once_each() {
         let read = || names.iter().map(|name| disk.bytes_read(name)).sum::<u64>();
         let segments: Vec<_> = names.iter().map(|name| disk.content(name).unwrap().len()).collect();
         let total = segments.iter().sum::<usize>() as u64;
-        assert_eq!(read(), total, "{segments:?}");
+        // One header is read in advance, to compare the last segment with `state`.
+        let header = ringwal::format::HEADER_SIZE as u64;
+        assert_eq!(read(), total + header, "{segments:?}");
         let records: Vec<_> = log.reader().unwrap().map(Result::unwrap).collect();
-        assert_eq!((records.len(), read()), (usize::from(batches) * 100, 2 * total));
+        assert_eq!((records.len(), read()), (usize::from(batches) * 100, 2 * total + header));
     }
 }

@@ -87,8 +87,9 @@ pub struct ArchiverStatus {
     pub gaps: u64,
     /// The error of the upload that is being retried.
     pub failure: Option<Error>,
-    /// Whether the log is a replica that leaves the archive to another machine until it is promoted.
-    /// `archived_seq` and `timeline` are then those from when the wait began, and the lag is 0.
+    /// Whether the log is a replica that leaves the archive to another machine until it is
+    /// promoted. `archived_seq` and `timeline` are then those from when the wait began, and the lag
+    /// is 0.
     pub is_waiting: bool,
     /// Why the archiver has stopped for good.
     pub stopped: Option<Error>,
@@ -443,7 +444,8 @@ impl Uploads<'_> {
         let mut pause = BACKOFF.0;
         let bytes = loop {
             let error = match self.writer.upload().await {
-                // An operator can grant a permission or free memory while the service keeps running.
+                // An operator can grant a permission or free memory while the service keeps
+                // running.
                 Err(error @ (Error::Store { .. } | Error::Memory { .. })) => error,
                 uploaded => break uploaded?,
             };

@@ -112,8 +112,8 @@ pub(crate) fn move_up(dir: &Path) -> Result<()> {
     let moved = (|| {
         let names = fs::read_dir(&inner)?.map(|entry| Ok(entry?.file_name()));
         let mut names = names.collect::<io::Result<Vec<_>>>()?;
-        // These renames are not one atomic step. But `state` names the first and the last record, so
-        // once it is there, the log refuses to open until all segments are.
+        // These renames are not one atomic step. But `state` names the first and the last record,
+        // so once it is there, the log refuses to open until all segments are.
         names.sort_by_key(|name| !name.to_string_lossy().ends_with("state"));
         for (at, name) in names.iter().enumerate() {
             fs::rename(inner.join(name), dir.join(name))?;

@@ -65,8 +65,8 @@ pub(crate) fn require_process(id: u32) -> Result<()> {
 }
 
 impl Error {
-    /// Whether the store failed for a passing reason, so that the same call may succeed later. Wrong
-    /// credentials or a missing bucket are not such a reason.
+    /// Whether the store failed for a passing reason, so that the same call may succeed later.
+    /// Wrong credentials or a missing bucket are not such a reason.
     pub fn is_transient(&self) -> bool {
         matches!(self, Error::Store { cause, .. } if !classify(cause).0)
     }
@@ -94,8 +94,8 @@ impl Error {
         )
     }
 
-    /// Whether the cause can go away while an archiver runs: any failure of the store, or a shortage
-    /// of memory, disk space or descriptors.
+    /// Whether the cause can go away while an archiver runs: any failure of the store, or a
+    /// shortage of memory, disk space or descriptors.
     pub(crate) fn may_pass(&self) -> bool {
         match self {
             Error::Store { .. } | Error::Memory { .. } => true,

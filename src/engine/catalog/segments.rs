@@ -61,10 +61,12 @@ impl Segments {
         }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    /// The first record of the oldest segment that begins after `seq`.
+    pub(crate) fn start_after(&self, seq: Seq) -> Option<Seq> {
+        let find = |all: &[SegmentInfo]| all.iter().map(|it| it.first_seq).find(|it| *it > seq);
         match self {
-            Segments::Fixed(segments, _) => segments.is_empty(),
-            Segments::Live(shared) => shared.segments().is_empty(),
+            Segments::Fixed(segments, _) => find(segments),
+            Segments::Live(shared) => find(&shared.segments()),
         }
     }
 

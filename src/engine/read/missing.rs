@@ -45,17 +45,20 @@ impl Reader {
         Error::Corrupt(Corruption::new(path, offset, (first, until), kind, witness))
     }
 
-    /// The error when no segment has the next record: it was truncated, or the oldest segments are
-    /// missing.
+    /// The error when no segment has the next record: it was truncated, or the oldest segments or
+    /// those after a cut are missing.
     pub(super) fn no_segment(&self) -> Result<Error> {
         // Read before the truncation check, so that a record that passes it is live in this state.
         let state = self.segments.state();
         let is_truncated = self.truncated_elsewhere()?.is_some();
         let Some(state) = state.filter(|_| !is_truncated) else { return Ok(self.truncated()) };
-        let first = Seq::new(state.first_seq);
-        let (last, witness) = match self.segments.is_empty() {
-            true => (self.end, witness_of(&state, first)),
-            false => (self.segments.first_seq().prev(), Witness::LaterSegment),
+        let first = match self.segments.find(self.next) {
+            Some((_, last_seq)) => last_seq.next(),
+            None => Seq::new(state.first_seq),
+        };
+        let (last, witness) = match self.segments.start_after(self.next) {
+            Some(later) => (later.prev(), Witness::LaterSegment),
+            None => (self.end, witness_of(&state, first)),
         };
         let kind = CorruptionKind::SegmentMissing;
         Ok(Error::Corrupt(Corruption::new(self.dir(), 0, (first, last), kind, witness)))

@@ -336,7 +336,7 @@ impl Reader {
         };
         let first_seq = segment.first_seq;
         if last_seq < self.next {
-            return Err(self.truncated());
+            return Err(self.no_segment()?);
         }
         let file = match self.files.get(&segment, || self.check_live(first_seq).is_ok()) {
             Ok(file) => file,

@@ -140,7 +140,8 @@ impl Trial<'_> {
             Ok(())
         });
         match (followed, self.first_missing(&shown)?) {
-            (Err(error), _) => ensure(!self.is_harmless(), || format!("tail: {error}")),
+            (Err(Error::Corrupt(_)), _) if !self.is_harmless() => Ok(()),
+            (Err(error), _) => Err(format!("tail: {error}")),
             (Ok(()), Some(missing)) if missing <= self.proven_seq() => {
                 Err(format!("a tail stops before {missing} without an error"))
             }

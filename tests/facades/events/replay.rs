@@ -281,7 +281,10 @@ mod reads {
                 let disk = disk.fork();
                 let (replayed, segments) = read_by_opening(&disk, window);
                 assert_eq!(replayed, (batches - 1) * batch);
-                assert!(segments.iter().all(|(bytes, read)| bytes == read), "{segments:?}");
+                let (last, before) = segments.split_last().unwrap();
+                assert!(before.iter().all(|(bytes, read)| bytes == read), "{segments:?}");
+                // One header is read in advance, to compare the last segment with `state`.
+                assert_eq!(last.1, last.0 + 64);
             }
         }
     }
