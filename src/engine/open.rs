@@ -422,9 +422,14 @@ fn lock_and_recover(
         index_batch(&sparse_index, &mut sampler, &batch);
         replay::emit(&mut **replay.borrow_mut(), &batch, &history.borrow().time)
     };
-    let Recovered { state, segments, next_seq, report, .. } =
+    let Recovered { state, segments, next_seq, mut report, .. } =
         recovery::recover_showing(storage, how, on_state, on_batch)?;
     let Some(mut state) = state else { return Err(Error::Closed) };
+    if let Some(limit) = options.retention.bytes
+        && !report.torn_tails.is_empty()
+    {
+        report.torn_tails = recovery::torn::fit_limit(storage, shard, limit)?;
+    }
     // Every open begins an epoch. The files may be a copy or a snapshot, which the log cannot see,
     // and then the original goes on with other records under the same numbers.
     let reason = if report.tolerated.is_some() { EpochReason::Damage } else { EpochReason::Open };

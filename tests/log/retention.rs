@@ -103,3 +103,16 @@ fn a_limit_that_cannot_be_honoured_is_refused_before_the_log_is_created() {
     }
     assert!(support::files(parent.path()).is_empty());
 }
+
+#[test]
+fn saved_tails_leave_most_of_the_byte_limit_to_the_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let retention = Retention::new().bytes(LIMIT).refuse_when_full(true);
+    drop(open(dir.path(), retention));
+    let path = |time: u64| dir.path().join(format!("torn-{time:020}-{:020}.bin", 1));
+    std::fs::write(path(1), vec![1; LIMIT as usize]).unwrap();
+    std::fs::write(path(2), [1; 4096]).unwrap();
+    let log = open(dir.path(), retention);
+    assert_eq!(log.recovery().torn_tails, [path(2)]);
+    log.append("there is space").unwrap();
+}

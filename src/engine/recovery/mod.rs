@@ -40,7 +40,7 @@ pub(crate) mod snapshot;
 mod table;
 #[cfg(test)]
 mod tests;
-mod torn;
+pub(crate) mod torn;
 
 pub use lost::Loss;
 pub use report::{Recovery, RecoveryPolicy, Verdict};

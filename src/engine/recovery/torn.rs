@@ -20,6 +20,8 @@ use crate::shard::ShardId;
 /// The limits for all files of a shard together. The size is that of two default segments.
 const FILES_MAX: usize = 8;
 const BYTES_MAX: u64 = 64 << 20;
+/// They take at most this part of the byte limit of a retention.
+const LIMIT_PART: u64 = 16;
 
 /// Bytes at the end of a segment that contain batches of the log.
 #[derive(Debug)]
@@ -42,9 +44,9 @@ pub(super) fn saved_among(dir: &Path, shard: ShardId, names: &[String]) -> Vec<P
 pub(super) fn save(storage: &dyn Storage, shard: ShardId, tail: &TornTail) -> Result<()> {
     let name = torn_name(shard, tail.time_nanos, tail.segment);
     let mut names = storage.list()?;
-    let mut total_bytes = (tail.bytes.end - tail.bytes.start).min(BYTES_MAX);
+    let new_bytes = (tail.bytes.end - tail.bytes.start).min(BYTES_MAX);
     if !names.contains(&name) {
-        let bytes = tail.bytes.start..tail.bytes.start + total_bytes;
+        let bytes = tail.bytes.start..tail.bytes.start + new_bytes;
         let source = (segment_filename(shard, tail.segment), bytes);
         match lost::create(storage, shard, &name, Some(&source)) {
             Err(Error::NoSpace { .. }) => return Ok(()),
@@ -53,11 +55,30 @@ pub(super) fn save(storage: &dyn Storage, shard: ShardId, tail: &TornTail) -> Re
     }
     // The new file stays even if the clock has stepped back, and makes it look like the oldest.
     names.retain(|other| is_torn(shard, other) && *other != name);
+    keep_newest(storage, names, FILES_MAX - 1, BYTES_MAX - new_bytes)
+}
+
+/// Removes the oldest files of a log with a byte limit, and returns the others. They count towards
+/// that limit, so a few ordinary crashes could otherwise leave no space for records.
+pub(crate) fn fit_limit(storage: &dyn Storage, shard: ShardId, limit: u64) -> Result<Vec<PathBuf>> {
+    let mut names = storage.list()?;
+    names.retain(|name| is_torn(shard, name));
+    keep_newest(storage, names, FILES_MAX, limit / LIMIT_PART)?;
+    Ok(saved_among(storage.dir(), shard, &storage.list()?))
+}
+
+fn keep_newest(
+    storage: &dyn Storage,
+    mut names: Vec<String>,
+    files_max: usize,
+    bytes_max: u64,
+) -> Result<()> {
     names.sort_unstable();
-    for (index, older) in names.iter().rev().enumerate() {
-        total_bytes = total_bytes.saturating_add(storage.open(older, Access::Read)?.bytes()?);
-        if index + 1 >= FILES_MAX || total_bytes > BYTES_MAX {
-            storage.remove(older)?;
+    let mut total_bytes: u64 = 0;
+    for (index, name) in names.iter().rev().enumerate() {
+        total_bytes = total_bytes.saturating_add(storage.open(name, Access::Read)?.bytes()?);
+        if index >= files_max || total_bytes > bytes_max {
+            storage.remove(name)?;
         }
     }
     Ok(())
