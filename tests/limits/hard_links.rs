@@ -11,10 +11,19 @@ fn without_space_for_a_copy_a_linked_file_stays_unchanged_and_the_log_goes_on() 
 fn no_space_for_a_copy(dir: &Path, backend: BackendKind) {
     append(&builder(dir, backend).open().unwrap(), 10);
     let copy = dir.with_extension("copy");
-    assert!(Command::new("cp").arg("-al").args([dir, &copy]).status().unwrap().success());
+    let link = || Command::new("cp").arg("-al").args([dir, &copy]).status().unwrap().success();
+    assert!(link());
+    let filler = fill(dir);
+    // An open could not record its epoch, and must not give up the history instead.
+    assert!(matches!(builder(dir, backend).open(), Err(Error::NoSpace { .. })));
+    std::fs::remove_dir_all(&copy).unwrap();
+    let log = builder(dir, backend).open().unwrap();
+    assert_eq!(log.consumers().history().unwrap().epochs().len(), 2);
+
+    make_room(&filler);
+    assert!(link());
     let before = support::snapshot(&copy);
     let filler = fill(dir);
-    let log = builder(dir, backend).open().unwrap();
     let cut = Seq::new(7);
     for refused in [log.checkpoint(Seq::FIRST, ""), log.truncate_after(cut)] {
         let error = refused.unwrap_err();

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::thread;
 use std::time::Duration;
 
 use ringwal::format::{Place, decode, newest};
@@ -85,11 +84,13 @@ fn a_log_and_a_replica_that_never_pause_notice_missing_segments() {
     replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
     repeat_while(|| {
         log.append("busy").unwrap();
-        if let Some(batches) = feed.next(Duration::ZERO).unwrap().batches {
-            replica.append(&batches).unwrap();
+        // The second call finds nothing, and its wait keeps the number of syncs low.
+        for _ in 0..2 {
+            if let Some(batches) = feed.next(Duration::from_millis(50)).unwrap().batches {
+                replica.append(&batches).unwrap();
+            }
         }
         replica.sync().unwrap();
-        thread::sleep(Duration::from_millis(50));
         stored_seq(leader.path()) == 0 || stored_seq(standby.path()) == 0
     });
     for dir in [&leader, &standby] {

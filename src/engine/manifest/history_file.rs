@@ -4,8 +4,10 @@
 //!    other slot before `state` names it, so an epoch and its cause take effect in one write.
 //! 2. If `state` names no slot, the history is empty, and the next epoch begins a new one. That
 //!    covers a missing or damaged file, and a writer from before histories, which clears the name.
-//! 3. A history that cannot be written is given up. It must never prevent a log from opening, and
-//!    must never claim the records of a writer that it does not list.
+//! 3. A history that cannot be written is given up, so that a full log can be opened and truncated.
+//!    It must never claim the records of a writer that it does not list.
+//! 4. The exception is a lack of space for the copy of a hard-linked file, which is an error.
+//!    Truncating linked segments would free no space, so giving the history up would gain nothing.
 
 use crate::clock::Clock;
 use crate::engine::manifest::state_file::StateFile;
@@ -13,7 +15,7 @@ use crate::error::{Error, Result};
 use crate::format::{Epoch, EpochReason, History, LogTime, State};
 use crate::io::{Access, Storage, StorageFile};
 use crate::random::random_bytes;
-use crate::segment::name::{history_name, replaced_history_name};
+use crate::segment::name::{history_name, replaced_history_name, state_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -62,13 +64,19 @@ pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
 }
 
 /// Makes `history` durable, and names it in `state`, which the caller must then write. If the file
-/// cannot be written, `state` names no history: invariant 3. Fails as [`load`] does.
+/// cannot be written, `state` names no history: invariant 3. Fails as [`load`] does, and by
+/// invariant 4.
 pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
     let is_new = history.id() != 0 && history.id() != state.epoch();
     let written = if is_new { write(storage, state, history) } else { Ok(()) };
     let epoch = match written.map_err(|error| error.or_no_space(storage.dir().into(), 0)) {
         Ok(()) => history.id(),
         Err(error) if error.is_shortage() => return Err(error),
+        Err(error @ Error::NoSpace { .. })
+            if storage.is_shared(&history_name(ShardId(state.shard))) =>
+        {
+            return Err(error);
+        }
         Err(_) => 0,
     };
     state.set_epoch(epoch);
@@ -173,7 +181,8 @@ pub(crate) fn begin(
         }
         // Even if it is unchanged: that tells a disk that has failed from a file that is bad.
         match file.write(state.clone()).and_then(|()| file.settle()) {
-            Err(Error::NoSpace { .. }) => {}
+            Err(Error::NoSpace { .. }) if !storage.is_shared(&state_name(ShardId(state.shard))) => {
+            }
             written => return written,
         }
     }

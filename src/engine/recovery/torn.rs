@@ -55,7 +55,8 @@ pub(super) fn save(storage: &dyn Storage, shard: ShardId, tail: &TornTail) -> Re
     }
     // The new file stays even if the clock has stepped back, and makes it look like the oldest.
     names.retain(|other| is_torn(shard, other) && *other != name);
-    keep_newest(storage, names, FILES_MAX - 1, BYTES_MAX - new_bytes)
+    keep_newest(storage, names, FILES_MAX - 1, BYTES_MAX - new_bytes);
+    Ok(())
 }
 
 /// Removes the oldest files of a log with a byte limit, and returns the others. They count towards
@@ -63,25 +64,23 @@ pub(super) fn save(storage: &dyn Storage, shard: ShardId, tail: &TornTail) -> Re
 pub(crate) fn fit_limit(storage: &dyn Storage, shard: ShardId, limit: u64) -> Result<Vec<PathBuf>> {
     let mut names = storage.list()?;
     names.retain(|name| is_torn(shard, name));
-    keep_newest(storage, names, FILES_MAX, limit / LIMIT_PART)?;
+    keep_newest(storage, names, FILES_MAX, limit / LIMIT_PART);
     Ok(saved_among(storage.dir(), shard, &storage.list()?))
 }
 
-fn keep_newest(
-    storage: &dyn Storage,
-    mut names: Vec<String>,
-    files_max: usize,
-    bytes_max: u64,
-) -> Result<()> {
+fn keep_newest(storage: &dyn Storage, mut names: Vec<String>, files_max: usize, bytes_max: u64) {
     names.sort_unstable();
     let mut total_bytes: u64 = 0;
     for (index, name) in names.iter().rev().enumerate() {
-        total_bytes = total_bytes.saturating_add(storage.open(name, Access::Read)?.bytes()?);
+        // An operator may have moved or protected the file, which must not keep the log closed.
+        let Ok(file_bytes) = storage.open(name, Access::Read).and_then(|file| file.bytes()) else {
+            continue;
+        };
+        total_bytes = total_bytes.saturating_add(file_bytes);
         if index >= files_max || total_bytes > bytes_max {
-            storage.remove(name)?;
+            let _removed = storage.remove(name);
         }
     }
-    Ok(())
 }
 
 #[cfg(test)]
@@ -116,6 +115,10 @@ mod tests {
         assert_eq!(sizes_after(&storage, 10, 10), [3, 4, 5, 6, 7, 8, 9, 10]);
         assert_eq!(sizes_after(&storage, 11, BYTES_MAX - 19), [9, 10, BYTES_MAX - 19]);
         assert_eq!(sizes_after(&storage, 0, 2 * BYTES_MAX), [BYTES_MAX]);
+
+        std::fs::create_dir(dir.path().join(torn_name(SHARD, 12, 1))).unwrap();
+        let tail = TornTail { segment: 1, bytes: 0..1, time_nanos: 13 };
+        assert!(save(&storage, SHARD, &tail).is_ok(), "a file that does not open is left alone");
     }
 
     #[test]

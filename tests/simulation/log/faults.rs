@@ -208,6 +208,7 @@ impl World {
         let log = builder.open_sim(&self.disk).map_err(|error| format!("afterwards: {error}"))?;
         let ended = self.model.check_reopened(&log, self.killed && !self.unclean)?;
         ensure!(ended.is_none(), "afterwards: {ended:?}");
+        let saved = log.recovery().torn_tails.clone();
         log.append("it goes on").map_err(|error| format!("afterwards: {error}"))?;
         log.close().map_err(|error| format!("afterwards: {error}"))?;
         drop(log);
@@ -215,7 +216,8 @@ impl World {
         // A torn `history` cannot be told from a user's file of that name, so it is moved aside.
         let fixed = ["state", "history", "history.replaced", "lock"];
         let ours = |name: &String| fixed.contains(&name.as_str()) || name.ends_with(".seg");
-        let left: Vec<_> = self.disk.names().into_iter().filter(|name| !ours(name)).collect();
+        let mut left = self.disk.names();
+        left.retain(|name| !ours(name) && !saved.iter().any(|path| path.ends_with(name)));
         ensure!(left.is_empty(), "left behind: {left:?}");
         Ok(())
     }
