@@ -358,6 +358,7 @@ mod tests {
     }
 
     #[test]
+    #[cfg(not(ringwal_model))]
     fn a_write_that_a_quota_refuses_is_redone_only_on_btrfs_and_without_dsync() {
         let refuse = |file: File, sync| {
             let file = Arc::new(RingFile::new(file, "segment".into()));
