@@ -17,8 +17,9 @@ mod writers;
 const TRIALS: u64 = 480;
 const TRIALS_PER_LOG: u64 = 10;
 
-/// Logs in which a tail once returned records that a cut had removed.
-const FOUND: [u64; 3] = [84, 100, 228];
+/// Logs in which a tail once returned records that a cut had removed, or a stale header hid an
+/// older `state`.
+const FOUND: [u64; 5] = [84, 100, 228, 1292, 2956];
 
 #[test]
 fn several_faults_at_once_take_no_record_that_the_guarantee_covers() {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::format::{BatchHeader, State};
-use crate::io::{Access, Storage, StorageFile};
+use crate::io::{Access, Storage};
 use crate::segment::headers::Headers;
 use crate::segment::name::state_name;
 use crate::segment::reader::{Origin, Search, SegmentScanner};
@@ -22,35 +22,54 @@ pub(crate) fn older_state(
     state: &State,
     segments: &[(u64, String)],
 ) -> Result<Option<Corruption>> {
-    // The counts ascend with the segments, so the last segment that has a batch decides.
-    for &(segment, ref name) in segments.iter().rev() {
-        let is_newer = |header: &BatchHeader| {
-            header.cuts().is_some_and(|count| state.cuts.lacks(segment, count, state.cutting))
-        };
-        let file: Arc<dyn StorageFile> = Arc::from(storage.open(name, Access::Read)?);
-        let first = Headers::new(state.shard, Some(state.log_tag()), segment).next(&*file)?;
-        if first.is_some_and(|(_, header)| !is_newer(&header)) {
+    // The counts ascend with the segments, so the last segment that begins with a header decides.
+    for (segment, name) in segments.iter().rev() {
+        let mut headers = Headers::new(state.shard, Some(state.log_tag()), *segment);
+        let first = headers.next(&*storage.open(name, Access::Read)?)?;
+        if first.is_some_and(|(_, header)| !is_newer(state, *segment, &header)) {
             return Ok(None);
         }
-        let mut scanner = SegmentScanner::new(file, state.shard, Origin::of(state), segment)?;
-        let mut search = Search::of_all();
-        while let Some(found) = scanner.next_candidate(&mut search)? {
-            // Without the digest, one flipped bit in a salt would put the blame on `state`.
-            if !found.is_valid {
-                continue;
-            }
-            if found.is_v1 || !is_newer(&found.header) {
-                return Ok(None);
-            }
-            if !covers(state, segment, &found.header) {
-                let path = storage.dir().join(state_name(ShardId(state.shard)));
-                let range = (Seq::new(segment), Seq::new(found.header.last_seq()));
-                let kind = CorruptionKind::OlderState;
-                return Ok(Some(Corruption::new(path, 0, range, kind, Witness::LaterSegment)));
-            }
+        if let Some(damage) = search_newer(storage, state, *segment, name)? {
+            return Ok(Some(damage));
+        }
+        // The salts of format 1 are random, and all earlier segments have that format too.
+        if first.is_some() && *segment < state.cuts.v1_before() {
+            break;
         }
     }
     Ok(None)
+}
+
+/// Searches a whole segment for a batch that proves that `state` is older than it.
+pub(super) fn search_newer(
+    storage: &dyn Storage,
+    state: &State,
+    segment: u64,
+    name: &str,
+) -> Result<Option<Corruption>> {
+    let file = Arc::from(storage.open(name, Access::Read)?);
+    let mut scanner = SegmentScanner::new(file, state.shard, Origin::of(state), segment)?;
+    let mut search = Search::of_all();
+    while let Some(found) = scanner.next_candidate(&mut search)? {
+        // Without the digest, one flipped bit in a salt would put the blame on `state`.
+        if !found.is_valid {
+            continue;
+        }
+        if found.is_v1 {
+            break;
+        }
+        if is_newer(state, segment, &found.header) && !covers(state, segment, &found.header) {
+            let path = storage.dir().join(state_name(ShardId(state.shard)));
+            let range = (Seq::new(segment), Seq::new(found.header.last_seq()));
+            let kind = CorruptionKind::OlderState;
+            return Ok(Some(Corruption::new(path, 0, range, kind, Witness::LaterSegment)));
+        }
+    }
+    Ok(None)
+}
+
+fn is_newer(state: &State, segment: u64, header: &BatchHeader) -> bool {
+    header.cuts().is_some_and(|count| state.cuts.lacks(segment, count, state.cutting))
 }
 
 /// Whether `state` lists the records of a batch as durable, and none of its cuts removes them.

@@ -21,7 +21,7 @@ use crate::shard::ShardId;
 use super::live::read_state;
 use super::lost::{Keep, losses_among};
 use super::lost_state::{segments_seen, state_damage};
-use super::older_state::{distrust_end, older_state};
+use super::older_state::{distrust_end, older_state, search_newer};
 use super::recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
 use super::repair::{RepairPlan, ended_at};
 use super::report::{Recovery, RecoveryPolicy, Verdict};
@@ -281,6 +281,14 @@ impl<'a> DirScan<'a> {
                 continue;
             }
             let mut tail = self.scan(*first_seq, name, next, on_batch)?;
+            // A stale first header hides a newer segment from the check before the scan.
+            if tail.beyond.has_newer_salt
+                && let Some(file) = &self.file
+                && let Some(damage) = search_newer(self.storage, file.current(), *first_seq, name)?
+            {
+                self.report.rule = "S-9";
+                self.refuse(damage)?;
+            }
             if next.is_none() && !tail.has_batch {
                 // The name of an empty segment cannot invalidate records of the previous one.
                 tail.voided = overlap;

@@ -57,6 +57,8 @@ pub(crate) struct Beyond {
     pub(crate) durable_seq: u64,
     /// The last header that is authentic or valid, and its offset.
     pub(crate) last: Option<(u64, BatchHeader)>,
+    /// A header counts more cuts than the scanner knows of.
+    pub(crate) has_newer_salt: bool,
 }
 
 impl SegmentScanner {
@@ -71,6 +73,8 @@ impl SegmentScanner {
             if is_authentic {
                 beyond.durable_seq = beyond.durable_seq.max(header.durable_seq);
             }
+            beyond.has_newer_salt |=
+                !is_v1 && self.cuts.lacks(self.segment, header.salt as u16, false);
             if is_authentic || is_valid {
                 beyond.last = Some((offset, header));
             }
