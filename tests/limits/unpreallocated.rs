@@ -161,11 +161,17 @@ fn a_log_opens_and_truncates_on_btrfs() {
     run_case("a_log_opens_and_truncates_on_btrfs", case, Some(BTRFS));
 }
 
+/// The number of records that take as much space as `count` do with a unit of 4 KiB.
+fn scaled(log: &Log, count: u64) -> u64 {
+    count * (crate::RECORD_BYTES as u64).next_multiple_of(4096) / crate::batch_bytes(log)
+}
+
 fn log_frees_space(dir: &Path, backend: BackendKind) {
     let open = || Log::builder(dir).backend(backend).open().unwrap();
     let log = open();
     drop(log.consumer("reader").unwrap());
-    append(&log, 300);
+    let count = scaled(&log, 300);
+    append(&log, count);
     drop(log);
     // A service that is restarted again and again must not use up the way out.
     let mut acked = Seq::NONE;
@@ -181,15 +187,15 @@ fn log_frees_space(dir: &Path, backend: BackendKind) {
     assert!(dir.join("history").exists());
 
     take_free_space(dir);
-    log.truncate_after(Seq::new(299)).unwrap();
+    log.truncate_after(Seq::new(count - 1)).unwrap();
     take_free_space(dir);
     let mut consumer = log.consumer("reader").unwrap();
-    let last = consumer.nth(298).unwrap().unwrap();
+    let last = consumer.nth(count as usize - 2).unwrap().unwrap();
     consumer.commit(last.position()).unwrap();
     drop(consumer);
     take_free_space(dir);
-    assert_eq!(log.checkpoint_and_truncate(Seq::new(299), "").unwrap().segments, 1);
-    append(&log, 40);
+    assert_eq!(log.checkpoint_and_truncate(Seq::new(count - 1), "").unwrap().segments, 1);
+    append(&log, scaled(&log, 40));
     log.close().unwrap();
 }
 
@@ -200,7 +206,10 @@ fn a_log_beyond_its_quota_asks_for_space_and_opens_with_it() {
 
 fn beyond(dir: &Path, backend: BackendKind) {
     let disk = dir.parent().unwrap();
-    append(&builder(dir, backend).open().unwrap(), 60);
+    let log = builder(dir, backend).open().unwrap();
+    let count = scaled(&log, 60);
+    append(&log, count);
+    drop(log);
     let last = files(dir).max().unwrap();
     fs::File::options().append(true).open(last).unwrap().write_all(VALUE).unwrap();
     btrfs(&["quota", "enable"], disk);
@@ -208,10 +217,10 @@ fn beyond(dir: &Path, backend: BackendKind) {
     btrfs(&["qgroup", "limit", "64K"], disk);
     let error = builder(dir, backend).open().unwrap_err();
     assert!(matches!(error, Error::NoSpace { .. }), "{error}");
-    assert_eq!(builder(dir, backend).read_only().unwrap().count(), 60);
+    assert_eq!(builder(dir, backend).read_only().unwrap().count() as u64, count);
     btrfs(&["qgroup", "limit", "2M"], disk);
     let log = builder(dir, backend).open().unwrap();
-    assert!(log.truncate_before(Seq::new(60)).unwrap().segments > 0);
+    assert!(log.truncate_before(Seq::new(count)).unwrap().segments > 0);
 }
 
 #[test]
