@@ -6,15 +6,20 @@
 use std::path::{Path, PathBuf};
 
 use ringwal::io::{Access, StdStorage, Storage};
-use ringwal::{Blocks, Log};
+use ringwal::{Blocks, Builder, Log};
 
 use crate::rounds::Outcome;
 
 /// A new log with one zero-filled segment of `bytes`, and otherwise default options. It has no
 /// spare, whose preparation would run during the measurement.
 pub(crate) fn prepared_log(dir: &Path, bytes: usize) -> Outcome<Log> {
+    Ok(prepared_builder(dir, bytes).open()?)
+}
+
+/// The options of [`prepared_log`].
+pub(crate) fn prepared_builder(dir: &Path, bytes: usize) -> Builder {
     let builder = Log::builder(dir).segment_bytes(bytes as u64).first_segment_bytes(bytes as u64);
-    Ok(builder.spare_segments(0).preallocate(Some(Blocks::Written)).open()?)
+    builder.spare_segments(0).preallocate(Some(Blocks::Written))
 }
 
 /// A new file of `bytes` zeros, written as that log writes its segment.

@@ -9,6 +9,9 @@
 //! `contention`, `store-pauses` (4 GiB) and `streams-pauses` are in `/dev/shm`, or in
 //! `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs that are read, copied and
 //! opened; the default is 256.
+//!
+//! An argument such as `threads:200:1` replaces the default loads of the case `loads`, and
+//! `RINGWAL_BENCH_SECONDS` sets the time for each load.
 
 mod command;
 mod confirmed;
@@ -18,6 +21,8 @@ mod files;
 mod large;
 #[cfg(ringwal_uring)]
 mod limit;
+#[cfg(ringwal_uring)]
+mod loads;
 mod machine;
 mod paced;
 mod process;
@@ -37,6 +42,16 @@ mod limit {
     }
 }
 
+#[cfg(not(ringwal_uring))]
+mod loads {
+    use crate::rounds::{Figure, Outcome, Setup};
+
+    pub(crate) fn loads(_: &Setup) -> Outcome<Vec<Figure>> {
+        println!("loads: skipped, because this build has no io_uring");
+        Ok(Vec::new())
+    }
+}
+
 use std::env;
 use std::path::Path;
 use std::process::ExitCode;
@@ -46,7 +61,8 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a goal.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 33] = [
+const CASES: [(&str, Case); 34] = [
+    ("loads", loads::loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
     ("limit", limit::limit),
@@ -99,6 +115,10 @@ fn main() -> Outcome<ExitCode> {
         child(step, amount.parse()?, dir.as_ref())?;
         return Ok(ExitCode::SUCCESS);
     }
+    let (loads, mut wanted): (Vec<_>, _) = wanted.into_iter().partition(|arg| arg.contains(':'));
+    if !loads.is_empty() {
+        wanted.push("loads".to_owned());
+    }
     let names = CASES.map(|(name, _)| name);
     if let Some(unknown) = wanted.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!("there is no case {unknown}; choose from {}", names.join(", ")).into());
@@ -111,7 +131,8 @@ fn main() -> Outcome<ExitCode> {
     .ok_or("RINGWAL_BENCH_MIB: expected 16 to 900")?;
     let dir = env::var_os("RINGWAL_BENCH_DIR").unwrap_or(env!("CARGO_TARGET_TMPDIR").into());
     let tmpfs = env::var_os("RINGWAL_BENCH_TMPFS").unwrap_or("/dev/shm".into());
-    let setup = Setup { dir: dir.into(), tmpfs: tmpfs.into(), log_bytes: u64::from(mib) << 20 };
+    let setup =
+        Setup { dir: dir.into(), tmpfs: tmpfs.into(), log_bytes: u64::from(mib) << 20, loads };
 
     let mut figures = Vec::new();
     for (name, case) in CASES {

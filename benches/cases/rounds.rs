@@ -16,6 +16,9 @@ pub(crate) struct Setup {
     pub(crate) tmpfs: PathBuf,
     /// The size of a log that is read.
     pub(crate) log_bytes: u64,
+    /// The loads that the command line names.
+    #[cfg_attr(not(ringwal_uring), expect(dead_code, reason = "their case needs io_uring"))]
+    pub(crate) loads: Vec<String>,
 }
 
 impl Setup {

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use crate::lab::measure::case::Case;
-use crate::util::random::splitmix64;
+use crate::util::random::exponential;
 
 /// When a thread pauses, and for how long.
 #[derive(Debug)]
@@ -48,12 +48,8 @@ impl OfferedLoad {
         }
     }
 
-    /// Draws a think time from an exponential distribution, capped at ten times the mean.
     fn draw(&mut self) -> Duration {
-        // Uniform in 1..=2^53.
-        let parts = (splitmix64(&mut self.random) >> 11) + 1;
-        let share = -(parts as f64 / (1_u64 << 53) as f64).ln();
-        self.think.mul_f64(share.min(10.0))
+        exponential(&mut self.random, self.think)
     }
 }
 

@@ -1,0 +1,155 @@
+//! Latency under the loads of a service, on both backends, relative to a hand-written log.
+//!
+//! The unit of time is a *sync*: the median time of one direct write and `fdatasync` on this disk.
+//! In every round, the three logs get new files, alternate in time slices with the same random
+//! pauses, and are closed and verified. Rounds repeat until the load's time is used up.
+//!
+//! | module | content |
+//! |---|---|
+//! | `load` | the loads and their names |
+//! | `appenders` | runs a load for one time slice |
+//! | `subject` | prepares and verifies a log |
+//! | `hand_written` | the reference |
+//! | `table` | the results |
+
+mod appenders;
+mod hand_written;
+mod load;
+mod subject;
+mod table;
+
+use std::env;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use ringwal::{BackendKind, Log};
+
+use crate::rounds::{Figure, Goal, Outcome, Setup, interleave_for};
+
+use load::{Load, Plan, SLICES};
+use subject::Subject;
+use table::{Results, Row, Slice};
+
+/// The disks that have goals: a fast local one, and two profiles of `scripts/slow-disk.sh`.
+const DISKS: [&str; 3] = ["local", "gp3", "4ms"];
+
+/// The default loads, and the goal for io_uring on each disk. A goal is the mean latency relative
+/// to the hand-written log; for ingest, it is the relative rate.
+const GOALS: [(&str, [f64; 3]); 7] = [
+    ("threads:16:0", [1.05, 0.85, 0.85]),
+    ("threads:16:1", [1.15, 0.95, 1.1]),
+    ("threads:16:10", [1.15, 0.95, 1.1]),
+    ("arrivals:2", [1.4, 0.95, 1.1]),
+    ("arrivals:10", [1.4, 0.95, 1.1]),
+    ("window:1000", [1.2, 0.85, 0.85]),
+    ("ingest:1024", [0.85, 0.95, 0.7]),
+];
+
+/// The share by which noise may make a result miss its goal.
+const MARGIN: f64 = 0.15;
+
+pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let mut names: Vec<&str> = setup.loads.iter().map(String::as_str).collect();
+    if names.is_empty() {
+        names.extend(GOALS.map(|(name, _)| name));
+    }
+    let loads = names.iter().map(|name| name.parse()).collect::<Result<Vec<Load>, _>>()?;
+    let time = time_per_load()?;
+    let disk = env::var("RINGWAL_BENCH_DISK").unwrap_or(DISKS[0].to_owned());
+
+    let dir = setup.new_dir()?;
+    let backend = Log::open(dir.path().join("log"))?.backend().clone();
+    if backend.kind != BackendKind::Uring || !backend.direct_io {
+        println!("loads: skipped, because it needs io_uring and direct I/O; here: {backend}");
+        return Ok(Vec::new());
+    }
+    let sync = hand_written::sync_time(dir.path())?;
+
+    table::print_header(&disk, sync);
+    let mut rows = Vec::new();
+    let mut figures = Vec::new();
+    for (name, load) in names.into_iter().zip(loads) {
+        let row = measure(setup, Plan { load, sync }, time)?;
+        println!("{row}");
+        figures.extend(figure(name, &disk, &row));
+        rows.push(row);
+    }
+    println!();
+    rows.iter().for_each(Row::print_details);
+    Ok(figures)
+}
+
+fn time_per_load() -> Outcome<Duration> {
+    let Ok(text) = env::var("RINGWAL_BENCH_SECONDS") else { return Ok(Duration::from_secs(7)) };
+    match text.parse() {
+        Ok(seconds @ 1..=600) => Ok(Duration::from_secs(seconds)),
+        _ => Err("RINGWAL_BENCH_SECONDS: expected 1 to 600".into()),
+    }
+}
+
+/// Returns `None` if there is no goal for this load on this disk.
+fn figure(name: &str, disk: &str, row: &Row) -> Option<Figure> {
+    let (_, goals) = GOALS.iter().find(|(known, _)| *known == name)?;
+    let goal = goals[DISKS.iter().position(|known| *known == disk)?];
+    let limit = |factor: f64| (goal * factor * 100.0).round() / 100.0;
+    let goal = if row.plan.load.is_ingest() {
+        Goal::AtLeast(limit(1.0 - MARGIN))
+    } else {
+        Goal::AtMost(limit(1.0 + MARGIN))
+    };
+    let [on_uring, _] = row.ratios();
+    Some(Figure::new(format!("{name}, of the hand-written log"), on_uring.median(), goal))
+}
+
+/// Runs as many rounds as fit in `time`, and at least one.
+fn measure(setup: &Setup, plan: Plan, time: Duration) -> Outcome<Row> {
+    let start = Instant::now();
+    let mut row = Row { plan, rounds: 0, logs: Default::default() };
+    loop {
+        round(setup, plan, row.rounds, &mut row.logs)?;
+        row.rounds += 1;
+        if start.elapsed() / row.rounds * (row.rounds + 1) > time {
+            return Ok(row);
+        }
+    }
+}
+
+fn round(setup: &Setup, plan: Plan, round: u32, results: &mut [Results; 3]) -> Outcome<()> {
+    let subjects = [
+        Subject::ringwal(setup, plan, BackendKind::Uring)?,
+        Subject::ringwal(setup, plan, BackendKind::Std)?,
+        Subject::hand_written(setup, plan)?,
+    ];
+    let [uring, std, hand_written] = subjects.each_ref().map(|subject| {
+        move |nth: usize| slice(setup, subject, plan, (round as usize * SLICES + nth) as u64)
+    });
+    let slices = interleave_for(SLICES, [&uring, &std, &hand_written])?;
+    for ((subject, slices), results) in subjects.into_iter().zip(slices).zip(results) {
+        results.slices.extend(slices.0.into_iter().skip(1));
+        results.verified.push(subject.close_and_verify(plan)?);
+    }
+    Ok(())
+}
+
+fn slice(setup: &Setup, subject: &Subject, plan: Plan, seed: u64) -> Outcome<Slice> {
+    let records_before = subject.records();
+    let writes_before = device_writes(&setup.dir);
+    let start = Instant::now();
+    let latencies = appenders::run(subject, plan, seed)?;
+    let seconds = start.elapsed().as_secs_f64();
+    let writes = device_writes(&setup.dir).zip(writes_before).map(|(now, before)| now - before);
+    Ok(Slice { latencies, seconds, records: subject.records() - records_before, writes })
+}
+
+/// The writes that the device has completed for all processes, if the kernel counts them.
+fn device_writes(dir: &Path) -> Option<f64> {
+    let device = dir.metadata().ok()?.dev();
+    let path = format!("/sys/dev/block/{}:{}/stat", libc::major(device), libc::minor(device));
+    let stat = std::fs::read_to_string(path).ok()?;
+    let field = |at: usize| stat.split_whitespace().nth(at)?.parse::<f64>().ok();
+    let writes = field(4)?;
+    let flushes = field(15)?;
+    // The kernel also counts each request for a flush as a write.
+    Some(writes - flushes)
+}

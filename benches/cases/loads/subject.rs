@@ -1,0 +1,158 @@
+//! One of the compared logs: prepares its files, numbers its records, and verifies them.
+//!
+//! For small records, each log gets one zero-filled file that lasts for the round. Ingest includes
+//! rotation and truncation, so ringwal has its default options there, and all logs ingest
+//! [`WARM_UP_BYTES`] before the first slice.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ringwal::{BackendKind, Commit, Log};
+use tempfile::TempDir;
+
+use crate::files::{prepared_builder, prepared_file};
+use crate::loads::hand_written::HandWritten;
+use crate::loads::load::{INGEST_WINDOW_BYTES, Load, Plan};
+use crate::rounds::{Outcome, Setup};
+
+/// A record is its number, from 1, and then this byte.
+pub(super) const FILLER: u8 = 7;
+
+/// After these bytes, ringwal's segments have their full size and are being recycled.
+const WARM_UP_BYTES: usize = 192 << 20;
+
+pub(super) struct Subject {
+    wal: Wal,
+    records: AtomicU64,
+    dir: TempDir,
+}
+
+enum Wal {
+    Ringwal(Log),
+    HandWritten(HandWritten),
+}
+
+pub(super) enum Ticket<'a> {
+    Ringwal(Commit),
+    HandWritten(&'a HandWritten, u64),
+}
+
+impl Ticket<'_> {
+    pub(super) fn wait(self) -> Outcome<()> {
+        match self {
+            Ticket::Ringwal(commit) => Ok(commit.wait().map(drop)?),
+            Ticket::HandWritten(log, seq) => log.wait(seq),
+        }
+    }
+}
+
+/// What a log contained after a round.
+pub(super) struct Verified {
+    pub(super) acknowledged: u64,
+    pub(super) compared: u64,
+    /// Whether it needed more than its prepared file, which makes the comparison unfair.
+    pub(super) is_outgrown: bool,
+}
+
+impl Subject {
+    pub(super) fn ringwal(setup: &Setup, plan: Plan, backend: BackendKind) -> Outcome<Subject> {
+        let dir = setup.new_dir()?;
+        let builder = if plan.load.is_ingest() {
+            Log::builder(dir.path())
+        } else {
+            prepared_builder(dir.path(), plan.file_bytes())
+        };
+        Subject::new(Wal::Ringwal(builder.backend(backend).open()?), dir, plan)
+    }
+
+    pub(super) fn hand_written(setup: &Setup, plan: Plan) -> Outcome<Subject> {
+        let dir = setup.new_dir()?;
+        let path = prepared_file(dir.path(), "log", plan.file_bytes())?;
+        let wrap_bytes = if plan.load.is_ingest() { plan.file_bytes() } else { usize::MAX };
+        Subject::new(Wal::HandWritten(HandWritten::open(path, wrap_bytes)?), dir, plan)
+    }
+
+    fn new(wal: Wal, dir: TempDir, plan: Plan) -> Outcome<Subject> {
+        const STEP_BYTES: usize = INGEST_WINDOW_BYTES / 2;
+        let subject = Subject { wal, records: AtomicU64::new(0), dir };
+        let mut record = vec![FILLER; plan.load.record_bytes()];
+        // The first append waits until the first segment is prepared.
+        subject.append(&mut record)?;
+        if plan.load.is_ingest() {
+            for _ in 0..WARM_UP_BYTES / STEP_BYTES {
+                for _ in 1..STEP_BYTES / record.len() {
+                    subject.submit(&mut record)?;
+                }
+                subject.append(&mut record)?;
+                subject.truncate()?;
+            }
+        }
+        Ok(subject)
+    }
+
+    /// The number of records that were submitted.
+    pub(super) fn records(&self) -> u64 {
+        self.records.load(Ordering::Relaxed)
+    }
+
+    fn numbered<'a>(&self, record: &'a mut [u8]) -> &'a [u8] {
+        let number = self.records.fetch_add(1, Ordering::Relaxed) + 1;
+        record[..8].copy_from_slice(&number.to_le_bytes());
+        record
+    }
+
+    pub(super) fn submit(&self, record: &mut [u8]) -> Outcome<Ticket<'_>> {
+        let record = self.numbered(record);
+        Ok(match &self.wal {
+            Wal::Ringwal(log) => Ticket::Ringwal(log.submit(record)?),
+            Wal::HandWritten(log) => Ticket::HandWritten(log, log.submit(record)),
+        })
+    }
+
+    pub(super) fn append(&self, record: &mut [u8]) -> Outcome<()> {
+        let record = self.numbered(record);
+        match &self.wal {
+            Wal::Ringwal(log) => Ok(log.append(record).map(drop)?),
+            Wal::HandWritten(log) => log.wait(log.submit(record)),
+        }
+    }
+
+    /// Frees the durable records. The hand-written log just overwrites them.
+    pub(super) fn truncate(&self) -> Outcome<()> {
+        if let Wal::Ringwal(log) = &self.wal {
+            log.truncate_before(log.durable_seq())?;
+        }
+        Ok(())
+    }
+
+    /// Checks that the files contain every acknowledged record once, byte for byte, and in order if
+    /// one thread has submitted them. After ingest, the oldest records are gone; the rest must
+    /// reach the last acknowledged one without a gap.
+    pub(super) fn close_and_verify(self, plan: Plan) -> Outcome<Verified> {
+        let acknowledged = self.records();
+        let filler = vec![FILLER; plan.load.record_bytes() - 8];
+        let mut numbers = Vec::new();
+        let mut check = |record: &[u8]| {
+            let (number, rest) = record.split_first_chunk().expect("a record has a number");
+            assert_eq!(rest, filler);
+            numbers.push(u64::from_le_bytes(*number));
+        };
+        let written_bytes = match self.wal {
+            Wal::Ringwal(log) => {
+                log.close()?;
+                let reopened = Log::builder(self.dir.path()).backend(BackendKind::Std).open()?;
+                for record in reopened.reader()? {
+                    check(record?.data());
+                }
+                log.metrics().written_bytes as usize
+            }
+            Wal::HandWritten(log) => log.close_and_read(check)?,
+        };
+        if let Load::Threads { .. } = plan.load {
+            numbers.sort_unstable();
+        }
+        let first = if plan.load.is_ingest() { numbers[0] } else { 1 };
+        assert!(numbers.iter().copied().eq(first..=acknowledged), "records are lost or misplaced");
+        let is_outgrown = !plan.load.is_ingest() && written_bytes > plan.file_bytes();
+        Ok(Verified { acknowledged, compared: numbers.len() as u64, is_outgrown })
+    }
+}
