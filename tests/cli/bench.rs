@@ -240,12 +240,39 @@ fn appenders_follow_the_slices_even_if_an_append_never_waits() {
 }
 
 #[test]
-fn threads_that_think_append_in_bursts() {
-    let modes = ["--mode", "blocking,async,batch", "--window", "8"];
+fn arrivals_are_verified_and_compared_by_latency() {
+    let (table, results) = bench(&["--mode", "arrivals", "--rate", "500,3000", "--beside-std"]);
+    let cases = results["cases"].as_array().unwrap();
+    assert_eq!(cases.len(), 2, "{table}");
+    for ((row, case), rate) in rows(&table, "mode ").iter().zip(cases).zip([500, 3000]) {
+        assert!(row.contains(&("rate".into(), rate.to_string())), "{table}");
+        assert_eq!(case["rate"], rate);
+        assert!(case["medians"]["ratio_of_mean_to_by_hand"].as_f64().unwrap() > 0.0);
+        assert!(case["medians"]["ratio_to_ideal"].is_null());
+        for log in [&case["rounds"][0], &case["rounds"][0]["by_hand"]] {
+            let compared = log["records_compared"].as_u64().unwrap();
+            assert!((1..=compared).contains(&log["records"].as_u64().unwrap()), "{log}");
+        }
+    }
+}
+
+#[test]
+fn a_rate_that_the_log_cannot_reach_is_flagged() {
+    // These options allow 1,000 records per second on any machine.
+    let slow = ["--window", "1", "--batch-delay-us", "1000", "--floors", "false"];
+    let (table, results) =
+        bench(&[&["--mode", "arrivals", "--rate", "1000000"], &slow[..]].concat());
+    assert!(table.contains("OVERLOADED: "), "{table}");
+    assert_eq!(results["cases"][0]["overloaded"], true);
+}
+
+#[test]
+fn threads_and_tasks_that_think_append_in_bursts() {
+    let modes = ["--mode", "blocking,async,batch,tasks", "--window", "8"];
     let pace = ["--think-us", "0,100", "--burst", "3", "--floors", "false"];
     let (table, results) = bench(&[&modes[..], &pace].concat());
     let cases = results["cases"].as_array().unwrap();
-    assert_eq!(cases.len(), 12, "{table}");
+    assert_eq!(cases.len(), 16, "{table}");
     for (row, case) in rows(&table, "mode ").iter().zip(cases) {
         let thinks = case["think_micros"] == 100;
         let pace = if thinks { ("100", "3") } else { ("0", "1") };

@@ -54,6 +54,9 @@ fn everything_is_there_as_json_and_what_is_unknown_has_a_reason() {
             assert!((0.0..=1.0).contains(&figure("late_share")), "{row}");
         }
     }
+    let for_raft = writes.iter().find(|it| it["bytes"] == 2300).unwrap();
+    assert_eq!(for_raft["files"], "growing");
+    assert_eq!(for_raft["few_samples"], for_raft["count"].as_u64().unwrap() < 1000);
     let logs = found["log"].as_array().unwrap();
     let appenders: Vec<_> = logs.iter().map(|it| it["appenders"].as_u64().unwrap()).collect();
     assert_eq!(appenders, [1, 16, 256, 1000]);

@@ -1,6 +1,7 @@
 //! The options of `ringwal bench`, and the cases that they select.
 
 use std::num::NonZeroUsize;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -30,16 +31,22 @@ writer thread. It always waits for its write, even with --durability queued.
 
 Columns (latencies are in microseconds):
   acked/s     acknowledged appends per second
+  mean        mean latency, with --think-us or --mode arrivals
   cpu-us      CPU time per append
   batch       records per batch
   x-floor     throughput relative to one pwrite + fdatasync per record
   x-ideal     throughput relative to one direct write + fdatasync of all outstanding records
   x-hand      throughput relative to the baseline WAL
+  x-hand-mean mean latency relative to the baseline WAL; lower is better
   x-std       throughput relative to the std backend (--beside-std)
   x-prepared  throughput of a growing log relative to a prepared one (--grow)
   x-first     latency of a growing log's first append, in units of one pwrite + fdatasync
   stolen      share of CPU time withheld by the hypervisor; latencies include those pauses
   explained   whether the device's flush count can account for the throughput
+
+--mode arrivals uses --rate, --size and --window, with one thread that submits and one that waits. \
+Latency counts from the time at which a record was due, so it includes any backlog, and the time \
+to wake the submitting thread.
 
 --mode ingest uses --size, --window and --bytes. Its baseline is a loop of 4 MiB direct writes, \
 each with an fdatasync (x-raw). linked is the share of batches that were a linked write and sync.
@@ -69,12 +76,17 @@ pub(crate) struct BenchArgs {
         default_value = "blocking"
     )]
     pub(crate) mode: Vec<ModeArg>,
-    /// Outstanding records per thread in --mode async, ingest and age; records per batch in --mode
-    /// batch [default: 256; in --mode ingest, 16 MiB of records].
+    /// Mean number of records per second in --mode arrivals, from 10 to 1000000 [default: 2000].
+    #[arg(long, value_name = "LIST", value_delimiter = ',',
+          value_parser = clap::value_parser!(u32).range(RATES))]
+    rate: Option<Vec<u32>>,
+    /// Outstanding records per thread in --mode async, ingest and age, and their limit in --mode
+    /// arrivals; records per batch in --mode batch [default: 256; in --mode ingest and arrivals, 16
+    /// MiB of records].
     #[arg(long, value_name = "N", value_parser = parse_count::<WINDOW_MAX>)]
     window: Option<NonZeroUsize>,
-    /// Mean pause of a thread between bursts, such as 2ms; a bare number is in microseconds. Pauses
-    /// are exponentially distributed.
+    /// Mean pause of a thread or task between bursts, such as 2ms, up to 1s; a bare number is in
+    /// microseconds. Pauses are exponentially distributed.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "0",
           value_parser = |text: &str| parse_whole(text, MICROSECOND, 0..=THINK_MICROS_MAX))]
     pub(crate) think_us: Vec<u64>,
@@ -154,12 +166,13 @@ pub(crate) struct BenchArgs {
 }
 
 /// The options that conflict with `--compare`.
-const MEASURING: [&str; 23] = [
+const MEASURING: [&str; 24] = [
     "dir",
     "threads",
     "workers",
     "size",
     "mode",
+    "rate",
     "window",
     "think_us",
     "burst",
@@ -191,6 +204,8 @@ pub(crate) enum ModeArg {
     Batch,
     /// Each tokio task appends a record and awaits it, on --workers threads.
     Tasks,
+    /// Records arrive independently at --rate, whether or not the earlier ones are acknowledged.
+    Arrivals,
     /// One thread keeps --window records outstanding while the log is truncated to --bytes.
     Ingest,
     /// Open and read a log, compared with a raw read of its files.
@@ -199,19 +214,22 @@ pub(crate) enum ModeArg {
     Age,
 }
 
-impl ModeArg {
-    fn appends(&self) -> Option<Mode> {
-        match self {
-            ModeArg::Blocking => Some(Mode::Blocking),
-            ModeArg::Async => Some(Mode::Async),
-            ModeArg::Batch => Some(Mode::Batch),
-            ModeArg::Tasks => Some(Mode::Tasks),
-            ModeArg::Ingest | ModeArg::Recovery | ModeArg::Age => None,
+impl BenchArgs {
+    /// The ways of appending that `mode` selects.
+    fn appends(&self, mode: ModeArg) -> Vec<Mode> {
+        match mode {
+            ModeArg::Blocking => vec![Mode::Blocking],
+            ModeArg::Async => vec![Mode::Async],
+            ModeArg::Batch => vec![Mode::Batch],
+            ModeArg::Tasks => vec![Mode::Tasks],
+            ModeArg::Arrivals => {
+                let rates = self.rate.as_deref().unwrap_or(&[RATE]);
+                rates.iter().map(|&per_second| Mode::Arrivals { per_second }).collect()
+            }
+            ModeArg::Ingest | ModeArg::Recovery | ModeArg::Age => Vec::new(),
         }
     }
-}
 
-impl BenchArgs {
     /// The length of a time slice.
     pub(crate) fn slice(&self) -> Duration {
         if self.engine.is_written() { Duration::from_millis(self.turn_ms) } else { self.secs }
@@ -219,6 +237,11 @@ impl BenchArgs {
 
     pub(crate) fn window(&self) -> usize {
         self.window.map_or(256, NonZeroUsize::get)
+    }
+
+    /// The window of a mode in which it should rarely be the limit.
+    fn wide_window(&self, size: usize) -> usize {
+        self.window.map_or((WIDE_WINDOW_BYTES / size).clamp(1, WINDOW_MAX), NonZeroUsize::get)
     }
 
     /// The cases of `--mode ingest`.
@@ -231,8 +254,7 @@ impl BenchArgs {
                      or lower --size"
                 )));
             }
-            let window = (INGEST_WINDOW_BYTES / size).clamp(1, WINDOW_MAX);
-            let window = self.window.map_or(window, NonZeroUsize::get);
+            let window = self.wide_window(size);
             let case = IngestCase { size, window, retained_bytes };
             if !cases.contains(&case) {
                 cases.push(case);
@@ -273,8 +295,13 @@ impl BenchArgs {
                 "--burst needs a pause between bursts: add --think-us".to_owned(),
             ));
         }
+        if self.rate.is_some() && !self.mode.contains(&ModeArg::Arrivals) {
+            return Err(Failure::Request(
+                "--rate applies only to independent arrivals: add --mode arrivals".to_owned(),
+            ));
+        }
         let mut cases = Vec::new();
-        for mode in self.mode.iter().filter_map(ModeArg::appends) {
+        for mode in self.mode.iter().flat_map(|&mode| self.appends(mode)) {
             for &size in &self.size {
                 for &think in &self.think_us {
                     for &threads in &self.threads {
@@ -293,20 +320,23 @@ impl BenchArgs {
     }
 
     fn case(&self, mode: Mode, size: usize, think: u64, threads: usize) -> Result<Case, Failure> {
+        let is_arrivals = matches!(mode, Mode::Arrivals { .. });
+        let threads = if is_arrivals { 1 } else { threads };
         if mode != Mode::Tasks && threads > THREADS_MAX {
             return Err(Failure::Request(format!(
                 "--mode {mode} takes at most {THREADS_MAX} threads, not {threads}: lower \
                  --threads or use --mode tasks"
             )));
         }
-        if mode == Mode::Tasks && think > 0 {
+        if is_arrivals && think > 0 {
             return Err(Failure::Request(
-                "--mode tasks does not support --think-us: remove one of them".to_owned(),
+                "--mode arrivals has no pauses: remove --think-us, and use --rate".to_owned(),
             ));
         }
         let window = match mode {
             Mode::Blocking | Mode::Tasks => 1,
             Mode::Async | Mode::Batch => self.window(),
+            Mode::Arrivals { .. } => self.wide_window(size),
         };
         let processors = || std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         let workers = self.workers.map_or_else(processors, NonZeroUsize::get);
@@ -334,7 +364,10 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Acknowledged sequence numbers are kept in memory for the comparison.
 const RECOVERED_RECORDS_MAX: u64 = 1 << 25;
 const INGEST_BYTES: u64 = 256 << 20;
-const INGEST_WINDOW_BYTES: usize = 16 << 20;
+const WIDE_WINDOW_BYTES: usize = 16 << 20;
+const RATE: u32 = 2000;
+/// A time slice needs a few records, and one thread must be able to submit them all.
+const RATES: RangeInclusive<i64> = 10..=1_000_000;
 const RECOVERED_BYTES: u64 = 512 << 20;
 const RECOVERED_BYTES_MAX: u64 = 64 << 30;
 const AGE_MAX: u64 = 1 << 20;
@@ -446,13 +479,21 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn only_tasks_may_exceed_the_thread_limit_and_they_take_no_think_time() {
+    fn only_tasks_may_exceed_the_thread_limit() {
         let many = ["--threads", "16000", "--size", "100"];
         let tasks = cases(&[&many[..], &["--mode", "tasks", "--workers", "3"]].concat()).unwrap();
         assert_eq!((tasks[0].outstanding(), tasks[0].workers), (16_000, 3));
-        for refused in [&["--mode", "blocking"][..], &["--mode", "tasks", "--think-us", "5"]] {
-            let refused = cases(&[&many, refused].concat());
-            assert!(matches!(refused, Err(Failure::Request(_))), "{refused:?}");
+        let refused = cases(&many);
+        assert!(matches!(refused, Err(Failure::Request(_))), "{refused:?}");
+    }
+
+    #[test]
+    fn arrivals_have_one_case_per_rate_and_no_pauses() {
+        let found = cases(&["--mode", "arrivals", "--rate", "10,1000000", "--size", "1KiB"]);
+        let found: Vec<_> = found.unwrap().iter().map(|it| (it.rate(), it.outstanding())).collect();
+        assert_eq!(found, [(Some(10), 16_384), (Some(1_000_000), 16_384)]);
+        for refused in [&["--rate", "100"][..], &["--mode", "arrivals", "--think-us", "5"]] {
+            assert!(matches!(cases(refused), Err(Failure::Request(_))), "{refused:?}");
         }
     }
 
@@ -470,7 +511,7 @@ pub(crate) mod tests {
             let flag = format!("--{name}");
             let default = arg.get_default_values().first().and_then(|it| it.to_str());
             let possible = arg.get_possible_values();
-            let value = default.or(possible.first().map(|it| it.get_name())).unwrap_or("1");
+            let value = default.or(possible.first().map(|it| it.get_name())).unwrap_or("16");
             let given = match arg.get_action().takes_values() {
                 true => vec![&*flag, value],
                 false => vec![&*flag],
@@ -511,6 +552,8 @@ pub(crate) mod tests {
             ["--think-us", "1,x"],
             ["--think-us", "1000001"],
             ["--burst", "0"],
+            ["--rate", "9"],
+            ["--rate", "1000001"],
             ["--floors", "no"],
             ["--rounds", "0"],
             ["--bytes", "0"],

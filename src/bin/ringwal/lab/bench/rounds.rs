@@ -10,7 +10,7 @@ use crate::lab::bench::aged::{AgedResult, AgedRow, Plan, measure as measure_aged
 use crate::lab::bench::ingest::{IngestCase, measure as measure_ingest};
 use crate::lab::bench::recovery::Recoverable;
 use crate::lab::bench::report::results::{
-    CaseResult, CaseRound, IngestResult, RecoveryResult, Results, WalRound, batch_bound, pwrite,
+    CaseResult, CaseRound, IngestResult, RecoveryResult, Results, WalRound, interleaved_baselines,
     ring_baselines,
 };
 use crate::lab::measure::baseline::files::RawFile;
@@ -252,7 +252,7 @@ impl<'a> Bench<'a> {
             kinds.clone().map(move |kind| Variant { kind, grow })
         };
         let variants: Vec<Variant> = cases.iter().flat_map(of).collect();
-        let limits = if baselines { vec![pwrite(load), batch_bound(load)] } else { Vec::new() };
+        let limits = if baselines { interleaved_baselines(load) } else { Vec::new() };
         let raw = |&limit| -> Option<Raw<'_>> {
             let files = &self.raw.as_ref()?.files;
             Some(Box::new(move |setting| files.measure(setting, &limit)))

@@ -14,6 +14,8 @@ pub(crate) enum Mode {
     Batch,
     /// As `Blocking`, but by tasks.
     Tasks,
+    /// Submit records at random times, with up to a window of them outstanding.
+    Arrivals { per_second: u32 },
 }
 
 impl fmt::Display for Mode {
@@ -23,6 +25,7 @@ impl fmt::Display for Mode {
             Mode::Async => "async",
             Mode::Batch => "batch",
             Mode::Tasks => "tasks",
+            Mode::Arrivals { .. } => "arrivals",
         })
     }
 }
@@ -38,7 +41,7 @@ pub(crate) struct Case {
     pub(crate) size: usize,
     /// Maximum number of unacknowledged records per thread.
     pub(crate) window: usize,
-    /// The mean pause of a thread between bursts.
+    /// The mean pause of an appender between bursts.
     pub(crate) think: Duration,
     /// Appends in a row before each pause.
     pub(crate) burst: u64,
@@ -47,6 +50,19 @@ pub(crate) struct Case {
 }
 
 impl Case {
+    /// The arrivals per second, in [`Mode::Arrivals`].
+    pub(crate) fn rate(&self) -> Option<u32> {
+        match self.mode {
+            Mode::Arrivals { per_second } => Some(per_second),
+            _ => None,
+        }
+    }
+
+    /// Whether the load itself limits the throughput, so that logs differ mainly in latency.
+    pub(crate) fn is_paced(&self) -> bool {
+        self.rate().is_some() || !self.think.is_zero()
+    }
+
     /// Maximum number of unacknowledged records of all threads.
     pub(crate) fn outstanding(&self) -> usize {
         self.threads * self.window

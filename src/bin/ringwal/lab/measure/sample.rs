@@ -133,6 +133,7 @@ pub(crate) struct Sample {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Figure {
     PerSecond,
+    Mean,
     P50,
     P99,
     P999,
@@ -149,8 +150,9 @@ pub(crate) enum Figure {
 
 impl Figure {
     /// All figures, with their names in JSON.
-    pub(crate) const ALL: [(Figure, &str); 13] = [
+    pub(crate) const ALL: [(Figure, &str); 14] = [
         (Figure::PerSecond, "acked_per_second"),
+        (Figure::Mean, "mean_micros"),
         (Figure::P50, "p50_micros"),
         (Figure::P99, "p99_micros"),
         (Figure::P999, "p99_9_micros"),
@@ -205,6 +207,7 @@ impl Sample {
         let ratio = |part: u64, whole: u64| (whole > 0).then(|| part as f64 / whole as f64);
         match figure {
             Figure::PerSecond => Some(self.records as f64 / seconds),
+            Figure::Mean => self.latencies.mean_micros(),
             Figure::P50 => self.latencies.micros_at(0.5),
             Figure::P99 => self.latencies.micros_at(0.99),
             Figure::P999 => self.latencies.micros_at(0.999),
@@ -218,6 +221,13 @@ impl Sample {
             Figure::MibPerSecond => Some(self.moved_bytes as f64 / seconds / MIB),
             Figure::Stolen => self.spent.stolen_share,
         }
+    }
+
+    /// Whether fewer records were acknowledged than arrive at `per_second`, by more than chance and
+    /// the edges of the slices explain.
+    pub(crate) fn is_behind(&self, per_second: u32) -> bool {
+        let expected = f64::from(per_second) * self.spent.elapsed.as_secs_f64();
+        (self.records as f64) < 0.95 * expected - 4.0 * expected.sqrt()
     }
 
     /// Whether more records became durable than the counted device flushes can explain.
@@ -255,7 +265,7 @@ pub(crate) mod tests {
     pub(crate) fn sample(records: u64, flushes: Option<u64>) -> Sample {
         let cpu = Some(Duration::from_millis(500));
         let (elapsed, device_bytes) = (Duration::from_secs(2), Some(8192));
-        let spent = Spent { elapsed, cpu, flushes, device_bytes, stolen_share: None, slices: 1 };
+        let spent = Spent { elapsed, cpu, flushes, device_bytes, slices: 1, ..Spent::NOTHING };
         Sample {
             records,
             latencies: Latencies::new(),
@@ -319,6 +329,13 @@ pub(crate) mod tests {
         assert_eq!(sample(1000, Some(98)).is_unexplained(10), Some(false));
         assert_eq!(sample(1001, Some(98)).is_unexplained(10), Some(true));
         assert_eq!(sample(1000, None).is_unexplained(10), None);
+    }
+
+    #[test]
+    fn a_shortfall_among_few_arrivals_is_chance() {
+        assert!(!sample(16, None).is_behind(10));
+        assert!(sample(16_000, None).is_behind(10_000));
+        assert!(!sample(19_500, None).is_behind(10_000));
     }
 
     #[test]

@@ -76,7 +76,14 @@ pub(crate) struct Times {
     pub(crate) max: f64,
 }
 
+/// With fewer samples, a p99 rests on fewer than ten of them.
+pub(crate) const SAMPLES_MIN: u64 = 1000;
+
 impl Times {
+    pub(crate) fn has_few_samples(&self) -> bool {
+        self.count < SAMPLES_MIN
+    }
+
     /// Returns `None` for an empty histogram.
     pub(crate) fn of(latencies: &Latencies) -> Option<Times> {
         Some(Times {
@@ -145,6 +152,15 @@ pub(crate) struct DurableWrites {
     pub(crate) late_share: f64,
     /// Whether the device flushed too rarely for this throughput. `None` if it cannot be judged.
     pub(crate) unexplained: Option<bool>,
+    /// The share of the writes that the kernel merged into another one, if it is known.
+    pub(crate) merged_share: Option<f64>,
+}
+
+impl DurableWrites {
+    /// Whether `per_second` is clearly more than the requests that the device served.
+    pub(crate) fn is_merged(&self) -> bool {
+        self.merged_share.is_some_and(|share| share >= 0.1)
+    }
 }
 
 /// The log under one load.

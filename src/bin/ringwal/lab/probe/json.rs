@@ -84,6 +84,7 @@ fn with_times(times: &Times, mut object: Value) -> Value {
     object["p99_micros"] = json!(times.p99);
     object["max_micros"] = json!(times.max);
     object["count"] = json!(times.count);
+    object["few_samples"] = json!(times.has_few_samples());
     object
 }
 
@@ -96,6 +97,7 @@ fn write(row: &DurableWrites) -> Value {
         "per_second": row.per_second,
         "late_share": row.late_share,
         "unexplained": row.unexplained,
+        "merged_share": row.merged_share,
     });
     with_times(&row.times, object)
 }

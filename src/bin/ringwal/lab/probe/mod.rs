@@ -110,8 +110,10 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
     let missing =
         || Failure::Request("wake-up latency could not be measured: raise --secs".to_owned());
     let wake_up = Times::of(&wake_up).ok_or_else(missing)?;
-    let measured = writes::measure(&share(WRITE_SHARE), dir, &progress)
-        .and_then(|writes| Ok((writes, logs::measure(&share(LOG_SHARE), dir, &progress)?)));
+    let measured = writes::measure(&share(WRITE_SHARE), dir, &progress).and_then(|mut writes| {
+        writes.measure_for_raft(&share(RAFT_SHARE), dir, &progress)?;
+        Ok((writes, logs::measure(&share(LOG_SHARE), dir, &progress)?))
+    });
     progress.clear();
     let (writes, logs) = measured?;
     Ok(Findings {
@@ -132,4 +134,5 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
 /// The share of `--secs` for each measurement. The rest is for preparation and verification.
 const WAKE_UP_SHARE: f64 = 0.015;
 const WRITE_SHARE: f64 = 0.0125;
+const RAFT_SHARE: f64 = 0.15;
 const LOG_SHARE: f64 = 0.075;

@@ -9,7 +9,9 @@ use crate::lab::probe::args::ProbeArgs;
 use crate::lab::probe::findings::{DurableWrites, Files, Findings, LATE, LogLoad};
 use crate::lab::probe::json::to_json;
 use crate::lab::probe::logs::RECORD_BYTES;
-use crate::lab::probe::text::{facts, log_cells, write_cells};
+use crate::lab::probe::text::{
+    facts, few_samples_note, log_cells, rate_cell, write_cells, write_notes,
+};
 use crate::lab::probe::verdict::{Grade, Verdict};
 use crate::lab::probe::writes::SIZES;
 use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
@@ -86,9 +88,9 @@ fn writes(findings: &Findings) -> Option<Section> {
     let heading = ["files", "bytes", "method", "depth", "p50", "p99", "max", "writes/s", "late"];
     let cells = rows.iter().map(|it| write_cells(it, micros));
     let mut content = Vec::from(SIZES.map(|size| Content::Charts(pair(size))));
-    if !findings.left_out.is_empty() {
-        let entry = |(what, why): &(String, String)| ("left out".into(), format!("{what}: {why}"));
-        content.push(Content::List(findings.left_out.iter().map(entry).collect()));
+    let notes = write_notes(findings);
+    if !notes.is_empty() {
+        content.push(Content::List(notes));
     }
     content.push(Content::Table(Table::new(heading, cells.collect())));
     Some(Section { finding, note: note.to_owned(), content })
@@ -114,7 +116,7 @@ fn write_row(row: &DurableWrites) -> Row {
             span(times.p50, times.p99, 3.5, "p99"),
         ],
         dots: vec![(times.p50, ChartColor::Log, format!("median {}", Micros(times.p50)))],
-        note: format!("{}/s", Count(row.per_second)),
+        note: format!("{}/s", rate_cell(row)),
     }
 }
 
@@ -148,19 +150,21 @@ fn log(findings: &Findings) -> Section {
     let waits = Lines::new(x, waits, "latency", micros);
     let heading = ["appenders", "appends/s", "p50", "p99", "max", "late", "batch size", "strategy"];
     let cells = logs.iter().map(|it| log_cells(it, micros));
+    let mut content = vec![Content::Charts(vec![
+        ("Throughput".to_owned(), Chart::Lines(rates)),
+        ("Latency".to_owned(), Chart::Lines(waits)),
+    ])];
+    if let Some(note) = few_samples_note(logs.iter().map(|it| &it.times)) {
+        content.push(Content::List(vec![note]));
+    }
+    content.push(Content::Table(Table::new(heading, cells.collect())));
     Section {
         finding,
         note: format!(
             "Records have {RECORD_BYTES} bytes. Every acknowledged record was read back and \
              verified."
         ),
-        content: vec![
-            Content::Charts(vec![
-                ("Throughput".to_owned(), Chart::Lines(rates)),
-                ("Latency".to_owned(), Chart::Lines(waits)),
-            ]),
-            Content::Table(Table::new(heading, cells.collect())),
-        ],
+        content,
     }
 }
 

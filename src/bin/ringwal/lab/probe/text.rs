@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::lab::measure::machine::facts;
 use crate::lab::measure::machine::facts::{Facts, known};
-use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad};
+use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, SAMPLES_MIN, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Verdict;
 use crate::lab::report::quantity::{Count, Date, Micros, count};
@@ -33,12 +33,15 @@ impl fmt::Display for Text<'_> {
         let heading =
             ["files", "bytes", "method", "depth", "p50", "p99", "max", "writes/s", "late"];
         write_rows(f, &heading, findings.writes.iter().map(|it| write_cells(it, count)).collect())?;
-        for (what, why) in &findings.left_out {
-            write_wrapped(f, "left out", &format!("{what}: {why}"))?;
+        for (label, note) in write_notes(findings) {
+            write_wrapped(f, &label, &note)?;
         }
         writeln!(f, "\nAppends of {RECORD_BYTES}-byte records, all read back and verified")?;
         let heading = ["appenders", "appends/s", "p50", "p99", "max", "late", "batch", "strategy"];
         write_rows(f, &heading, findings.logs.iter().map(|it| log_cells(it, count)).collect())?;
+        if let Some((label, note)) = few_samples_note(findings.logs.iter().map(|it| &it.times)) {
+            write_wrapped(f, &label, &note)?;
+        }
 
         writeln!(f, "\n{}\n", verdict.summary)?;
         for judged in &verdict.uses {
@@ -63,10 +66,13 @@ impl fmt::Display for Text<'_> {
 pub(crate) fn facts(findings: &Findings) -> Facts {
     let Findings { host, disk, mount, io, wake_up, .. } = findings;
     let mut facts = facts::lines(host, disk, mount);
+    let mut p99 = Micros(wake_up.p99).to_string();
+    if wake_up.has_few_samples() {
+        p99 += &format!(" (only {} samples)", wake_up.count);
+    }
     let wake_up = format!(
-        "latency p50 {}, p99 {}; idle driver: {}, governor: {}",
+        "latency p50 {}, p99 {p99}; idle driver: {}, governor: {}",
         Micros(wake_up.p50),
-        Micros(wake_up.p99),
         known(&host.idle_driver),
         known(&host.frequency_governor),
     );
@@ -92,6 +98,49 @@ fn percent(share: f64) -> String {
     }
 }
 
+const FEW_SAMPLES: &str = "~";
+const MERGED: &str = "*";
+
+fn p99_cell(times: &Times, time: fn(f64) -> String) -> String {
+    let mark = if times.has_few_samples() { FEW_SAMPLES } else { "" };
+    format!("{mark}{}", time(times.p99))
+}
+
+pub(crate) fn rate_cell(row: &DurableWrites) -> String {
+    let mark = if row.is_merged() { MERGED } else { "" };
+    format!("{mark}{}", Count(row.per_second))
+}
+
+/// The notes below the table of writes, each with its label.
+pub(crate) fn write_notes(findings: &Findings) -> Vec<(String, String)> {
+    let mut notes = Vec::from_iter(few_samples_note(findings.writes.iter().map(|it| &it.times)));
+    let merged = findings.writes.iter().filter(|it| it.is_merged());
+    if let Some(most) = merged.filter_map(|it| it.merged_share).max_by(f64::total_cmp) {
+        let note = format!(
+            "The kernel merged up to {:.0} % of these writes with adjacent ones, so the disk \
+             served fewer requests. This rate is not its IOPS.",
+            most * 100.0
+        );
+        notes.push((format!("{MERGED} merged"), note));
+    }
+    for (what, why) in &findings.left_out {
+        notes.push(("left out".to_owned(), format!("{what}: {why}")));
+    }
+    notes
+}
+
+/// The label and the note for a table, if a p99 in it is marked.
+pub(crate) fn few_samples_note<'a>(
+    rows: impl Iterator<Item = &'a Times>,
+) -> Option<(String, String)> {
+    let fewest = rows.filter(|it| it.has_few_samples()).map(|it| it.count).min()?;
+    let note = format!(
+        "This p99 rests on fewer than {} samples, in one row on {fewest}. Raise --secs.",
+        Count(SAMPLES_MIN as f64)
+    );
+    Some((format!("{FEW_SAMPLES} rough"), note))
+}
+
 /// The cells of a write, with latencies as `time` formats them.
 pub(crate) fn write_cells(row: &DurableWrites, time: fn(f64) -> String) -> Vec<String> {
     let times = &row.times;
@@ -101,9 +150,9 @@ pub(crate) fn write_cells(row: &DurableWrites, time: fn(f64) -> String) -> Vec<S
         row.method.name().to_owned(),
         row.depth.to_string(),
         time(times.p50),
-        time(times.p99),
+        p99_cell(times, time),
         time(times.max),
-        Count(row.per_second).to_string(),
+        rate_cell(row),
         percent(row.late_share),
     ]
 }
@@ -115,7 +164,7 @@ pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
         row.describe_appenders(),
         Count(row.per_second).to_string(),
         time(times.p50),
-        time(times.p99),
+        p99_cell(times, time),
         time(times.max),
         percent(row.late_share),
         format!("{:.1}", row.records_per_batch),
@@ -168,6 +217,23 @@ mod tests {
         );
         assert_eq!(wrapped.matches("word").count(), 40);
         assert_eq!(Wrapped("", "").to_string(), "\n");
+    }
+
+    #[test]
+    fn merged_writes_and_few_samples_are_marked_and_explained() {
+        let text = |findings: &Findings| {
+            Text { findings, verdict: &crate::lab::probe::verdict::judge(findings) }.to_string()
+        };
+        let mut findings = crate::lab::probe::verdict::tests::disk_of(400.0);
+        assert!(!text(&findings).contains(['~', '*']));
+        findings.writes[1].merged_share = Some(0.5);
+        findings.writes[2].times.count = 30;
+        findings.logs[0].times.count = 999;
+        findings.wake_up.count = 7;
+        let text = text(&findings);
+        for part in ["*2,500", "up to 50 %", "~1,200", "on 30.", "~1,440", "on 999.", "only 7 "] {
+            assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
+        }
     }
 
     #[test]

@@ -16,13 +16,16 @@ use crate::output::progress::Progress;
 
 /// A typical small batch, and a batch from many appenders.
 pub(crate) const SIZES: [usize; 2] = [4 << 10, 64 << 10];
+/// The size of a write in the usual fio test of a disk for etcd.
+pub(crate) const RAFT_BYTES: usize = 2300;
 /// Writes in flight.
 pub(crate) const DEPTHS: [usize; 2] = [1, 8];
 /// The size limit of a growing file.
 const GROWTH_BYTES: u64 = 64 << 20;
 
-/// The number of measurements: two blocking methods, and two io_uring methods at each depth.
-pub(crate) const COUNT: u32 = 2 * SIZES.len() as u32 * (2 + 2 * DEPTHS.len() as u32);
+/// The number of measurements: two blocking methods, and two io_uring methods at each depth. One
+/// more is for Raft.
+pub(crate) const COUNT: u32 = 2 * SIZES.len() as u32 * (2 + 2 * DEPTHS.len() as u32) + 1;
 
 #[derive(Default)]
 pub(crate) struct Writes {
@@ -52,6 +55,23 @@ pub(crate) fn measure(
 }
 
 impl Writes {
+    /// Measures what etcd's limit refers to: buffered writes to new blocks, each with a sync. Such
+    /// a sync also commits the file system's journal, so it is slower than one of a prepared log.
+    pub(crate) fn measure_for_raft(
+        &mut self,
+        setting: &Setting<'_>,
+        dir: &Path,
+        progress: &Progress,
+    ) -> Result<(), Failure> {
+        let dir = dir.join("raft");
+        fs::create_dir(&dir).map_err(|error| Failure::Raw(dir.clone(), error))?;
+        let baseline = Baseline::Pwrite { size: RAFT_BYTES };
+        let sample = RawFiles::growing(&dir, GROWTH_BYTES)?.measure(setting, &baseline)?;
+        self.add(setting, (Files::Growing, Method::Cached, RAFT_BYTES, 1), &sample);
+        progress.add(1);
+        remove_dir(&dir)
+    }
+
     fn measure_blocking(
         &mut self,
         setting: &Setting<'_>,
@@ -129,6 +149,40 @@ impl Writes {
             per_second: figure(sample, Figure::PerSecond),
             late_share: late_share(sample, depth),
             unexplained: judged.then(|| sample.is_unexplained(depth)).flatten(),
+            merged_share: merged_share(sample, files, depth),
         });
+    }
+}
+
+/// Estimates the share of merged writes from the counters of the whole device.
+fn merged_share(sample: &Sample, files: Files, depth: usize) -> Option<f64> {
+    let merged = match files {
+        Files::Prepared => sample.spent.merges?,
+        // The journal's blocks are merged too, so only a lack of requests proves anything here.
+        Files::Growing => sample.writes.saturating_sub(sample.spent.device_writes?),
+    };
+    // At best, all writes in flight become one. Further merges are those of other programs.
+    let share_max = 1.0 - 1.0 / depth as f64;
+    Some((merged as f64 / sample.writes as f64).min(share_max))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use crate::lab::measure::sample::tests::sample;
+
+    #[test]
+    fn merges_count_only_where_they_can_be_of_the_measured_writes() {
+        let mut sample = Sample { writes: 100, ..sample(100, None) };
+        sample.spent.merges = Some(50);
+        sample.spent.device_writes = Some(300);
+        assert_eq!(merged_share(&sample, Files::Prepared, 8), Some(0.5));
+        assert_eq!(merged_share(&sample, Files::Prepared, 1), Some(0.0));
+        assert_eq!(merged_share(&sample, Files::Growing, 8), Some(0.0));
+        sample.spent.device_writes = Some(75);
+        assert_eq!(merged_share(&sample, Files::Growing, 8), Some(0.25));
+        sample.spent.merges = None;
+        assert_eq!(merged_share(&sample, Files::Prepared, 8), None);
     }
 }

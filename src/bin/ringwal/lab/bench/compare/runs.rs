@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use crate::lab::bench::report::results::{OUTGROWN, UNEXPLAINED};
+use crate::lab::bench::report::results::{OUTGROWN, OVERLOADED, UNEXPLAINED};
 use crate::lab::measure::sample::median;
 use crate::lab::report::rows::printable;
 use crate::output::exit::Failure;
@@ -80,7 +80,8 @@ impl Run {
             let (label, names) = (flag.to_uppercase(), names.collect::<Vec<_>>().join("; "));
             (!names.is_empty()).then(|| format!("{label} in the {which} run ({names}): {text}"))
         };
-        let flags = [("outgrown", OUTGROWN), ("unexplained", UNEXPLAINED)];
+        let flags =
+            [("outgrown", OUTGROWN), ("overloaded", OVERLOADED), ("unexplained", UNEXPLAINED)];
         // The JSON has the warnings about the mount only in the text of the backend's report.
         let report = self.json["cases"][0]["rounds"][0]["backend_report"].as_str();
         let mount =
@@ -149,7 +150,7 @@ fn case_name(case: &Value) -> String {
     let [mode, threads, size, segments] =
         ["mode", "threads", "size", "segments"].map(|key| text(&case[key]));
     let mut name = format!("{mode}, {threads} x {size} B, {segments}");
-    for (key, usual) in [("window", 1), ("think_micros", 0), ("burst", 1)] {
+    for (key, usual) in [("window", 1), ("think_micros", 0), ("burst", 1), ("rate", 0)] {
         if case[key].as_u64().is_some_and(|value| value != usual) {
             name += &format!(", {} {}", key.replace('_', "-"), case[key]);
         }

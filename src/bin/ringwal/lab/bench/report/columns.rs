@@ -12,8 +12,8 @@ const DETAILS: &str = "stolen flushes bytes padding x-hand-p99 x-hand-std x-firs
 
 /// Columns that are dropped, in this order, while a table is too wide. The columns that identify a
 /// case, its throughput, p50, p99 and the warning flags always fit.
-const EXPENDABLE: &str = "max cpu-us batch p99.9 x-ideal x-floor x-prepared x-std x-hand \
-                          x-recovery-part x-open-part first-s last-s files descriptors";
+const EXPENDABLE: &str = "max cpu-us batch p99.9 x-ideal x-floor mean x-prepared x-hand-mean x-std \
+                          x-hand x-recovery-part x-open-part first-s last-s files descriptors";
 
 /// The cells of a row, each with the name of its column.
 pub(super) type Named = Vec<(&'static str, String)>;

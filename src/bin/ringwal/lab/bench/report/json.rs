@@ -63,6 +63,8 @@ fn case(result: &CaseResult) -> Value {
         "window": case.window,
         "think_micros": case.think.as_micros() as u64,
         "burst": case.burst,
+        "rate": case.rate(),
+        "overloaded": result.is_overloaded(),
         "outstanding": case.outstanding(),
         "workers": (case.mode == Mode::Tasks).then_some(case.workers),
         "segments": case.segments(),

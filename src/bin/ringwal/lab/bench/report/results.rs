@@ -18,6 +18,9 @@ use crate::lab::measure::sample::{Figure, Sample, median};
 /// The warning for a case that wrote more than was prepared.
 pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew during the \
     measurement. Raise --prepare.";
+/// The warning for a case that could not keep up with its arrivals.
+pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived, so its latency \
+    grows with --secs. Lower --rate, or raise --window.";
 /// The warning for a throughput that the device's flush count cannot explain.
 pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the device's flushes can cover. \
     The storage may be ignoring syncs.";
@@ -85,10 +88,11 @@ pub(crate) struct WalRound {
 pub(crate) type Ratio = fn(&CaseRound) -> Option<f64>;
 
 /// All ratios of cases, with their names in JSON.
-pub(crate) const RATIOS: [(Ratio, &str); 8] = [
+pub(crate) const RATIOS: [(Ratio, &str); 9] = [
     (|round| round.to_baseline, "ratio_to_floor"),
     (|round| round.to_batch_bound, "ratio_to_ideal"),
     (|round| round.to_wal, "ratio_to_by_hand"),
+    (CaseRound::to_wal_mean, "ratio_of_mean_to_by_hand"),
     (CaseRound::to_wal_p99, "ratio_of_p99_to_by_hand"),
     (|round| round.to_prepared, "ratio_to_prepared"),
     (|round| round.to_std, "ratio_to_std"),
@@ -100,7 +104,7 @@ pub(crate) const RATIOS: [(Ratio, &str); 8] = [
 pub(crate) fn wal_design(mode: Mode) -> &'static str {
     match mode {
         Mode::Blocking | Mode::Batch => "group-commit",
-        Mode::Async | Mode::Tasks => "writer-thread",
+        Mode::Async | Mode::Tasks | Mode::Arrivals { .. } => "writer-thread",
     }
 }
 
@@ -154,6 +158,15 @@ impl CaseResult {
         self.rounds.iter().map(|round| round.compared).sum()
     }
 
+    /// Whether the log, or one that it is compared with, fell behind the arrivals in any round.
+    pub(crate) fn is_overloaded(&self) -> bool {
+        let Some(rate) = self.case.rate() else { return false };
+        self.rounds.iter().any(|round| {
+            let wal = round.wal.iter().map(|wal| &wal.sample);
+            wal.chain(&round.on_std).chain([&round.sample]).any(|sample| sample.is_behind(rate))
+        })
+    }
+
     pub(crate) fn is_outgrown(&self) -> bool {
         self.rounds.iter().any(|round| round.is_outgrown)
     }
@@ -178,10 +191,19 @@ impl CaseResult {
 }
 
 impl CaseRound {
+    /// The mean latency relative to the baseline WAL.
+    pub(crate) fn to_wal_mean(&self) -> Option<f64> {
+        self.latency_to_wal(Figure::Mean)
+    }
+
     /// The p99 latency relative to the baseline WAL.
     pub(crate) fn to_wal_p99(&self) -> Option<f64> {
-        let wal = self.wal.as_ref()?.sample.figure(Figure::P99)?;
-        (wal > 0.0).then_some(self.sample.figure(Figure::P99)? / wal)
+        self.latency_to_wal(Figure::P99)
+    }
+
+    fn latency_to_wal(&self, figure: Figure) -> Option<f64> {
+        let wal = self.wal.as_ref()?.sample.figure(figure)?;
+        (wal > 0.0).then_some(self.sample.figure(figure)? / wal)
     }
 
     /// Throughput on the std backend relative to the baseline WAL.
@@ -240,6 +262,9 @@ impl Results {
                 format!("the raw baselines use the page cache, without direct I/O: {reason}")
             }));
         }
+        if self.cases.iter().any(CaseResult::is_overloaded) {
+            lines.push(format!("OVERLOADED: {OVERLOADED}"));
+        }
         if self.cases.iter().any(CaseResult::is_outgrown) {
             lines.push(format!("OUTGROWN: {OUTGROWN}"));
         }
@@ -275,11 +300,20 @@ impl Results {
     }
 }
 
+/// The baselines that alternate with the log. Arrivals have no fixed number of outstanding records,
+/// and so no ideal batch.
+pub(crate) fn interleaved_baselines(case: &Case) -> Vec<Baseline> {
+    match case.mode {
+        Mode::Arrivals { .. } => vec![pwrite(case)],
+        _ => vec![pwrite(case), batch_bound(case)],
+    }
+}
+
 /// The baselines of a case that need a ring.
 pub(crate) fn ring_baselines(case: &Case) -> Vec<Baseline> {
     let (size, depth) = (case.size, case.ring_depth());
     match case.mode {
-        Mode::Tasks => Vec::new(),
+        Mode::Tasks | Mode::Arrivals { .. } => Vec::new(),
         _ => vec![
             Baseline::Dsync { depth, size },
             Baseline::Linked { depth: 1, size },

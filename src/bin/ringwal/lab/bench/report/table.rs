@@ -94,9 +94,11 @@ fn case_row(result: &CaseResult) -> Named {
         ("window", case.window.to_string()),
         ("think", case.think.as_micros().to_string()),
         ("burst", case.burst.to_string()),
+        ("rate", number(case.rate().map(f64::from), 0)),
         ("segments", case.segments().to_owned()),
         ("outgrown", outgrown(result)),
         ("acked/s", median(Figure::PerSecond, 0)),
+        ("mean", if_paced(result, median(Figure::Mean, 0))),
         ("p50", median(Figure::P50, 0)),
         ("p99", median(Figure::P99, 0)),
         ("p99.9", median(Figure::P999, 0)),
@@ -113,6 +115,7 @@ fn case_row(result: &CaseResult) -> Named {
         ("ideal-range", ranged(|round| round.to_batch_bound)),
         ("x-hand", ratio(|round| round.to_wal)),
         ("hand-range", ranged(|round| round.to_wal)),
+        ("x-hand-mean", if_paced(result, ratio(CaseRound::to_wal_mean))),
         ("x-hand-p99", ratio(CaseRound::to_wal_p99)),
         ("x-prepared", ratio(|round| round.to_prepared)),
         ("prepared-range", ranged(|round| round.to_prepared)),
@@ -127,6 +130,11 @@ fn case_row(result: &CaseResult) -> Named {
     ]
 }
 
+/// Without pauses or a rate, the mean latency follows from the throughput, and needs no column.
+fn if_paced(result: &CaseResult, cell: String) -> String {
+    if result.case.is_paced() { cell } else { "-".to_owned() }
+}
+
 /// The row of the baseline WAL for a case.
 fn wal_row(result: &CaseResult) -> Named {
     let case = &result.case;
@@ -139,8 +147,10 @@ fn wal_row(result: &CaseResult) -> Named {
         ("size", case.size.to_string()),
         ("window", case.window.to_string()),
         ("think", case.think.as_micros().to_string()),
+        ("rate", number(case.rate().map(f64::from), 0)),
         ("segments", case.segments().to_owned()),
         ("acked/s", median(Figure::PerSecond, 0)),
+        ("mean", if_paced(result, median(Figure::Mean, 0))),
         ("p50", median(Figure::P50, 0)),
         ("p99", median(Figure::P99, 0)),
         ("p99.9", median(Figure::P999, 0)),

@@ -9,6 +9,7 @@ use ringwal::{Batch, Commit};
 
 use crate::lab::measure::baseline::wal::group::Frames;
 use crate::lab::measure::case::{Case, Mode};
+use crate::lab::measure::load::arrivals::Arrivals;
 use crate::lab::measure::load::offered_load::OfferedLoad;
 use crate::lab::measure::load::subject::{Subject, Tally, Target};
 use crate::lab::measure::load::time_slices::{Follower, TimeSlices};
@@ -71,10 +72,16 @@ fn follow_slices(
         times: Times::new(),
     };
     let mut all: Vec<Stats> = subjects.iter().map(stats).collect();
+    let arrivals = |_| Some(Arrivals::new(case.rate()?, case.window, run));
+    let mut arrivals: Vec<_> = subjects.iter().map(arrivals).collect();
     while let Some(subject) = follower.next() {
         let (content, offered, stats) = (&mut content, &mut offered, &mut all[subject]);
         let mut appender = Appender { follower: &follower, subject, case, content, offered, stats };
-        appender.append_to(&subjects[subject].target)?;
+        let target = &subjects[subject].target;
+        match &mut arrivals[subject] {
+            Some(arrivals) => appender.submit_to(target, arrivals)?,
+            None => appender.append_to(target)?,
+        }
     }
     Ok(all)
 }
@@ -95,6 +102,19 @@ struct Stats {
     /// Records acknowledged during the measurement.
     measured: u64,
     times: Times,
+}
+
+impl Stats {
+    fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>, is_measured: bool) {
+        let before = self.acked.records();
+        self.acked.extend(seqs);
+        if is_measured {
+            self.measured += self.acked.records() - before;
+            if let Some(since) = since {
+                self.times.note(since.elapsed());
+            }
+        }
+    }
 }
 
 /// The append latencies of one thread.
@@ -154,6 +174,41 @@ impl Appender<'_> {
                 self.append_window(|record| channel.submit(record), |ticket| channel.wait(ticket))
             }
         }
+    }
+
+    /// Submits records as they arrive, until the time slice ends.
+    fn submit_to(&mut self, target: &Target, arrivals: &mut Arrivals) -> Result<(), Failure> {
+        match target {
+            Target::Log(log, _) => {
+                let wait = |ticket: Commit| Ok(ticket.wait()?.get());
+                self.submit_each(arrivals, |record| Ok(log.submit(record)?), wait)
+            }
+            Target::Channel(channel, _) => {
+                let wait = |ticket| channel.wait(ticket);
+                self.submit_each(arrivals, |record| channel.submit(record), wait)
+            }
+            Target::Group(..) => unreachable!("the baseline WAL for arrivals has tickets"),
+        }
+    }
+
+    fn submit_each<T: Send>(
+        &mut self,
+        arrivals: &mut Arrivals,
+        submit: impl Fn(&[u8]) -> Result<T, Failure>,
+        wait: impl Fn(T) -> Result<u64, Failure> + Sync,
+    ) -> Result<(), Failure> {
+        let mut submitted = self.appended();
+        let submit = || {
+            let record = self.content.record(submitted);
+            submitted += 1;
+            submit(record)
+        };
+        let wait = |ticket, due| {
+            let seq = wait(ticket)?;
+            self.stats.note(seq..=seq, Some(due), self.follower.counts(self.subject));
+            Ok(())
+        };
+        arrivals.run(|| self.follower.is_on(self.subject), submit, wait)
     }
 
     fn is_on(&self) -> bool {
@@ -241,14 +296,7 @@ impl Appender<'_> {
 
     /// Records the acknowledgement of this thread's next records.
     fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>) {
-        let before = self.appended();
-        self.stats.acked.extend(seqs);
-        if self.follower.counts(self.subject) {
-            self.stats.measured += self.appended() - before;
-            if let Some(since) = since {
-                self.stats.times.note(since.elapsed());
-            }
-        }
+        self.stats.note(seqs, since, self.follower.counts(self.subject));
     }
 }
 

@@ -10,7 +10,7 @@
 //!
 //! 1. Measurement starts after all appenders have left the previous subject and the new one has
 //!    written a few batches. The first slice includes a full warm-up. The clock does not wait for
-//!    threads with think time.
+//!    appenders with think time.
 //! 2. Measurement starts and ends at the acknowledgement of a batch. It therefore covers whole
 //!    batches even on a slow disk, and the end of a slice never hides part of a stall.
 

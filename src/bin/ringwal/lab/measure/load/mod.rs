@@ -6,7 +6,9 @@
 //! | `subject` | opens and verifies a log or the baseline WAL |
 //! | `prepare` | waits for a log's segments |
 //! | `time_slices`, `clock` | the current subject; the length and counters of each slice |
-//! | `appender`, `offered_load`, `tasks` | the threads, their think times, and the tasks |
+//! | `appender`, `tasks` | the threads and the tasks |
+//! | `offered_load`, `timer` | their think times |
+//! | `arrivals` | independent arrivals at a fixed rate |
 //!
 //! 1. A record counts if it is acknowledged in the measured part of a slice, whenever its append
 //!    began. Verification covers all acknowledged records.
@@ -16,12 +18,14 @@
 //!    start. In a growing case, neither the log nor the baseline WAL is prepared.
 
 mod appender;
+mod arrivals;
 mod clock;
 mod offered_load;
 mod prepare;
 mod subject;
 mod tasks;
 mod time_slices;
+mod timer;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -58,7 +62,7 @@ pub(crate) fn measure(
     let subjects: Arc<[Subject]> = opened.into_iter().rev().collect();
     let slices = Arc::new(TimeSlices::new());
     let counts = |subject: usize| subjects[subject].counts();
-    // A thread's pause can outlast a slice, so the clock does not wait for such threads.
+    // A pause can outlast a slice, so the clock does not wait for appenders that pause.
     let followers = if case.think.is_zero() { case.threads } else { 0 };
     let clock = Clock::new(setting, &slices, followers, &counts);
     let observe = || clock.observe(subjects.len(), raw, run);

@@ -1,4 +1,4 @@
-//! The offered load of an appending thread: bursts, with think time in between.
+//! The offered load of an appending thread or task: bursts, with think time in between.
 //!
 //! ```text
 //! append ─ append ─ append │ think │ append ─ append ─ append │ think │ ...
@@ -42,10 +42,18 @@ impl OfferedLoad {
     /// Sleeps if a pause is due. The caller first waits for its outstanding appends.
     #[expect(clippy::disallowed_methods, reason = "the pause is the load; it waits for no event")]
     pub(crate) fn pause(&mut self) {
-        if self.is_due() {
-            self.appends = 0;
-            std::thread::sleep(self.draw());
+        if let Some(time) = self.take_pause() {
+            std::thread::sleep(time);
         }
+    }
+
+    /// If a pause is due, returns its length and starts the next burst.
+    pub(crate) fn take_pause(&mut self) -> Option<Duration> {
+        if !self.is_due() {
+            return None;
+        }
+        self.appends = 0;
+        Some(self.draw())
     }
 
     fn draw(&mut self) -> Duration {

@@ -188,7 +188,9 @@ fn open_baseline_wal(
     let written = file.written();
     Ok(match mode {
         Mode::Blocking | Mode::Batch => Target::Group(Box::new(Group::new(file)), written),
-        Mode::Async | Mode::Tasks => Target::Channel(Channel::start(file)?, written),
+        Mode::Async | Mode::Tasks | Mode::Arrivals { .. } => {
+            Target::Channel(Channel::start(file)?, written)
+        }
     })
 }
 

@@ -1,4 +1,4 @@
-//! Appends from tokio tasks. Each task appends a record and awaits it, in a loop.
+//! Appends from tokio tasks. Each task appends a record, awaits it and may pause, in a loop.
 //!
 //! Statistics are kept per worker thread. With thousands of tasks, per-task histograms would take
 //! gigabytes, and per-task lists would cost a cache miss per record.
@@ -11,8 +11,10 @@ use crossbeam_channel::unbounded;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::lab::measure::case::Case;
+use crate::lab::measure::load::offered_load::OfferedLoad;
 use crate::lab::measure::load::subject::{Subject, Tally, Target};
 use crate::lab::measure::load::time_slices::{Follower, TimeSlices};
+use crate::lab::measure::load::timer::Timer;
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::content::Content;
 use crate::lab::measure::sample::Latencies;
@@ -37,6 +39,7 @@ thread_local! {
 struct Shared {
     subjects: Arc<[Subject]>,
     slices: Arc<TimeSlices>,
+    timer: Timer,
     /// Indexed by subject, then by worker.
     stats: Vec<Vec<Mutex<Stats>>>,
 }
@@ -51,19 +54,23 @@ pub(super) fn run_tasks<T>(
 ) -> Result<(Vec<Tally>, T), Failure> {
     let stats = |_| Mutex::new(Stats { latencies: Latencies::new(), acked: Vec::new() });
     let stats = subjects.iter().map(|_| (0..case.workers).map(stats).collect()).collect();
-    let shared = Arc::new(Shared { subjects: subjects.clone(), slices: slices.clone(), stats });
+    let timer = Timer::start()?;
+    let shared =
+        Arc::new(Shared { subjects: subjects.clone(), slices: slices.clone(), timer, stats });
     let (end, ended) = unbounded();
     let runtime = start_runtime(case.workers)?;
     for task in 0..case.threads {
         let (shared, end) = (shared.clone(), end.clone());
         let content = Content::new(run, task as u32, case.size);
+        let offered = OfferedLoad::new(case, run, task as u32);
         runtime.spawn(async move {
             // The receiver waits for all tasks.
-            let _ = end.send(append_each(&shared, content, task).await);
+            let _ = end.send(append_each(&shared, content, offered, task).await);
         });
     }
     drop(end);
     let observed = observe();
+    shared.timer.stop();
     let ended: Vec<_> = ended.iter().collect();
     drop(runtime);
     let panicked = case.threads - ended.len();
@@ -104,8 +111,13 @@ fn start_runtime(workers: usize) -> Result<Runtime, Failure> {
     runtime.map_err(|error| Failure::Setup("worker thread", error))
 }
 
-/// The loop of one task. It appends at least one record per time slice.
-async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Result<(), Failure> {
+/// The loop of one task. It appends at least one record in each time slice that it joins.
+async fn append_each(
+    shared: &Shared,
+    mut content: Content,
+    mut offered: OfferedLoad,
+    task: usize,
+) -> Result<(), Failure> {
     let follower = Follower(&shared.slices);
     let before = |subject: &Subject| u64::from(subject.first.is_some() && task == 0);
     let mut appended: Vec<u64> = shared.subjects.iter().map(before).collect();
@@ -125,6 +137,10 @@ async fn append_each(shared: &Shared, mut content: Content, task: usize) -> Resu
                     stats.latencies.note(since);
                 }
                 stats.acked.push((number, task, seq));
+            }
+            offered.count();
+            if let Some(pause) = offered.take_pause() {
+                shared.timer.sleep(pause).await;
             }
             if !follower.is_on(subject) {
                 appended[subject] = number + 1;

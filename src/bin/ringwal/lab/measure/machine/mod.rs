@@ -99,16 +99,21 @@ pub(crate) fn block_device(_dir: &Path) -> Result<(String, PathBuf), String> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Figures {
     flushes: u64,
+    writes: u64,
+    merges: u64,
     written_bytes: u64,
 }
 
-/// A line of `/sys/block/*/stat`: 7 is the sectors written, 16 the flushes (Linux 5.5 or newer).
+/// A line of `/sys/block/*/stat`: 5 is the completed writes, 6 the merged ones, 7 the sectors
+/// written, and 16 the flushes (Linux 5.5 or newer).
 fn parse_stat(text: &str) -> Option<Figures> {
     const SECTOR_BYTES: u64 = 512;
     let mut fields = text.split_ascii_whitespace().map(|field| field.parse::<u64>().ok());
-    let sectors = fields.nth(6)??;
+    let writes = fields.nth(4)??;
+    let merges = fields.next()??;
+    let sectors = fields.next()??;
     let flushes = fields.nth(8)??;
-    Some(Figures { flushes, written_bytes: sectors * SECTOR_BYTES })
+    Some(Figures { flushes, writes, merges, written_bytes: sectors * SECTOR_BYTES })
 }
 
 /// A snapshot of the time and the counters.
@@ -127,6 +132,10 @@ pub(crate) struct Spent {
     pub(crate) cpu: Option<Duration>,
     pub(crate) flushes: Option<u64>,
     pub(crate) device_bytes: Option<u64>,
+    /// The write requests that the device completed.
+    pub(crate) device_writes: Option<u64>,
+    /// The writes that the kernel merged into another request.
+    pub(crate) merges: Option<u64>,
     /// CPU steal: the share of CPU time that the hypervisor withheld.
     pub(crate) stolen_share: Option<f64>,
     /// The number of time slices in this sum.
@@ -140,6 +149,8 @@ impl Spent {
         cpu: Some(Duration::ZERO),
         flushes: Some(0),
         device_bytes: Some(0),
+        device_writes: Some(0),
+        merges: Some(0),
         stolen_share: None,
         slices: 0,
     };
@@ -160,6 +171,8 @@ impl Spent {
             cpu: sum(self.cpu, other.cpu),
             flushes: sum(self.flushes, other.flushes),
             device_bytes: sum(self.device_bytes, other.device_bytes),
+            device_writes: sum(self.device_writes, other.device_writes),
+            merges: sum(self.merges, other.merges),
             stolen_share,
             slices: self.slices + other.slices,
         };
@@ -189,6 +202,8 @@ impl Mark {
             cpu: self.cpu.and_then(|then| Some(cpu?.saturating_sub(then))),
             flushes: since(|figures| figures.flushes),
             device_bytes: since(|figures| figures.written_bytes),
+            device_writes: since(|figures| figures.writes),
+            merges: since(|figures| figures.merges),
             stolen_share: self.steal.since().stolen_share,
             slices: 1,
         }
@@ -202,7 +217,7 @@ mod tests {
     #[test]
     fn flushes_are_the_sixteenth_field() {
         let line = " 10 20 30 40 50 60 70 80 0 100 110 1 2 3 4 160 170\n";
-        let figures = Figures { flushes: 160, written_bytes: 70 * 512 };
+        let figures = Figures { flushes: 160, writes: 50, merges: 60, written_bytes: 70 * 512 };
         assert_eq!(parse_stat(line), Some(figures));
         for older in ["", "1 2 3", "1 2 3 4 5 6 7 8 9 10 11 12 13 14 15"] {
             assert_eq!(parse_stat(older), None, "{older}");

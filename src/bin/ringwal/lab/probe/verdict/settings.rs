@@ -84,7 +84,7 @@ fn depth(findings: &Findings) -> Option<Setting> {
     let gain = together.per_second / alone.per_second;
     // A deeper queue helps only if a single dsync write is no slower than a write and a sync.
     let pays = gain >= SPEEDUP_MIN * 2.0 && alone.times.p50 <= write_then_sync.times.p50;
-    let (value, reason) = match pays {
+    let (value, mut reason) = match pays {
         true => (
             format!("{many}, to try"),
             format!(
@@ -100,6 +100,9 @@ fn depth(findings: &Findings) -> Option<Setting> {
             ),
         ),
     };
+    if together.is_merged() {
+        reason += "; the kernel merged some of these writes, which inflates their throughput";
+    }
     Some(Setting { option: "queue_depth", value, reason })
 }
 

@@ -9,7 +9,7 @@ use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::machine::mount::Mount;
 use crate::lab::probe::findings::{DurableWrites, Files, Io, LogLoad, Method, Times};
 use crate::lab::probe::logs::LOADS;
-use crate::lab::probe::writes::{DEPTHS, SIZES};
+use crate::lab::probe::writes::{DEPTHS, RAFT_BYTES, SIZES};
 
 fn fact(text: &str) -> Fact {
     Ok(text.to_owned())
@@ -44,10 +44,13 @@ fn writes_of(micros: f64) -> Vec<DurableWrites> {
                     per_second: 1e6 / micros,
                     late_share: 0.0,
                     unexplained: Some(false),
+                    merged_share: Some(0.0),
                 });
             }
         }
     }
+    let times = times(micros * 1.2);
+    writes.push(DurableWrites { files: Files::Growing, size: RAFT_BYTES, times, ..writes[0] });
     writes
 }
 
@@ -133,6 +136,15 @@ fn a_good_drive_is_good_for_everything_and_raises_no_doubt() {
     assert_eq!(verdict.warnings, [""; 0]);
     assert!(verdict.uses[0].reason.contains("p99 1.4 ms (limit 10 ms)"), "{verdict:?}");
     assert!(verdict.uses.iter().all(|it| !it.source.is_empty()));
+}
+
+#[test]
+fn raft_is_graded_by_writes_to_new_blocks_however_fast_a_prepared_log_is() {
+    let mut found = disk_of(400.0);
+    found.writes.last_mut().unwrap().times = Times { count: 300, ..times(4_000.0) };
+    assert_eq!(grades(&found), [Grade::Usable, Grade::Good, Grade::Good]);
+    let reason = &judge(&found).uses[0].reason;
+    assert!(reason.contains("to new blocks; only 300 samples"), "{reason}");
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use std::fmt;
 
-use crate::lab::probe::findings::{Findings, LogLoad, Times};
+use crate::lab::probe::findings::{Findings, Times};
+use crate::lab::probe::writes::RAFT_BYTES;
 use crate::lab::report::quantity::{Count, Micros};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,8 +41,8 @@ pub(crate) struct Judged {
 /// A workload and its latency limits.
 struct Use {
     what: &'static str,
-    /// Selects the measured load to grade.
-    appenders: usize,
+    /// Selects the measurement to grade.
+    measured: fn(&Findings) -> Option<Measured>,
     limits: &'static [Limit],
     source: &'static str,
 }
@@ -57,7 +58,7 @@ struct Limit {
 const USES: [Use; 3] = [
     Use {
         what: "a Raft log",
-        appenders: 1,
+        measured: new_blocks,
         limits: &[
             Limit { name: "p99", figure: |times| times.p99, good: 10.0, usable: 100.0 },
             Limit { name: "max", figure: |times| times.max, good: 100.0, usable: 1000.0 },
@@ -68,45 +69,54 @@ const USES: [Use; 3] = [
     },
     Use {
         what: "an OLTP log",
-        appenders: 16,
+        measured: |findings| log_with(findings, 16),
         limits: &[Limit { name: "mean", figure: |times| times.mean, good: 5.0, usable: 15.0 }],
         source: "These limits are ringwal's own rule of thumb: a mean commit latency of up to 5 ms \
                  is good, and up to 15 ms is usable",
     },
     Use {
         what: "an event store",
-        appenders: 1000,
+        measured: |findings| log_with(findings, 1000),
         limits: &[Limit { name: "p99", figure: |times| times.p99, good: 100.0, usable: 1000.0 }],
         source: "These limits are ringwal's own rule of thumb: a p99 latency of up to 100 ms is \
                  good, and up to 1 s is usable",
     },
 ];
 
-/// With fewer samples, p99 equals the maximum.
-const APPENDS_MIN: u64 = 100;
+struct Measured {
+    times: Times,
+    load: String,
+}
+
+fn new_blocks(findings: &Findings) -> Option<Measured> {
+    let row = findings.writes.iter().find(|it| it.size == RAFT_BYTES)?;
+    let load = format!("synced {}-byte writes to new blocks", Count(RAFT_BYTES as f64));
+    Some(Measured { times: row.times, load })
+}
+
+fn log_with(findings: &Findings, appenders: usize) -> Option<Measured> {
+    let row = findings.logs.iter().find(|it| it.appenders == appenders)?;
+    let load = format!("{}, {} appends/s", row.describe_appenders(), Count(row.per_second));
+    Some(Measured { times: row.times, load })
+}
 
 /// Grades the disk for each workload.
 pub(super) fn judge(findings: &Findings, not_durable: bool) -> Vec<Judged> {
-    let load = |it: &Use| findings.logs.iter().find(|load| load.appenders == it.appenders);
-    let judged = USES.iter().filter_map(|it| Some(it.judge(load(it)?, not_durable)));
-    judged.collect()
+    USES.iter().filter_map(|it| Some(it.judge((it.measured)(findings)?, not_durable))).collect()
 }
 
 impl Use {
-    fn judge(&self, load: &LogLoad, not_durable: bool) -> Judged {
-        let grade = self.limits.iter().map(|limit| limit.grade(&load.times)).max();
+    fn judge(&self, Measured { times, load }: Measured, not_durable: bool) -> Judged {
+        let grade = self.limits.iter().map(|limit| limit.grade(&times)).max();
         let grade = match grade {
             _ if not_durable => Grade::NotDurable,
             Some(grade) => grade,
             None => Grade::Good,
         };
-        let figures: Vec<String> = self.limits.iter().map(|it| it.shown(&load.times)).collect();
-        let mut reason = format!("{} with {}", figures.join(", "), load.describe_appenders());
-        if self.appenders >= 16 {
-            reason += &format!(", {} appends/s", Count(load.per_second));
-        }
-        if load.times.count < APPENDS_MIN {
-            reason += &format!("; only {} appends were measured", load.times.count);
+        let figures: Vec<String> = self.limits.iter().map(|it| it.shown(&times)).collect();
+        let mut reason = format!("{} with {load}", figures.join(", "));
+        if times.has_few_samples() {
+            reason += &format!("; only {} samples, so raise --secs to be sure", times.count);
         }
         Judged { what: self.what, grade, reason, source: self.source }
     }

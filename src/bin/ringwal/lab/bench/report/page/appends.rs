@@ -58,8 +58,8 @@ fn align(charts: &mut [(String, Chart)]) {
 const RATE_NOTE: &str = "`baseline WAL` is a simple group-commit log under the same load. The \
     dashed curves are raw I/O: `sync each` writes and syncs one record at a time, and `ideal \
     batch` writes all outstanding records with one sync.";
-const WAIT_NOTE: &str = "Latency from the call to the acknowledgement. `raw sync` is the median \
-    of one raw write and sync.";
+const WAIT_NOTE: &str = "Latency from the call, or an arrival's due time, to the acknowledgement. \
+    `raw sync` is the median of one raw write and sync.";
 const TAIL_NOTE: &str = "Latency by percentile: 1 in 1,000 appends takes longer than the value at \
     99.9 %.";
 const STAGE_NOTE: &str = "Mean time per batch in each stage. The dashed line is the median of one \
@@ -302,6 +302,9 @@ fn table(results: &Results) -> Table {
     for result in &results.cases {
         let case = &result.case;
         let mut load = format!("{}, {}", case.mode, case.segments());
+        if let Some(rate) = case.rate() {
+            load += &format!(", {rate}/s");
+        }
         if !case.think.is_zero() {
             load += &format!(", think time {} us", case.think.as_micros());
         }

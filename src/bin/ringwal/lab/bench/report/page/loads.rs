@@ -31,13 +31,15 @@ pub(crate) fn loads(cases: &[CaseResult]) -> Vec<Load<'_>> {
     }
     let differs =
         |of: fn(&Case) -> u64| cases.iter().any(|result| of(&result.case) != of(&cases[0].case));
-    let modes = differs(|case| case.mode as u64);
+    let modes = cases.iter().any(|result| result.case.mode != cases[0].case.mode);
     let grows = differs(|case| u64::from(case.grow));
     let thinks = differs(|case| case.think.as_micros() as u64);
     for load in &mut loads {
         let case = &load.cases[0].case;
         let mut name = format!("{} records", Bytes(case.size as f64));
-        if modes {
+        if let Some(rate) = case.rate() {
+            name += &format!(", {rate} arrivals/s");
+        } else if modes {
             name += &format!(", {}", case.mode);
         }
         if thinks {
