@@ -50,6 +50,9 @@ set_queue() {
 clean_up() {
     set +e
     [ -z "$is_mounted" ] || as_root umount --lazy "$dir/mounted"
+    # A mount namespace that was created meanwhile can keep the device from being removed. Its next
+    # user must get flushes.
+    [ -z "$is_attached" ] || set_queue write_cache "write back"
     [ -z "$is_attached" ] || as_root losetup --detach "/dev/loop$loop"
     [ -z "$loop" ] || as_root "$dir/loop" remove "$loop"
     # This also ends the server.
