@@ -1,5 +1,5 @@
 //! The backend probe: sets up a ring, writes a test file in the log's directory, and times each
-//! strategy.
+//! strategy unless the disk is slow.
 //!
 //! The file is prefilled with zeros, so that the probe measures overwrites, as commits are. The
 //! file is always removed.
@@ -40,7 +40,7 @@ pub(super) fn uring(
 ) -> Result<Option<(Box<dyn IoQueue>, Backend)>> {
     let fill = fills(blocks);
     let wanted = wanted(options.strategy, filesystem, fill, refused);
-    let file = match ProbeFile::new(storage, name) {
+    let file = match ProbeFile::new(storage, name, options, filesystem, refused) {
         Ok(file) => file,
         // The probe is optional, so a lack of space or descriptors does not fail the open.
         Err(error) if error.is_shortage() => {
@@ -50,16 +50,11 @@ pub(super) fn uring(
         }
         Err(error) => return Err(error),
     };
-    let mut unit = None;
-    if options.direct_io {
-        match direct_unit(storage, filesystem, name) {
-            Ok(found) => unit = Some(found),
-            Err((error, advice)) => refused.push(Refusal::new("direct I/O", &error, advice)),
-        }
-    }
-    let mut found = attempt(storage, options, Trial { wanted: &wanted, name, unit }, refused);
+    let mut unit = file.unit;
+    let trial = Trial { wanted: &wanted, name, unit, synced_in: file.synced_in };
+    let mut found = attempt(storage, options, trial, refused);
     if found.is_none() && unit.take().is_some() && only_direct_was_refused(refused) {
-        found = attempt(storage, options, Trial { wanted: &wanted, name, unit: None }, refused);
+        found = attempt(storage, options, Trial { unit: None, ..trial }, refused);
     }
     drop(file);
     let Some((queue, Choice { strategy, measured, reason })) = found else { return Ok(None) };
@@ -110,16 +105,39 @@ pub(super) fn set_up_refusal(storage: &Arc<dyn Storage>) -> Option<Refusal> {
 struct ProbeFile<'a> {
     storage: &'a Arc<dyn Storage>,
     name: &'a str,
+    /// The alignment of direct I/O, if that is wanted and works.
+    unit: Option<u64>,
+    /// How long the blocking sync of the zeros took.
+    synced_in: Duration,
 }
 
 impl<'a> ProbeFile<'a> {
-    fn new(storage: &'a Arc<dyn Storage>, name: &'a str) -> Result<ProbeFile<'a>> {
+    fn new(
+        storage: &'a Arc<dyn Storage>,
+        name: &'a str,
+        options: &QueueOptions,
+        filesystem: &Filesystem,
+        refused: &mut Vec<Refusal>,
+    ) -> Result<ProbeFile<'a>> {
         // A crash may have left this file. If it cannot be removed, creating it reports the error.
         let _absent = storage.remove(name);
         let file = storage.open(name, Access::Create)?;
-        let probe = ProbeFile { storage, name };
-        file.write_zeros(0, PROBE_BYTES)?;
+        let mut probe = ProbeFile { storage, name, unit: None, synced_in: Duration::ZERO };
+        if options.direct_io {
+            match fill_direct(storage, filesystem, name) {
+                Ok(unit) => probe.unit = Some(unit),
+                Err((error, advice)) => {
+                    // If this fails too, as on a full disk, direct I/O was not the cause.
+                    file.write_zeros(0, PROBE_BYTES)?;
+                    refused.push(Refusal::new("direct I/O", &error, advice));
+                }
+            }
+        } else {
+            file.write_zeros(0, PROBE_BYTES)?;
+        }
+        let started = Instant::now();
         file.sync()?;
+        probe.synced_in = started.elapsed();
         Ok(probe)
     }
 }
@@ -131,8 +149,8 @@ impl Drop for ProbeFile<'_> {
     }
 }
 
-/// The alignment of direct writes in this directory, or an error with advice.
-fn direct_unit(
+/// Zero-fills the test file with direct I/O. Returns its alignment, or an error with advice.
+fn fill_direct(
     storage: &Arc<dyn Storage>,
     filesystem: &Filesystem,
     name: &str,
@@ -172,25 +190,28 @@ fn direct_unit(
     if unit > PROBE_BYTES / 2 {
         return Err(unsupported(format!("its unit of {unit} bytes is too large")));
     }
-    let zeros = AlignedBuf::zeroed(unit as usize);
+    let zeros = AlignedBuf::zeroed(PROBE_BYTES as usize);
     std::os::unix::fs::FileExt::write_all_at(&file, &zeros, 0)
         .map_err(|source| (source.into(), buffered.clone()))?;
     Ok(unit)
 }
 
 /// The strategies to try on the test file `name`.
+#[derive(Clone, Copy)]
 struct Trial<'a> {
     wanted: &'a [Strategy],
     name: &'a str,
     /// The alignment of direct I/O; `None` for buffered writes.
     unit: Option<u64>,
+    /// See [`ProbeFile::synced_in`].
+    synced_in: Duration,
 }
 
-/// Sets up a ring, tries each strategy, and times those that work.
+/// Sets up a ring, and chooses a strategy that works on it.
 fn attempt(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    Trial { wanted, name, unit }: Trial<'_>,
+    Trial { wanted, name, unit, synced_in }: Trial<'_>,
     refused: &mut Vec<Refusal>,
 ) -> Option<(UringQueue, Choice)> {
     let mut refuse =
@@ -211,33 +232,16 @@ fn attempt(
     }
     // Buffered writes have one sync in flight at a time.
     let (unit, depth) = unit.map_or((BUF_ALIGN as u64, 1), |unit| (unit, options.depth));
-    let mut probe = ProbeWriter { queue: &mut queue, unit, depth, next: 0 };
-    let mut usable = Vec::new();
-    for &strategy in wanted {
-        if probe.queue.has_failed() {
-            return None;
+    let kind = options.kind;
+    let mut probe =
+        ProbeWriter { queue: &mut queue, kind, refuse: &mut refuse, unit, depth, next: 0 };
+    let choice = match *wanted {
+        [only] => {
+            probe.try_out(only)?;
+            let is_requested = options.strategy == Some(only);
+            Choice::unmeasured(only, if is_requested { "as requested" } else { "as a fallback" })
         }
-        let cancelled = probe.queue.cancelled();
-        let written = probe.write(strategy, 1).and_then(|_cold| match options.kind {
-            // The write was redone, but each cancellation takes milliseconds: std is faster.
-            BackendKind::Auto if probe.queue.cancelled() > cancelled => {
-                Err(Error::io("write", "", io::Error::from_raw_os_error(libc::ECANCELED)))
-            }
-            _ => Ok(()),
-        });
-        match written {
-            Ok(()) => usable.push(strategy),
-            Err(error) => {
-                let step = format!("an io_uring test write with the strategy {strategy}");
-                refuse(step, &io_error(error));
-            }
-        }
-    }
-    let &first = usable.first()?;
-    let choice = match wanted {
-        [_] if options.strategy == Some(first) => Choice::unmeasured(first, "as requested"),
-        [_] => Choice::unmeasured(first, "as a fallback"),
-        _ => choose(&usable, &mut probe),
+        _ => choose(wanted, synced_in, &mut probe)?,
     };
     queue.release(PROBE_FILE);
     if queue.has_failed() {
@@ -250,6 +254,9 @@ fn attempt(
 /// Writes consecutive units of the test file.
 struct ProbeWriter<'a> {
     queue: &'a mut UringQueue,
+    kind: BackendKind,
+    /// Reports a step that failed.
+    refuse: &'a mut dyn FnMut(String, &io::Error),
     unit: u64,
     /// The number of batches that the log would have in flight.
     depth: usize,
@@ -257,6 +264,23 @@ struct ProbeWriter<'a> {
 }
 
 impl TimedWrites for ProbeWriter<'_> {
+    fn try_out(&mut self, strategy: Strategy) -> Option<Duration> {
+        if self.queue.has_failed() {
+            return None;
+        }
+        let cancelled = self.queue.cancelled();
+        let error = match self.write(strategy, 1) {
+            // The write was redone, but each cancellation takes milliseconds: std is faster.
+            Ok(_) if self.kind == BackendKind::Auto && self.queue.cancelled() > cancelled => {
+                io::Error::from_raw_os_error(libc::ECANCELED).into()
+            }
+            Ok(took) => return Some(took),
+            Err(error) => io_error(error),
+        };
+        (self.refuse)(format!("an io_uring test write with the strategy {strategy}"), &error);
+        None
+    }
+
     fn write(&mut self, strategy: Strategy, batches: usize) -> Result<Duration> {
         if let Some(source) = refused_by_test(RefuseAt::TestWrite) {
             return Err(Error::io("write", "", source));

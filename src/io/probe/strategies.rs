@@ -58,10 +58,17 @@ const SPEEDUP_MIN: f64 = 1.25;
 const ROUNDS: usize = 8;
 const BATCHES: usize = 4;
 
-/// No measurement starts after this, which bounds the probe on a slow disk.
+/// No measurement starts after this, which bounds the probe on a busy machine.
 const MEASURE_FOR: Duration = Duration::from_millis(100);
 
+/// Write-then-sync saves only the hand-off to a kernel worker, which takes tens of microseconds.
+/// That cannot reach [`SPEEDUP_MIN`] if a sync takes this long.
+const SLOW_SYNC: Duration = Duration::from_micros(500);
+
 pub(super) trait TimedWrites {
+    /// Times the first batch of a strategy. If it does not work, reports why and returns `None`.
+    fn try_out(&mut self, strategy: Strategy) -> Option<Duration>;
+
     /// Writes `batches` small batches durably, as many at a time as the strategy allows. Returns
     /// the total time.
     fn write(&mut self, strategy: Strategy, batches: usize) -> Result<Duration>;
@@ -80,12 +87,35 @@ impl Choice {
     }
 }
 
+/// Chooses one of the `wanted` strategies; `None` if none works.
+///
+/// On a slow disk, one linked batch decides. A comparison would more than double the time to open
+/// the log there, and could only lose the overlap of writes. `blocking_sync` is the time of a sync
+/// without the ring, which tells a slow disk from a slow ring.
+pub(super) fn choose(
+    wanted: &[Strategy],
+    blocking_sync: Duration,
+    disk: &mut impl TimedWrites,
+) -> Option<Choice> {
+    let mut usable = Vec::new();
+    for &strategy in wanted {
+        let Some(took) = disk.try_out(strategy) else { continue };
+        if strategy == Strategy::LinkedFsync && took.min(blocking_sync) >= SLOW_SYNC {
+            let reason = "the default; syncs took too long for write-then-sync to be 25% faster";
+            let measured = vec![(strategy, took)];
+            return Some(Choice { strategy, measured, reason: reason.to_owned() });
+        }
+        usable.push(strategy);
+    }
+    if usable.is_empty() { None } else { Some(compare(&usable, disk)) }
+}
+
 /// Chooses among the `usable` strategies, each of which has already written one cold batch.
 ///
 /// The first round that write-then-sync does not win ends the measurement, so noise favours the
 /// linked pair and the usual probe is short. `Dsync` is timed but does not compete: its completions
 /// stall when all CPUs are busy, which a probe cannot foresee.
-pub(super) fn choose(usable: &[Strategy], disk: &mut impl TimedWrites) -> Choice {
+fn compare(usable: &[Strategy], disk: &mut impl TimedWrites) -> Choice {
     let [linked, blocking] = [Strategy::LinkedFsync, Strategy::WriteThenSync];
     let competes = usable.contains(&linked) && usable.contains(&blocking);
     let mut times: Vec<_> = usable.iter().map(|&strategy| (strategy, Vec::new())).collect();
@@ -142,6 +172,10 @@ mod tests {
     struct Disk<F>(usize, F);
 
     impl<F: Fn(usize, usize) -> u64> TimedWrites for Disk<F> {
+        fn try_out(&mut self, strategy: Strategy) -> Option<Duration> {
+            self.write(strategy, 1).ok()
+        }
+
         fn write(&mut self, strategy: Strategy, batches: usize) -> Result<Duration> {
             self.0 += usize::from(strategy == LinkedFsync);
             let micros = match strategy {
@@ -154,7 +188,7 @@ mod tests {
     }
 
     fn chosen(linked: impl Fn(usize, usize) -> u64) -> Strategy {
-        choose(&Strategy::ALL, &mut Disk(0, linked)).strategy
+        compare(&Strategy::ALL, &mut Disk(0, linked)).strategy
     }
 
     #[test]
@@ -170,7 +204,7 @@ mod tests {
     #[test]
     fn the_usual_probe_ends_after_one_round_and_reports_every_strategy() {
         let mut disk = Disk(0, |_, _| 110);
-        let Choice { measured, reason, .. } = choose(&Strategy::ALL, &mut disk);
+        let Choice { measured, reason, .. } = compare(&Strategy::ALL, &mut disk);
         let medians = [110, 1, 100].map(Duration::from_micros);
         assert!(measured.into_iter().eq(Strategy::ALL.into_iter().zip(medians)));
         assert_eq!(disk.0, BATCHES);
@@ -178,8 +212,20 @@ mod tests {
     }
 
     #[test]
+    fn a_slow_disk_gets_the_linked_pair_after_one_batch_but_a_slow_ring_does_not() {
+        let mut disk = Disk(0, |_, _| 1000);
+        let choice = choose(&Strategy::ALL, Duration::from_millis(2), &mut disk).unwrap();
+        assert_eq!(choice.strategy, LinkedFsync);
+        assert_eq!(choice.measured, [(LinkedFsync, Duration::from_millis(1))]);
+        assert_eq!(disk.0, 1);
+
+        let choice = choose(&Strategy::ALL, Duration::from_micros(200), &mut disk).unwrap();
+        assert_eq!(choice.measured.len(), Strategy::ALL.len());
+    }
+
+    #[test]
     fn dsync_is_chosen_only_if_nothing_else_works() {
-        let of = |usable: &[Strategy]| choose(usable, &mut Disk(0, |_, _| 500)).strategy;
+        let of = |usable: &[Strategy]| compare(usable, &mut Disk(0, |_, _| 500)).strategy;
         assert_eq!(of(&[LinkedFsync, Dsync]), LinkedFsync);
         assert_eq!(of(&[Dsync, WriteThenSync]), WriteThenSync);
         assert_eq!(of(&[Dsync]), Dsync);

@@ -363,14 +363,15 @@ fn refused_direct_io_leaves_the_ring_with_the_page_cache() {
 }
 
 #[test]
-fn auto_measures_every_strategy_and_says_why_it_took_one() {
+fn auto_measures_the_strategies_and_says_why_it_took_one() {
     let Some(_works) = queue(1) else { return };
     let dir = tempfile::tempdir().unwrap();
     let storage = Arc::new(StdStorage::new(dir.path()));
     let (_queue, backend) =
         open_queue(storage, &QueueOptions::default(), "spare-probe.tmp").unwrap();
     println!("{backend}");
-    assert_eq!(backend.measured.len(), 3);
+    let is_slow = backend.reason.contains("syncs took too long");
+    assert_eq!(backend.measured.len(), if is_slow { 1 } else { 3 });
     assert!(!backend.reason.is_empty() && !backend.ring_flags.is_empty());
 }
 
