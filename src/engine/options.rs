@@ -248,7 +248,7 @@ impl Builder {
 
     /// The segment size, 128 bytes to 64 GiB; 32 MiB by default. A segment holds at least one
     /// batch, so a larger record gets a larger segment. Smaller segments free disk space in finer
-    /// steps, but each rotation costs a rename and two syncs.
+    /// steps, but each rotation costs a rename and one or two syncs.
     pub fn segment_bytes(mut self, bytes: u64) -> Builder {
         self.options.segment_bytes = bytes;
         self

@@ -267,7 +267,7 @@ pub(crate) fn execute<F>(
             storage.must_keep(&to)?;
             Ok(Done::Installed { file, name: to })
         }
-        FileOp::Seal { name, bytes, .. } => {
+        FileOp::Seal { name, bytes, sync, .. } => {
             // A trim is not worth a copy: readers and recovery ignore what follows the last batch.
             let may_trim = !storage.is_shared(&name);
             // Reopen it by name, to detect a deleted segment.
@@ -291,7 +291,9 @@ pub(crate) fn execute<F>(
             if found > bytes && may_trim {
                 ballast::retry(storage, || file.set_bytes(bytes))?;
             }
-            file.sync()?;
+            if sync {
+                file.sync()?;
+            }
             Ok(Done::Nothing)
         }
         FileOp::Discard { name, .. } => {
@@ -373,7 +375,15 @@ fn prepare<F>(
         } else if had < bytes {
             never_written = ballast::leaving_slack(storage, bytes - had, allocate).map_err(made)?;
         }
-        file.sync().map_err(made)?;
+        // A new file is synced so that no power cut leaves an empty segment, and zeros so that no
+        // commit pays for them. A recycled file has had durable batches, so any length that it may
+        // fall back to is above zero. The sync of each new batch covers the length and the blocks
+        // that are needed to read that batch, and the salt exposes the old ones.
+        let is_recycled = had > 0 && reuse.is_some_and(|retired| retired != name);
+        let wrote_zeros = had < bytes && never_written.is_none();
+        if !is_recycled || wrote_zeros {
+            file.sync().map_err(made)?;
+        }
         // The cached zeros will never be read.
         file.drop_cache();
     }
@@ -548,7 +558,7 @@ mod tests {
 
     #[test]
     fn jobs_of_the_metadata_thread_run_in_order() {
-        let seal = FileOp::Seal { file: 1, name: "c".into(), bytes: 10 };
+        let seal = FileOp::Seal { file: 1, name: "c".into(), bytes: 10, sync: true };
         let jobs = vec![
             FileOp::Install { file: 1, from: "old".into(), to: "b".into() },
             FileOp::Install { file: 1, from: "b".into(), to: "c".into() },

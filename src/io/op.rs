@@ -87,7 +87,7 @@ pub enum FileOp {
         /// Its new name.
         to: String,
     },
-    /// Shortens an open segment to `bytes`, syncs it and closes it.
+    /// Shortens an open segment to `bytes` and closes it.
     Seal {
         /// The open file.
         file: FileId,
@@ -95,6 +95,8 @@ pub enum FileOp {
         name: String,
         /// Its final length.
         bytes: u64,
+        /// Whether that length must be durable when the operation completes.
+        sync: bool,
     },
     /// Closes and removes a spare that is no longer needed.
     Discard {

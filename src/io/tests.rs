@@ -30,7 +30,8 @@ fn live_from_prepare_to_seal(mut case: Case, blocks: Blocks) {
     assert_eq!(case.wait_for(1)[0].token, plain);
     case.run(Op::Sync { file: 1 }).unwrap();
 
-    case.run(FileOp::Seal { file: 1, name: "a.seg".into(), bytes: 2 * UNIT - 7 }).unwrap();
+    case.run(FileOp::Seal { file: 1, name: "a.seg".into(), bytes: 2 * UNIT - 7, sync: true })
+        .unwrap();
     let mut expected = vec![1; 4096];
     expected.extend([2; 4089]);
     assert_eq!(case.read("a.seg"), expected, "{}", case.name);

@@ -15,5 +15,6 @@ mod seeds;
 mod shipping;
 mod space;
 mod streams;
+mod syncs;
 mod upgrade;
 mod wakeups;

@@ -84,7 +84,7 @@ pub(crate) enum Action {
     Sync { file: FileId, since: u64 },
     /// Rename the spare to the segment that starts at `first_seq`.
     Install { file: FileId, first_seq: u64 },
-    /// Trim, sync and close.
+    /// Trim and close.
     Seal { file: FileId, first_seq: u64, last_seq: u64, bytes: u64 },
 }
 

@@ -8,7 +8,8 @@
 //! - T2 `truncate_after` may cut inside a batch. `state` names the cut before any file changes.
 //!   From then on, records after the cut are invalid even if they are still on disk. Files are
 //!   removed newest first.
-//! - T3 A file is recycled only after its old name is durably gone.
+//! - T3 A file is recycled only after its old name is durably gone, or is one that recovery
+//!   removes whatever the file contains.
 //! - T4 A file that a lock-free reader has pinned is removed, not recycled. The reader keeps its
 //!   bytes however fast the log is truncated, and neither side waits.
 //! - T5 No segment that a consumer holds is freed.
@@ -307,7 +308,16 @@ impl Log {
                 storage.remove(&segment.name)?;
             }
         }
-        storage.sync_dir()?;
+        // Renames can share the directory sync of the next install. A power cut before it may
+        // restore an old name, even on a file with new, unacknowledged batches. But `state` and the
+        // name of the first remaining segment are durable, and from those two alone recovery knows
+        // that every earlier name is dead (`count_truncated`). If no segment remains, it would read
+        // the newest file. A removal is synced so that its disk space is free for the next spare.
+        let has_removed = recycled.len() < freed.len();
+        let is_empty = self.shared().segments().is_empty();
+        if has_removed || is_empty {
+            storage.sync_dir()?;
+        }
         // T3: only now may the ring thread reuse the files.
         self.shared().queue().supply.space_freed(recycled);
         // Until the emergency segments have it, another program could take the freed space.

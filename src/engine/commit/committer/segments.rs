@@ -27,13 +27,27 @@ impl Committer {
                     let segment = self.files.remove(&file).expect("a file is sealed only once");
                     let payload_bytes = segment.payload_bytes;
                     let name = segment_filename(self.config.shard, first_seq);
+                    let sync = self.must_sync_trim();
                     self.submit(
                         InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes },
-                        FileOp::Seal { file, name, bytes },
+                        FileOp::Seal { file, name, bytes, sync },
                     );
                 }
             }
         }
+    }
+
+    /// Whether the segment that has just left the pipeline needs a sync after its trim.
+    ///
+    /// Its batches are durable (P6), so a power cut can only bring back the trimmed bytes: zeros,
+    /// or batches with the salt of an earlier incarnation. They were there while the segment was
+    /// active, and recovery trims them again. A rotation therefore saves the sync, which would
+    /// delay the install of the next segment.
+    ///
+    /// Without a next segment, those bytes would make a closed log look torn. On a copy-on-write
+    /// file system, the trim rewrites the last block, and should do so while there is space.
+    fn must_sync_trim(&self) -> bool {
+        self.pipeline.is_idle() || self.config.copies_on_write
     }
 
     pub(super) fn install(&mut self, file: FileId, first_seq: u64) {
