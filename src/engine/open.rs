@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use crate::engine::Log;
 use crate::engine::commit::committer::{Committer, Config, Shared};
+use crate::engine::commit::policy::Depth;
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::ring_thread::RingThread;
@@ -346,6 +347,10 @@ fn assemble<Q: IoQueue>(
         queue_bytes: options.queue_bytes,
         // A simulated log has no thread, and no clock.
         delay_max: if has_thread && options.gather { options.hold_max } else { Duration::ZERO },
+        depth: policy_depth(options, backend, has_thread),
+        joins: !options.has_explicit_depth
+            && backend.strategy == Strategy::LinkedFsync
+            && backend.direct_io,
         // A linked pair that the user asked for applies to every batch.
         leads: options.inline
             && [options.strategy, Some(backend.strategy)] != [Some(Strategy::LinkedFsync); 2],
@@ -358,7 +363,6 @@ fn assemble<Q: IoQueue>(
         unit: backend.unit_bytes,
         copies_on_write: backend.copy_on_write,
         depth: options.queue_depth,
-        joins: options.joins_batches,
         one_sync: !backend.direct_io,
         durable_seq,
         // Under a model checker a timer could hide a lost wake-up.
@@ -379,6 +383,22 @@ fn assemble<Q: IoQueue>(
     shared.metrics().strategy = Some(backend.strategy);
     let ring_thread = RingThread::new(Arc::clone(&shared), io, controls, steps, has_thread);
     (shared, ring_thread)
+}
+
+/// How many flushes the commit policy may have in flight.
+fn policy_depth(options: &LogOptions, backend: &Backend, has_thread: bool) -> Depth {
+    // A simulated log has no clock to measure with, and a benchmark of the disk turns the policy
+    // off with these two options.
+    if !has_thread || (options.has_explicit_depth && !options.gather) {
+        Depth::Unlimited
+    } else if backend.strategy == Strategy::WriteThenSync || !backend.direct_io {
+        // The pipeline allows only one sync at a time (P5, P7).
+        Depth::Measured(1)
+    } else if options.has_explicit_depth {
+        Depth::Measured(options.queue_depth as u32)
+    } else {
+        Depth::DEFAULT
+    }
 }
 
 fn queue_options(options: &LogOptions) -> QueueOptions {

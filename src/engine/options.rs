@@ -77,8 +77,8 @@ pub(crate) struct LogOptions {
     pub(crate) stall: StallOptions,
     pub(crate) queue_bytes: usize,
     pub(crate) queue_depth: usize,
-    /// The depth counts writes, not batches. False once the user has set it.
-    pub(crate) joins_batches: bool,
+    /// The user has set the depth, so it counts batches and not joined writes.
+    pub(crate) has_explicit_depth: bool,
     pub(crate) gather: bool,
     pub(crate) hold_max: Duration,
     pub(crate) inline: bool,
@@ -202,7 +202,7 @@ impl Builder {
                 stall: StallOptions::DEFAULT,
                 queue_bytes: 16 * MIB as usize,
                 queue_depth: 4,
-                joins_batches: true,
+                has_explicit_depth: false,
                 gather: true,
                 hold_max: Duration::from_millis(20),
                 inline: true,
@@ -373,18 +373,22 @@ impl Builder {
     /// The maximum number of batches in flight, 1 to 128. [`Strategy::WriteThenSync`] always has
     /// one.
     ///
-    /// By default there are 4 writes in flight, and under a backlog up to four full batches share
-    /// one linked write and sync. With any explicit depth, each batch has its own.
+    /// By default, a second write starts only while the disk is measured to overlap writes, and
+    /// queued batches share one linked write and sync. Full batches that cannot share one have up
+    /// to 4 in flight.
+    ///
+    /// With an explicit depth, each batch has its own sync, and that many overlap if it pays. If
+    /// [`gather`](Self::gather) is off as well, they overlap whether it pays or not.
     pub fn queue_depth(mut self, depth: usize) -> Builder {
         self.options.queue_depth = depth;
-        self.options.joins_batches = false;
+        self.options.has_explicit_depth = true;
         self
     }
 
     /// Enables the adaptive commit delay; true by default. A batch then waits for appenders
     /// that were just acknowledged and are likely to append again, for about one flush latency and
-    /// at most 20 ms. Without the delay, each batch is written as soon as possible, which costs
-    /// more flushes.
+    /// at most 20 ms, while that lowers the total waiting time. Without the delay, each batch is
+    /// written as soon as the disk can take it, which costs more flushes.
     ///
     /// The option also lets the ring thread spin for up to 80 µs after it wakes tasks.
     #[doc(alias("adaptive_delay", "commit_delay"))]
@@ -404,6 +408,8 @@ impl Builder {
     /// ring thread commits every batch, as it does if [`strategy`](Self::strategy) is set to
     /// [`Strategy::LinkedFsync`]. Disable the shortcut if appending threads must not do I/O, or if
     /// they have different priorities, because the leader commits for the others.
+    ///
+    /// The log skips the shortcut while it overlaps or joins writes, which only the ring can do.
     pub fn inline(mut self, inline: bool) -> Builder {
         self.options.inline = inline;
         self

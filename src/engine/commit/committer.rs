@@ -71,8 +71,6 @@ pub(crate) struct Config {
     /// The file system is copy-on-write, so writing zeros would use up the records' disk space.
     pub(crate) copies_on_write: bool,
     pub(crate) depth: usize,
-    /// Under a backlog, several batches may share one linked write and sync.
-    pub(crate) joins: bool,
     /// At most one sync per file may be in flight (P7).
     pub(crate) one_sync: bool,
     pub(crate) durable_seq: u64,
@@ -220,7 +218,6 @@ impl Committer {
         shared: &SharedState,
         mut batch: QueuedBatch,
         by: Taker,
-        joins: bool,
     ) -> (BatchWrite, WriteRequest) {
         self.unregistered = Some(Arc::clone(&batch.latch));
         let now = now();
@@ -249,6 +246,7 @@ impl Committer {
         file.payload_bytes += u64::from(header.payload_bytes);
         let write_bytes = zeros::write_bytes(&mut file.never_written, offset, len, batch.buf.len());
         let strategy = batch.sync.then(|| self.strategy(by));
+        let joins = batch.load.flushes == 0;
         let id = self.pipeline.submitted(Submission {
             first_seq,
             last_seq: batch.last_seq(),

@@ -35,7 +35,7 @@
 //! - *Capacity* is queue memory, *free space* is the unused part of a segment, and *disk space* is
 //!   that of the file system.
 //! - A *spare* is a preallocated file. *Installing* it renames it durably to a segment, and
-//!   *sealing* a segment trims, syncs and closes it.
+//!   *sealing* a segment trims and closes it.
 
 pub(crate) mod committer;
 pub(crate) mod latch;

@@ -12,7 +12,9 @@
 //! | `Appointed` | an appender has been chosen to lead | `At::wait` |
 //! | `Leader` | an appender writes the batch before, and then names an owner | `Shared::lead` |
 //!
-//! An appender *can lead* if its thread will block on the oldest batch, and no batch is in flight.
+//! An appender *can lead* if its thread will block on the oldest batch, no batch is in flight, and
+//! the policy does not need the ring to join or overlap writes.
+//!
 //! The first owner is `Ring`. Each transition is made under the queue's lock:
 //!
 //! | event | from | the oldest batch | to |
@@ -28,7 +30,7 @@
 //! | | | waits for the batches in flight | `Completion` |
 //! | | | is due later | `Timer` |
 //! | | | does not exist | `Nobody`, or `Timer` if a commit delay has begun |
-//! | finish | `Leader` | has a blocked appender | `Appointed` |
+//! | finish | `Leader` | has an appender that can lead | `Appointed` |
 //! | | | has none | `Ring` |
 //! | | | does not exist | `Nobody` |
 //! | | any other | | `Ring`, which has just completed a write |
@@ -127,8 +129,8 @@ impl Owner {
         };
     }
 
-    /// A batch has been written. `waiters` counts the blocked appenders of the next one, if there
-    /// is one. A leader must then offer them the lead, or wake the ring thread.
+    /// A batch has been written. `waiters` counts the appenders that can lead the next one, if
+    /// there is one. A leader must then offer them the lead, or wake the ring thread.
     pub(super) fn finish(&mut self, waiters: Option<u32>) {
         // Only the leader of the batch before makes an offer, so a latch gets at most one.
         *self = match (*self, waiters) {

@@ -1,19 +1,26 @@
 //! The commit policy: the heuristics, which answer only "when?".
 //!
+//! By default the log has one flush at a time, and starts the next as soon as that one ends. **A
+//! batch starts later or earlier than that only while doing so lowers the total waiting time of the
+//! appenders.** The log measures this as it runs, because it depends on the load and on the disk.
+//!
 //! | file | question |
 //! |---|---|
-//! | [`delay`] | when is the open batch due? |
+//! | [`delay`] | when does a batch start later, to gather more appends? |
+//! | [`overlap`] | when does a batch start earlier, during another flush? |
 //! | [`joins`] | when does a batch share the write and sync of the one before? |
 //! | [`yielding`] | when does a blocked appender go to sleep? |
 //! | [`spin`] | when does the ring thread go to sleep? |
 //! | [`backoff`] | when is one of these tried again after it has not paid off? |
 //!
 //! A wrong answer costs time, and nothing else: the [`owner`](super::owner) gets every batch
-//! written, and the [`pipeline`](super::pipeline) decides what is durable.
+//! written, and the [`pipeline`](super::pipeline) decides what is durable. `tests/model` runs the
+//! policy against models of disks and loads.
 
 mod backoff;
 mod delay;
 pub(super) mod joins;
+mod overlap;
 pub(super) mod spin;
 #[cfg(test)]
 mod tests;
@@ -22,13 +29,34 @@ pub(super) mod yielding;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(crate) use crate::engine::commit::policy::delay::Load;
-use crate::engine::commit::policy::delay::{CommitDelay, Completed};
+use crate::engine::commit::policy::delay::{CommitDelay, Expected};
+pub(crate) use crate::engine::commit::policy::overlap::Depth;
+use crate::engine::commit::policy::overlap::Overlap;
 use crate::engine::commit::policy::yielding::{YieldPolicy, YieldTuner};
 
+/// Caps a sample at this multiple of the typical flush latency. One stall of the disk or the
+/// process does not predict the next flush.
+const FLUSH_FACTOR_MAX: u32 = 2;
+
+/// The inverse EWMA weight for flush latency.
+const SMOOTHING: u32 = 4;
+
+/// The appends of one or more batches.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Load {
+    pub(crate) appends: u32,
+    /// Those among them whose thread blocks until the acknowledgement.
+    pub(crate) threads: u32,
+    /// The flushes that the batches have started. A queued or joined batch has none.
+    pub(crate) flushes: u32,
+}
+
+/// Pure: the caller passes the time.
 #[derive(Debug)]
 pub(super) struct CommitPolicy {
+    typical_flush: Duration,
     pub(super) delay: CommitDelay,
+    pub(super) overlap: Overlap,
     tuner: YieldTuner,
     pub(super) yielding: Arc<YieldPolicy>,
 }
@@ -39,33 +67,68 @@ pub(super) struct Observed {
     pub(super) took: Duration,
     pub(super) in_flight: Load,
     pub(super) queued: Load,
+    /// The number of appends since the log was opened.
+    pub(super) appends: u64,
     /// Appenders wait for queue capacity.
     pub(super) has_backpressure: bool,
 }
 
 impl CommitPolicy {
     /// `delay_max` limits the commit delay; zero disables it.
-    pub(super) fn new(delay_max: Duration) -> CommitPolicy {
-        let delay = CommitDelay::new(delay_max);
-        CommitPolicy { delay, tuner: YieldTuner::default(), yielding: Arc::default() }
+    pub(super) fn new(delay_max: Duration, depth: Depth) -> CommitPolicy {
+        CommitPolicy {
+            typical_flush: Duration::ZERO,
+            delay: CommitDelay::new(delay_max),
+            overlap: Overlap::new(depth),
+            tuner: YieldTuner::default(),
+            yielding: Arc::default(),
+        }
     }
 
-    /// Learns from a batch, and chooses the delay of the next one.
+    /// Learns from a batch, and decides when the next one starts.
     pub(super) fn completed(&mut self, seen: &Observed, now: Instant) {
-        let Observed { batch, took, in_flight, queued, has_backpressure } = *seen;
+        let Observed { batch, took, in_flight, queued, appends, has_backpressure } = *seen;
         let threads = batch.threads + in_flight.threads + queued.threads;
         let latency = took + self.yielding.take_stall();
         let yields = self.tuner.completed(batch.threads.into(), threads.into(), now, latency);
         self.yielding.set(yields);
-        let completed = Completed {
-            appends: batch.appends,
-            took,
+        if batch.flushes == 0 {
+            // The batch that this one has joined reports their flush.
+            return;
+        }
+        if self.typical_flush.is_zero() {
+            self.typical_flush = took;
+        }
+        let sample = took.min(self.typical_flush * FLUSH_FACTOR_MAX);
+        self.typical_flush = (self.typical_flush * (SMOOTHING - 1) + sample) / SMOOTHING;
+
+        let had_company = queued.appends + in_flight.flushes > 0;
+        self.overlap.completed(took, self.typical_flush, had_company, now);
+        let expected = Expected {
+            appends,
+            returning: batch.appends,
             queued: queued.appends,
-            in_flight: in_flight.appends,
+            interval: self.overlap.interval(),
+            could_overlap: self.overlap.pays(),
             // A delay would outlast the yields of contending appenders, and would keep memory from
             // those that wait for it.
             may_delay: !yields && !has_backpressure,
         };
-        self.delay.completed(completed, now);
+        self.delay.expect(expected, now);
+        // An overlapping flush would split the group that the delay gathers.
+        self.overlap.set_suspended(self.delay.ends_at(now).is_some());
+    }
+
+    /// Lets the next batch of an idle log wait for `returning` appenders that have just been woken.
+    pub(super) fn expect_back(&mut self, returning: u32, appends: u64, now: Instant) {
+        let expected = Expected {
+            appends,
+            returning,
+            queued: 0,
+            interval: self.overlap.interval(),
+            could_overlap: self.overlap.pays(),
+            may_delay: true,
+        };
+        self.delay.expect(expected, now);
     }
 }

@@ -92,6 +92,8 @@ pub(crate) enum Next {
 #[repr(C)]
 pub(crate) struct WriteQueue {
     next_seq: u64,
+    /// The number of appends since the log was opened.
+    appends: u64,
     owner: Owner,
     limits: Limits,
     pub(crate) pool: BufPool,
@@ -127,7 +129,7 @@ impl WriteQueue {
     pub(crate) fn new(limits: Limits, supply: Supply, next_seq: u64) -> WriteQueue {
         assert!(limits.unit.is_power_of_two());
         let pool = BufPool::new(limits.batch_bytes, limits.queue_bytes, limits.unit as usize);
-        let policy = CommitPolicy::new(limits.delay_max);
+        let policy = CommitPolicy::new(limits.delay_max, limits.depth);
         let yielding = Arc::clone(&policy.yielding);
         WriteQueue {
             policy,
@@ -144,6 +146,7 @@ impl WriteQueue {
             urgent_seq: 0,
             freezes: 0,
             next_seq,
+            appends: 0,
             cuts: 0,
             latch_context: Arc::new(LatchContext { yielding, ..LatchContext::default() }),
             active: None,
@@ -218,13 +221,15 @@ impl WriteQueue {
         &mut self,
         arrival: &Arrival<'_>,
         latch: Arc<Latch>,
-        now: impl FnOnce() -> Instant,
+        now: impl Fn() -> Instant,
     ) -> Placed {
         let batch = self.batches.back_mut().expect("the last batch is open");
         let segment = batch.segment;
         let offset = batch.add(arrival);
         let first_seq = self.next_seq;
         self.next_seq += u64::from(arrival.records);
+        self.appends += 1;
+        self.policy.delay.appended(self.appends, &now);
         let role = self.role(arrival.waits, now);
         Placed { first_seq, latch, segment, offset, cuts: self.cuts, role }
     }

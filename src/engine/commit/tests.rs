@@ -2,6 +2,8 @@
 
 mod emergency_segments;
 mod growth;
+#[cfg(not(ringwal_model))]
+mod model;
 mod one_sync;
 mod owner;
 mod permits;
@@ -12,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use super::owner::{Role, Taker};
 use super::pipeline::{Action, Pipeline, Submission};
+use super::policy::Depth;
 use super::queue::batch::{Arrival, Blocked, Finished, PermitBytes, QueuedBatch};
 use super::queue::limits::Limits;
 use super::queue::{Next, Placed, WriteQueue};
@@ -29,6 +32,8 @@ fn limits() -> Limits {
         batch_delay: Duration::ZERO,
         queue_bytes: 32_768,
         delay_max: Duration::ZERO,
+        depth: Depth::Unlimited,
+        joins: false,
         leads: false,
     }
 }

@@ -10,7 +10,7 @@ use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::supply::Supply;
 use crate::engine::supply::machine::is_deleted;
-use crate::io::{Completion, IoQueue, Op, Strategy};
+use crate::io::{Completion, IoQueue, Op};
 use crate::sync::now;
 
 impl Committer {
@@ -28,24 +28,18 @@ impl Committer {
             self.wake_stalled_waiters(shared, &mut queue);
             let check_at = queue.wait_list.next_check();
             let wants_spare = self.wants_spare(&queue);
-            let joined = open
-                .filter(|write| queue.oldest().is_some_and(|next| write.takes(next)))
-                .filter(|_| self.pipeline.may_join());
-            let taken = match joined.is_some() || self.has_slot_for_next(&queue) {
-                true => queue.take(now(), Taker::Ring),
-                false => Next::Nothing,
-            };
+            if !self.pipeline.may_join() {
+                open = None;
+            }
+            let has_slot = self.has_slot_for_next(&queue);
+            let taken = queue.take_or_join(&mut open, has_slot, now());
             shared.release(queue, &taken);
             if wants_spare {
                 self.run_supply(shared, Supply::start);
             }
             match taken {
                 Next::Batch(batch) => {
-                    let (pending, write) =
-                        self.begin(shared, *batch, Taker::Ring, joined.is_some());
-                    let may_grow = self.config.joins && write.sync == Some(Strategy::LinkedFsync);
-                    let joined = joined.unwrap_or(OpenWrite::new(write.file));
-                    open = may_grow.then_some(joined.with_batch(write.len));
+                    let (pending, write) = self.begin(shared, *batch, Taker::Ring);
                     self.submit(InFlightOp::Write(pending), write);
                 }
                 Next::NotBefore(at) => {

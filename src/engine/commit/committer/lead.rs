@@ -48,7 +48,7 @@ impl Shared {
             Next::NotBefore(time) => return Some(time),
             Next::Nothing => unreachable!("the batch is queued, and none is in flight"),
         };
-        let (pending, write) = committer.begin(self, *batch, Taker::Leader, false);
+        let (pending, write) = committer.begin(self, *batch, Taker::Leader);
         let synced_in = commits.commit(&write.buf[..write.len], write.offset, write.sync);
         // The ring thread closes the file when it seals the segment.
         drop(commits);

@@ -1,105 +1,110 @@
 //! The commit delay: how long the open batch waits for more appends.
 //!
-//! **A batch waits for appenders that are expected back, as long as the wait costs less than the
-//! flush that it saves. Otherwise it is written at once.**
-//!
-//! Appenders that return within one flush stay in one group. Slower ones split into two halves that
-//! alternate:
+//! Appenders in a loop return from a batch almost together. If the next flush starts without them,
+//! they wait for it and then for their own, and the group stays split in two:
 //!
 //! ```text
-//!   one group    disk        ─ all ─────       ─ all ─────       ─ all ─────
-//!                appenders              ─ all ─           ─ all ─
+//!   no delay     disk        ─ half A ─── half B ─── half A ─── half B ───
+//!                appenders              ─ A ─      ─ B ─      ─ A ─
 //!
-//!   two halves   disk        ─ half A ─── half B ─── half A ─── half B ───
-//!                appenders              ─ half A ─── half B ─── half A ───
+//!   a delay      disk        ─ all ─────     ─ all ─────     ─ all ─────
+//!                appenders              ─ all ─         ─ all ─
 //! ```
 //!
-//! | expected | the batch waits for | at most |
-//! |---|---|---|
-//! | appenders that the last batch acknowledged | all outstanding appends | about one flush |
-//! | appenders that a follower has confirmed | as many appends | about one flush |
-//! | appenders of the batches in flight | as many appends as those have | until they complete |
+//! So a batch may wait until as many appends have arrived as the last one acknowledged, up to a
+//! time limit. Those that arrive during a delay save a flush, less the delay. Those that were
+//! already queued lose the delay:
 //!
-//! Only a trial shows whether appenders return within a flush, so the log [backs
-//! off](super::backoff) after a delay that times out. A group of hundreds is written in parts, so
-//! that the disk and the appenders work at the same time.
+//! ```text
+//!   gain = arrived × (flush − delay) − queued × delay
+//! ```
+//!
+//! If appends arrive independently, this is a loss on average, whatever their rate.
+//!
+//! The gain can be computed without waiting. After each completion the log notes when appends
+//! arrive, and scores several time limits. It uses the one with the best recent gain, if any has
+//! one.
 
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::owner::Due;
-use crate::engine::commit::policy::backoff::Backoff;
 
-/// Caps a sample at this multiple of the typical flush latency. One stall of the disk or the
-/// process does not predict the next flush.
-const FLUSH_FACTOR_MAX: u32 = 2;
+/// The time limits that are scored, as divisors of a flush. The short ones suit a load in which
+/// some appenders return at once, and others do not return.
+const DIVISORS: [u32; 4] = [1, 2, 4, 8];
 
-/// The inverse EWMA weight for flush latency.
-const SMOOTHING: u32 = 4;
+/// An append that misses a batch also pays for the thread handoffs and the CPU time of another
+/// flush. That counts as this long, but as a quarter to a half of a flush.
+const OVERHEAD: Duration = Duration::from_micros(80);
 
-/// A delay may exceed one flush by `1 / MARGIN`, because it also saves a thread handoff.
-const MARGIN: u32 = 4;
+/// The EWMA weight of a score.
+const WEIGHT: f32 = 1.0 / 16.0;
 
-/// A delay ends after `ENOUGH_APPENDS` appends, or `1 / PARTS` of those that are expected if that
-/// is more. By then the flush cost per append is negligible, and the appenders could run out of
-/// work during a longer batch.
-pub(super) const ENOUGH_APPENDS: u32 = 256;
-const PARTS: u32 = 4;
+/// A smaller gain, in flushes per append, could be chance.
+const GAIN_MIN: f32 = 1.0 / 16.0;
 
-/// The appends of one or more batches.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Load {
-    pub(crate) appends: u32,
-    /// Those among them whose thread blocks until the acknowledgement.
-    pub(crate) threads: u32,
-}
+/// Where flushes could overlap instead, a delay must gain more than that would.
+const GAIN_OF_OVERLAP: f32 = 1.0 / 4.0;
 
-/// The open batch waits until it has `appends` appends, but not beyond `until`.
+/// The clock is read for about this many appends after each completion. Reading it for all of them
+/// would cost more than copying their records.
+const SAMPLES: u32 = 16;
+
+/// Appenders that have just been woken, and the queue at that moment.
 #[derive(Clone, Copy, Debug)]
-struct Delay {
-    appends: u32,
-    until: Instant,
-}
-
-/// Pure: the caller passes the time.
-#[derive(Debug)]
-pub(crate) struct CommitDelay {
-    max: Duration,
-    /// A batch with this many appends does not wait for those in flight.
-    enough: u32,
-    typical_flush: Duration,
-    current: Option<Delay>,
-    backoff: Backoff,
-}
-
-/// A completed batch, and the numbers of other appends at that moment.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Completed {
-    pub(super) appends: u32,
-    pub(super) took: Duration,
+pub(super) struct Expected {
+    /// The number of appends since the log was opened.
+    pub(super) appends: u64,
+    pub(super) returning: u32,
     pub(super) queued: u32,
-    pub(super) in_flight: u32,
+    /// The time between the starts of two flushes, if neither is delayed.
+    pub(super) interval: Duration,
+    pub(super) could_overlap: bool,
     /// A delay would not hold up other appenders.
     pub(super) may_delay: bool,
 }
 
+/// The appends that have arrived since appenders were woken. Times count from `since`.
+#[derive(Debug)]
+struct Arrivals {
+    expected: Expected,
+    since: Instant,
+    /// What an append loses by missing a batch.
+    flush: Duration,
+    limits: [Duration; DIVISORS.len()],
+    /// How many arrived within each limit.
+    counts: [u32; DIVISORS.len()],
+    first: Option<Duration>,
+    all: Option<Duration>,
+}
+
+/// The open batch waits until the log has had `appends` appends, but not beyond `until`.
+#[derive(Clone, Copy, Debug)]
+struct Delay {
+    appends: u64,
+    until: Instant,
+}
+
+#[derive(Debug)]
+pub(crate) struct CommitDelay {
+    max: Duration,
+    current: Option<Delay>,
+    arrivals: Option<Arrivals>,
+    /// The number of the next append that is timed. Once that has passed, none is.
+    next_sample: u64,
+    /// The recent gain of each limit.
+    gains: [f32; DIVISORS.len()],
+}
+
 impl CommitDelay {
     pub(super) fn new(max: Duration) -> CommitDelay {
-        CommitDelay {
-            max,
-            enough: if max.is_zero() { 0 } else { ENOUGH_APPENDS },
-            typical_flush: Duration::ZERO,
-            current: None,
-            backoff: Backoff::default(),
-        }
+        let gains = [GAIN_MIN; DIVISORS.len()];
+        CommitDelay { max, current: None, arrivals: None, next_sample: 0, gains }
     }
 
-    /// When the open batch is due, while `in_flight` appends are being written.
+    /// When the open batch is due, after `appends` appends to the log, if no flush is in flight.
     #[inline(always)]
-    pub(crate) fn due(&self, appends: u32, in_flight: u32, now: Instant) -> Due {
-        // A smaller batch next to those in flight would only fragment the group.
-        if appends < in_flight.min(self.enough) {
-            return Due::AfterCompletion;
-        }
+    pub(crate) fn due(&self, appends: u64, now: Instant) -> Due {
         match self.current {
             Some(delay) if appends < delay.appends && now < delay.until => Due::At(delay.until),
             _ => Due::Now,
@@ -111,46 +116,92 @@ impl CommitDelay {
         self.current.map(|delay| delay.until).filter(|until| now < *until)
     }
 
-    /// Records that a batch was taken, and whether its delay gathered the expected appends.
-    pub(crate) fn taken(&mut self, appends: u32, opened: Instant, now: Instant) {
-        let Some(delay) = self.current.take() else { return };
-        // A batch opened after the deadline says nothing about the delay: the log was idle.
-        if opened >= delay.until {
-            return;
-        }
-        match appends >= delay.appends && now < delay.until {
-            true => self.backoff.succeeded(),
-            false => self.backoff.failed(),
-        }
-    }
-
-    /// Updates the latency estimate, and chooses the delay of the next batch.
-    pub(super) fn completed(&mut self, batch: Completed, now: Instant) {
-        if self.max.is_zero() {
-            return;
-        }
-        self.typical_flush = match self.typical_flush.is_zero() {
-            true => batch.took,
-            false => {
-                let flush = batch.took.min(self.typical_flush * FLUSH_FACTOR_MAX);
-                (self.typical_flush * (SMOOTHING - 1) + flush) / SMOOTHING
-            }
-        };
-        let group = batch.appends + batch.queued + batch.in_flight;
-        self.enough = ENOUGH_APPENDS.max(group / PARTS);
+    pub(crate) fn taken(&mut self) {
         self.current = None;
-        // A lone appender has no others to wait for, and must not affect the backoff.
-        if batch.may_delay && batch.in_flight == 0 && group > 1 {
-            self.expect_back(group, now);
+    }
+
+    /// Notes the log's append number `appends`, counted from 1.
+    #[inline(always)]
+    pub(crate) fn appended(&mut self, appends: u64, now: impl FnOnce() -> Instant) {
+        if appends == self.next_sample {
+            self.sample(now());
         }
     }
 
-    /// Lets the next batch wait for `appends` appenders that have just been woken.
-    pub(crate) fn expect_back(&mut self, appends: u32, now: Instant) {
-        if self.backoff.allows() {
-            let time = (self.typical_flush + self.typical_flush / MARGIN).min(self.max);
-            let appends = appends.min(self.enough);
-            self.current = Some(Delay { appends, until: now + time });
+    #[inline(never)]
+    fn sample(&mut self, now: Instant) {
+        let arrivals = self.arrivals.as_mut().expect("only expected appends are timed");
+        let Expected { appends, returning, .. } = arrivals.expected;
+        let count = (self.next_sample - appends) as u32;
+        let time = now.saturating_duration_since(arrivals.since);
+        if time >= arrivals.flush {
+            return;
         }
+        arrivals.first.get_or_insert(time);
+        for (limit, within) in arrivals.limits.iter().zip(&mut arrivals.counts) {
+            if time < *limit {
+                *within = count;
+            }
+        }
+        if count == returning {
+            arrivals.all = Some(time);
+        }
+        self.next_sample += u64::from(returning.div_ceil(SAMPLES).min(returning - count));
+    }
+
+    /// Scores the arrivals since the last call, and chooses the delay of the next batch.
+    pub(super) fn expect(&mut self, expected: Expected, now: Instant) {
+        self.current = None;
+        self.next_sample = 0;
+        // If the log stayed idle, there was no batch to delay.
+        if let Some(arrivals) = self.arrivals.take()
+            && (arrivals.expected.queued > 0 || arrivals.first.is_some())
+        {
+            for (limit, gain) in self.gains.iter_mut().enumerate() {
+                *gain += (arrivals.gain(limit) - *gain) * WEIGHT;
+            }
+        }
+        // A lone appender has no others to wait for.
+        let is_alone = expected.returning + expected.queued <= 1;
+        if is_alone || self.max.is_zero() || expected.interval.is_zero() {
+            return;
+        }
+        let interval = expected.interval;
+        let flush = interval + OVERHEAD.clamp(interval / 4, interval / 2);
+        let limits = DIVISORS.map(|divisor| (flush / divisor).min(self.max));
+        let counts = [0; DIVISORS.len()];
+        self.arrivals =
+            Some(Arrivals { expected, since: now, flush, limits, counts, first: None, all: None });
+        self.next_sample = expected.appends + 1;
+
+        let mut best = 0;
+        for (limit, &gain) in self.gains.iter().enumerate() {
+            if gain > self.gains[best] {
+                best = limit;
+            }
+        }
+        let gain_min = if expected.could_overlap { GAIN_OF_OVERLAP } else { GAIN_MIN };
+        if expected.may_delay && self.gains[best] >= gain_min {
+            let appends = expected.appends + u64::from(expected.returning);
+            self.current = Some(Delay { appends, until: now + limits[best] });
+        }
+    }
+}
+
+impl Arrivals {
+    /// What a delay with the limit at this index would have gained, in flushes per append.
+    fn gain(&self, limit: usize) -> f32 {
+        let Expected { returning, mut queued, .. } = self.expected;
+        let group = returning + queued;
+        let mut arrived = self.counts[limit];
+        let mut delay = self.limits[limit].min(self.all.unwrap_or(Duration::MAX));
+        if queued == 0 && arrived > 0 {
+            // Without a delay, the first append would have started a batch for itself.
+            queued = 1;
+            arrived -= 1;
+            delay = delay.saturating_sub(self.first.expect("an append has arrived"));
+        }
+        let delay = delay.div_duration_f32(self.flush);
+        (arrived as f32 * (1.0 - delay) - queued as f32 * delay) / group as f32
     }
 }

@@ -1,35 +1,39 @@
 //! When a batch shares the linked write and sync of the batch before it.
 //!
-//! Full batches queue up only if the disk is the bottleneck. A sync for each of them would then
-//! cost bandwidth: many disks, and most virtual ones, write nothing during a flush. Larger batches
+//! Batches fill up and queue while a flush is in flight. A sync for each of them would cost
+//! bandwidth: many disks, and most virtual ones, write nothing during a flush. Larger batches
 //! would save the same syncs, but make every reader verify more at a time.
 
 use crate::engine::commit::queue::batch::QueuedBatch;
 use crate::io::FileId;
 
-/// The limits of a joined write. A quarter of the default queue lets several be in flight.
-const BATCHES_MAX: usize = 4;
-const BYTES_MAX: usize = 4 << 20;
+/// The limits of a joined write. Beyond them, a sync is a small part of its time.
+const BATCHES_MAX: usize = 16;
+const BYTES_MAX: usize = 64 << 20;
 
 /// A linked write that is still in the outbox, so that more batches can join it.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenWrite {
     file: FileId,
     batches: usize,
-    bytes: usize,
+    bytes_left: usize,
 }
 
 impl OpenWrite {
-    pub(crate) fn new(file: FileId) -> OpenWrite {
-        OpenWrite { file, batches: 0, bytes: 0 }
+    pub(crate) fn new(first: &QueuedBatch, queue_bytes: usize) -> OpenWrite {
+        // Appenders fill one half of the queue while the other half is written.
+        let bytes_left = (queue_bytes / 2).min(BYTES_MAX).saturating_sub(first.end);
+        OpenWrite { file: first.file, batches: 1, bytes_left }
     }
 
-    pub(crate) fn with_batch(self, bytes: usize) -> OpenWrite {
-        OpenWrite { batches: self.batches + 1, bytes: self.bytes + bytes, ..self }
-    }
-
-    pub(crate) fn takes(self, next: &QueuedBatch) -> bool {
-        let fits = self.batches < BATCHES_MAX && self.bytes + next.end <= BYTES_MAX;
-        fits && next.file == self.file && next.is_closed && next.sync
+    /// Adds `next` if it may join. Returns whether it did.
+    pub(crate) fn add(&mut self, next: &QueuedBatch) -> bool {
+        let fits = self.batches < BATCHES_MAX && next.end <= self.bytes_left;
+        if !fits || next.file != self.file || !next.sync {
+            return false;
+        }
+        self.batches += 1;
+        self.bytes_left -= next.end;
+        true
     }
 }

@@ -1,113 +1,149 @@
-//! The commit delay, batch by batch.
+//! The policy's decisions, batch by batch. `tests/model` checks their effect.
 
-use super::delay::ENOUGH_APPENDS;
 use super::*;
 use crate::engine::commit::owner::Due;
 
-const FLUSH: Duration = Duration::from_micros(100);
-const DELAY: Duration = Duration::from_micros(125);
+const FLUSH: Duration = Duration::from_millis(1);
+const DELAY: Duration = Duration::from_micros(1250);
 
-fn back(appends: u32, queued: u32) -> Completed {
-    Completed { appends, took: FLUSH, queued, in_flight: 0, may_delay: true }
+/// A policy, with its clock and its count of appends.
+struct Driver {
+    policy: CommitPolicy,
+    now: Instant,
+    appends: u64,
 }
 
-/// A delay whose first batch completed at the returned time.
-fn after(batch: Completed) -> (CommitDelay, Instant) {
-    let (mut delay, now) = (CommitDelay::new(Duration::MAX), Instant::now());
-    delay.completed(batch, now);
-    (delay, now)
-}
+impl Driver {
+    fn new(delay_max: Duration, depth: Depth) -> Driver {
+        Driver { policy: CommitPolicy::new(delay_max, depth), now: Instant::now(), appends: 0 }
+    }
 
-#[test]
-fn the_first_record_and_a_lone_appender_are_never_delayed() {
-    assert_eq!(CommitDelay::new(Duration::MAX).due(1, 0, Instant::now()), Due::Now);
-    let (delay, now) = after(back(1, 0));
-    assert_eq!(delay.due(1, 0, now), Due::Now);
-}
+    /// A log with one flush at a time, whose first batch has just completed.
+    fn after(appends: u32, queued: u32) -> Driver {
+        let mut log = Driver::new(Duration::MAX, Depth::Measured(1));
+        log.flush(appends, queued, FLUSH);
+        log
+    }
 
-#[test]
-fn a_batch_is_due_when_all_appenders_return_or_after_about_one_flush() {
-    for batch in [back(16, 0), back(8, 8)] {
-        let (delay, now) = after(batch);
-        assert_eq!(delay.due(15, 0, now), Due::At(now + DELAY));
-        assert_eq!(delay.due(16, 0, now), Due::Now);
-        assert_eq!(delay.due(15, 0, now + DELAY), Due::Now);
+    fn flush(&mut self, appends: u32, queued: u32, took: Duration) {
+        self.now += took;
+        let seen = Observed {
+            batch: Load { appends, threads: 0, flushes: 1 },
+            took,
+            in_flight: Load::default(),
+            queued: Load { appends: queued, ..Load::default() },
+            appends: self.appends,
+            has_backpressure: false,
+        };
+        self.policy.completed(&seen, self.now);
+    }
+
+    /// Returns when the batch is due after `count` more appends.
+    fn append(&mut self, count: u32) -> Due {
+        for _ in 0..count {
+            self.appends += 1;
+            self.policy.delay.appended(self.appends, || self.now);
+        }
+        self.policy.delay.due(self.appends, self.now)
     }
 }
 
 #[test]
-fn a_second_batch_starts_only_if_it_has_as_many_appends_as_the_one_in_flight() {
-    let (delay, now) = after(back(1, 0));
-    assert_eq!([3, 4].map(|appends| delay.due(appends, 4, now)), [Due::AfterCompletion, Due::Now]);
+fn the_first_record_and_a_lone_appender_are_never_delayed() {
+    assert_eq!(Driver::new(Duration::MAX, Depth::DEFAULT).append(1), Due::Now);
+    assert_eq!(Driver::after(1, 0).append(1), Due::Now);
 }
 
 #[test]
-fn a_large_group_is_written_in_parts() {
-    for (group, enough) in [(600, ENOUGH_APPENDS), (8000, 2000)] {
-        let (delay, now) = after(back(group, 0));
-        for in_flight in [0, group] {
-            assert_ne!(delay.due(enough - 1, in_flight, now), Due::Now);
-            assert_eq!(delay.due(enough, in_flight, now), Due::Now);
+fn a_batch_is_due_when_all_appenders_return_or_after_about_one_flush() {
+    for (returning, queued) in [(16, 0), (8, 8), (1000, 0)] {
+        let mut log = Driver::after(returning, queued);
+        assert_eq!(log.append(returning - 1), Due::At(log.now + DELAY));
+        assert_eq!(log.policy.delay.due(log.appends, log.now + DELAY), Due::Now);
+        assert_eq!(log.append(1), Due::Now);
+    }
+}
+
+#[test]
+fn few_appends_read_the_clock() {
+    let mut log = Driver::after(1000, 0);
+    let mut reads = 0;
+    for appends in 1..5000 {
+        log.policy.delay.appended(appends, || {
+            reads += 1;
+            log.now
+        });
+    }
+    assert_eq!(reads, 17);
+}
+
+#[test]
+fn a_batch_waits_for_confirmed_appenders_unless_they_fail_to_return() {
+    for returns in [true, false] {
+        let mut log = Driver::after(16, 0);
+        for round in 0..3 {
+            log.now += 10 * FLUSH;
+            log.policy.expect_back(16, log.appends, log.now);
+            assert_eq!(log.append(1) == Due::At(log.now + DELAY), returns || round == 0);
+            if returns {
+                assert_eq!(log.append(15), Due::Now);
+            }
+            log.flush(16, 0, FLUSH);
         }
     }
 }
 
 #[test]
-fn a_batch_waits_for_confirmed_appenders_unless_they_failed_to_return_last_time() {
-    let (mut delay, completed) = after(back(16, 0));
-    let now = completed + 10 * FLUSH;
-    delay.expect_back(16, now);
-    assert_eq!([15, 16].map(|it| delay.due(it, 0, now)), [Due::At(now + DELAY), Due::Now]);
-    delay.taken(1, now, now + DELAY);
-    delay.completed(back(1, 0), now);
-    delay.expect_back(16, now);
-    assert_eq!(delay.due(1, 0, now), Due::Now);
-}
-
-#[test]
 fn the_delay_never_exceeds_its_maximum() {
-    let (mut delay, now) = (CommitDelay::new(FLUSH / 4), Instant::now());
-    delay.completed(back(16, 0), now);
-    assert_eq!(delay.due(15, 0, now), Due::At(now + FLUSH / 4));
+    let mut log = Driver::new(FLUSH / 4, Depth::Measured(1));
+    log.flush(16, 0, FLUSH);
+    assert_eq!(log.append(15), Due::At(log.now + FLUSH / 4));
 
-    let mut disabled = CommitDelay::new(Duration::ZERO);
-    disabled.completed(back(16, 0), now);
-    disabled.expect_back(16, now);
-    assert_eq!([0, 16].map(|in_flight| disabled.due(1, in_flight, now)), [Due::Now; 2]);
+    let mut disabled = Driver::new(Duration::ZERO, Depth::Measured(1));
+    disabled.flush(16, 0, FLUSH);
+    disabled.policy.expect_back(16, 0, disabled.now);
+    assert_eq!(disabled.append(1), Due::Now);
 }
 
 #[test]
 fn a_stalled_flush_does_not_cause_a_long_delay() {
-    let (mut delay, now) = after(back(8, 0));
-    delay.taken(8, now, now);
-    delay.completed(Completed { took: Duration::from_secs(60), ..back(8, 0) }, now);
-    assert!(matches!(delay.due(7, 0, now), Due::At(until) if until <= now + 2 * FLUSH));
+    let mut log = Driver::after(8, 0);
+    log.append(8);
+    log.flush(8, 0, Duration::from_secs(60));
+    assert!(matches!(log.append(7), Due::At(until) if until <= log.now + 2 * FLUSH));
 }
 
 #[test]
-fn appenders_that_rarely_overlap_are_rarely_delayed() {
-    let (mut delay, now) = after(back(1, 0));
-    let mut commit = |queued| {
-        let is_delayed = delay.due(1, 0, now) != Due::Now;
-        delay.taken(1, now, now);
-        delay.completed(back(1, queued), now);
-        is_delayed
-    };
-    let held = (0..300).filter(|batch| commit(u32::from(batch % 3 == 0))).count();
-    assert!((1..10).contains(&held), "{held}");
+fn the_delay_is_short_if_only_some_appenders_return() {
+    let mut log = Driver::after(16, 0);
+    log.append(12);
+    log.flush(16, 4, FLUSH);
+    assert_eq!(log.append(12), Due::At(log.now + DELAY / 8));
 }
 
 #[test]
-fn failed_delays_back_off_and_a_success_resets_the_backoff() {
-    let (mut delay, now) = after(back(8, 0));
-    // Returns whether the batch was delayed. One of the eight appenders may miss it.
-    let mut round = |appends| {
-        let is_delayed = delay.due(1, 0, now) != Due::Now;
-        delay.taken(appends, now, now);
-        delay.completed(back(appends, 8 - appends), now);
-        is_delayed
-    };
-    assert_eq!((0..30).filter(|_| round(7)).collect::<Vec<_>>(), [0, 2, 6, 14]);
-    assert!(round(8));
-    assert_eq!([7, 7, 7].map(round), [true, false, true], "the backoff begins anew");
+fn flushes_overlap_at_even_intervals_and_not_on_a_fast_disk() {
+    let mut log = Driver::new(Duration::MAX, Depth::DEFAULT);
+    log.flush(1, 1, FLUSH);
+    let overlap = &mut log.policy.overlap;
+    overlap.started(log.now);
+    assert_eq!(overlap.due(1, log.now), Due::At(log.now + FLUSH / 2));
+    assert_eq!(overlap.due(1, log.now + FLUSH / 2), Due::Now);
+    assert_eq!(overlap.due(2, log.now + FLUSH), Due::AfterCompletion);
+
+    let mut fast = Driver::new(Duration::ZERO, Depth::DEFAULT);
+    fast.flush(1, 1, FLUSH / 10);
+    assert_eq!(fast.policy.overlap.due(1, fast.now), Due::AfterCompletion);
+    assert!(!fast.policy.overlap.needs_ring());
+}
+
+#[test]
+fn a_lone_appender_leads_on_a_disk_that_overlaps() {
+    let mut log = Driver::new(Duration::MAX, Depth::DEFAULT);
+    log.flush(1, 0, FLUSH);
+    assert!(!log.policy.overlap.needs_ring());
+    log.flush(1, 1, FLUSH);
+    assert!(log.policy.overlap.needs_ring());
+    (0..8).for_each(|_| log.flush(1, 0, FLUSH));
+    assert!(!log.policy.overlap.needs_ring());
 }

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::owner::{Due, Owner, Role, Taker};
+use crate::engine::commit::policy::joins::OpenWrite;
 use crate::engine::commit::policy::{Load, Observed};
 use crate::engine::commit::queue::batch::{Finished, QueuedBatch};
 use crate::engine::commit::queue::{Next, WriteQueue};
@@ -20,7 +21,7 @@ impl WriteQueue {
     #[inline(always)]
     pub(super) fn role(&mut self, waits: bool, now: impl FnOnce() -> Instant) -> Role {
         let can_lead =
-            waits && self.limits.leads && self.batches.len() == 1 && self.batches_in_flight == 0;
+            waits && self.batches.len() == 1 && self.batches_in_flight == 0 && self.wants_leader();
         let mut owner = self.owner;
         let role = owner.append(can_lead, || {
             let oldest = self.oldest().expect("a record was just queued");
@@ -31,6 +32,19 @@ impl WriteQueue {
         self.owner = owner;
         self.assert_live();
         role
+    }
+
+    /// Whether an appender should write the oldest batch. Only the ring thread can join batches or
+    /// overlap their flushes.
+    #[inline(always)]
+    fn wants_leader(&self) -> bool {
+        let could_join = self.batches.len() > 1 && self.is_joinable(&self.batches[0]);
+        self.limits.leads && !could_join && !self.policy.overlap.needs_ring()
+    }
+
+    #[inline(always)]
+    fn is_joinable(&self, batch: &QueuedBatch) -> bool {
+        self.limits.joins && batch.sync
     }
 
     /// Looks at the oldest batch, and takes it for writing if it is due.
@@ -47,7 +61,11 @@ impl WriteQueue {
         };
         self.owner.look(by, due);
         let next = match due {
-            Some(Due::Now) => Next::Batch(Box::new(self.pop(now))),
+            Some(Due::Now) => {
+                self.policy.delay.taken();
+                self.policy.overlap.started(now);
+                Next::Batch(self.pop(1))
+            }
             Some(Due::At(time)) => Next::NotBefore(time),
             Some(Due::AfterCompletion) | None => Next::Nothing,
         };
@@ -55,18 +73,53 @@ impl WriteQueue {
         next
     }
 
-    fn pop(&mut self, now: Instant) -> QueuedBatch {
+    /// Like [`take`](Self::take) by the ring thread, but first lets the oldest batch join the `open`
+    /// write. Afterwards, `open` is the write that the next batch may join. Without a free slot in
+    /// the pipeline, a batch can only join.
+    pub(crate) fn take_or_join(
+        &mut self,
+        open: &mut Option<OpenWrite>,
+        has_slot: bool,
+        now: Instant,
+    ) -> Next {
+        let taken = if let Some(write) = open
+            && let Some(next) = self.oldest()
+            && (next.is_closed || self.limits.batch_delay.is_zero())
+            && write.add(next)
+        {
+            self.owner.look(Taker::Ring, Some(Due::Now));
+            Next::Batch(self.pop(0))
+        } else {
+            let taken = if has_slot { self.take(now, Taker::Ring) } else { Next::Nothing };
+            *open = match &taken {
+                Next::Batch(first) if self.is_joinable(first) => {
+                    Some(OpenWrite::new(first, self.limits.queue_bytes))
+                }
+                _ => None,
+            };
+            taken
+        };
+        // Each record that arrives from now on would join as a padded batch of its own.
+        if self.is_empty() {
+            *open = None;
+        }
+        taken
+    }
+
+    /// Removes the oldest batch, which starts this number of `flushes`.
+    fn pop(&mut self, flushes: u32) -> Box<QueuedBatch> {
         if self.batches.len() == 1 {
             self.close_open();
         }
-        let batch = self.batches.pop_front().expect("a batch is due");
+        let mut batch = self.batches.pop_front().expect("a batch is due");
+        batch.load.flushes = flushes;
         self.batches_in_flight += 1;
         let QueuedBatch { segment, offset, first_seq, .. } = batch;
         self.last_taken = Some(Sample { segment, offset, first_seq });
         self.in_flight.appends += batch.load.appends;
         self.in_flight.threads += batch.load.threads;
-        self.policy.delay.taken(batch.load.appends, batch.opened, now);
-        batch
+        self.in_flight.flushes += flushes;
+        Box::new(batch)
     }
 
     /// Takes back a batch whose write has ended. Returns the latch on which its leader must offer
@@ -76,13 +129,16 @@ impl WriteQueue {
         self.batches_in_flight = self.batches_in_flight.strict_sub(1);
         self.in_flight.appends -= load.appends;
         self.in_flight.threads -= load.threads;
+        self.in_flight.flushes -= load.flushes;
         let queued = Load {
             appends: self.batches.iter().map(|batch| batch.load.appends).sum(),
             threads: self.batches.iter().map(|batch| batch.load.threads).sum(),
+            flushes: 0,
         };
         let in_flight = self.in_flight;
         let has_backpressure = !self.wait_list.is_empty();
-        let seen = Observed { batch: load, took, in_flight, queued, has_backpressure };
+        let appends = self.appends;
+        let seen = Observed { batch: load, took, in_flight, queued, appends, has_backpressure };
         self.policy.completed(&seen, now);
         if let Some(buf) = buf {
             self.pool.give_back(buf);
@@ -93,7 +149,8 @@ impl WriteQueue {
             self.heads.push(heads);
         }
         let next = self.batches.front();
-        self.owner.finish(next.map(|next| next.load.threads));
+        let wants_leader = self.wants_leader();
+        self.owner.finish(next.map(|next| if wants_leader { next.load.threads } else { 0 }));
         self.assert_live();
         next.filter(|_| self.owner == Owner::Appointed).map(|next| Arc::clone(&next.latch))
     }
@@ -114,7 +171,7 @@ impl WriteQueue {
     /// Lets the next batch wait for `appends` appenders that are about to return.
     pub(crate) fn expect_back(&mut self, appends: u32, now: Instant) {
         if self.is_idle() {
-            self.policy.delay.expect_back(appends, now);
+            self.policy.expect_back(appends, self.appends, now);
         }
     }
 
@@ -127,11 +184,19 @@ impl WriteQueue {
     #[inline(always)]
     fn due(&self, oldest: &QueuedBatch, now: Instant) -> Due {
         let is_full = oldest.is_closed || oldest.records >= self.limits.batch_records;
-        if is_full || self.is_urgent(oldest) {
+        if is_full && !self.is_joinable(oldest) {
+            // Waiting would bring no more records into its flush.
             return Due::Now;
         }
-        let due = self.policy.delay.due(oldest.load.appends, self.in_flight.appends, now);
-        if self.limits.batch_delay.is_zero() {
+        let may_delay = !is_full && !self.is_urgent(oldest);
+        let due = if self.in_flight.flushes > 0 {
+            self.policy.overlap.due(self.in_flight.flushes, now)
+        } else if may_delay {
+            self.policy.delay.due(self.appends, now)
+        } else {
+            Due::Now
+        };
+        if !may_delay || self.limits.batch_delay.is_zero() {
             return due;
         }
         let delayed = oldest.opened + self.limits.batch_delay;

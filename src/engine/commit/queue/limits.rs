@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::engine::commit::policy::Depth;
+
 #[derive(Clone, Debug)]
 pub(crate) struct Limits {
     /// Batches start at multiples of this power of two.
@@ -16,6 +18,9 @@ pub(crate) struct Limits {
     pub(crate) queue_bytes: usize,
     /// The longest adaptive commit delay; zero if there is none.
     pub(crate) delay_max: Duration,
+    pub(crate) depth: Depth,
+    /// Queued batches may share one linked write and sync.
+    pub(crate) joins: bool,
     /// Appenders may lead.
     pub(crate) leads: bool,
 }

@@ -64,8 +64,8 @@ fn tasks_wake_the_ring_thread_once_for_its_timer_and_once_when_the_batch_is_due(
     assert_eq!(submit(&mut queue, now), Role::WakeRing);
     assert_eq!(submit(&mut queue, now), Role::Follow, "it was woken");
     assert!(matches!(queue.take(now, Taker::Ring), Next::NotBefore(_)));
-    let mut submit = || queue.push(of_a_task(8), || panic!("reads the clock"), |_| ()).unwrap();
-    assert_eq!([submit().role, submit().role], [Role::Follow, Role::WakeRing]);
+    assert_eq!(submit(&mut queue, now), Role::Follow);
+    assert_eq!(submit(&mut queue, now), Role::WakeRing);
 }
 
 #[test]
@@ -100,6 +100,25 @@ fn a_flush_or_a_full_queue_ends_a_delay_whoever_owns_the_batch() {
         end(&mut queue);
         assert!(matches!(queue.take(now, Taker::Ring), Next::Batch(_)));
     }
+}
+
+#[test]
+fn a_leader_leaves_a_backlog_to_the_ring_thread_which_joins_half_of_the_queue() {
+    let limits = Limits { joins: true, depth: Depth::DEFAULT, ..with_leaders() };
+    let mut queue = queue_with(limits, segments_of(1 << 20));
+    let now = Instant::now();
+    assert_eq!(arrive(&mut queue, 1, 8, now), Role::Lead);
+    let taken = queue.take(now, Taker::Leader);
+    (0..3).for_each(|_| assert_eq!(arrive(&mut queue, 1, 8000, now), Role::Follow));
+    assert!(!ended(&mut queue, taken, now, FLUSH));
+
+    let mut open = None;
+    for flushes in [1, 0] {
+        let taken = queue.take_or_join(&mut open, true, now);
+        assert!(matches!(taken, Next::Batch(batch) if batch.load.flushes == flushes));
+    }
+    queue.expedite(u64::MAX);
+    assert!(matches!(queue.take_or_join(&mut open, true, now), Next::Nothing), "one at a time");
 }
 
 #[test]
@@ -166,8 +185,9 @@ impl Threads {
         }
         self.is_ring_awake = false;
         self.ring_timer = None;
-        while self.in_flight.len() < 2 {
-            match self.queue.take(self.now, Taker::Ring) {
+        let mut open = None;
+        loop {
+            match self.queue.take_or_join(&mut open, self.in_flight.len() < 2, self.now) {
                 Next::Nothing => return,
                 Next::NotBefore(at) => return self.ring_timer = Some(at),
                 taken => self.in_flight.push((Taker::Ring, taken)),
@@ -195,7 +215,8 @@ impl Threads {
 
     fn complete(&mut self) {
         let Some((by, taken)) = self.in_flight.pop() else { return };
-        if ended(&mut self.queue, taken, self.now, FLUSH) {
+        // Slow enough for flushes to overlap.
+        if ended(&mut self.queue, taken, self.now, 6 * FLUSH) {
             assert_eq!(by, Taker::Leader, "the ring thread could make a second offer");
             let next = Arc::clone(&self.queue.oldest().unwrap().latch);
             assert!(self.blocked.iter().any(|it| Arc::ptr_eq(it, &next)), "nobody takes the offer");
@@ -213,8 +234,10 @@ proptest! {
     fn every_queued_batch_is_written(
         steps in prop::collection::vec((0..8, 0..8_usize), 0..60),
         batch_delay in prop::sample::select(vec![Duration::ZERO, 3 * FLUSH]),
+        depth in prop::sample::select(vec![Depth::Measured(1), Depth::DEFAULT, Depth::Unlimited]),
+        joins: bool,
     ) {
-        let limits = Limits { batch_delay, ..with_leaders() };
+        let limits = Limits { batch_delay, depth, joins, ..with_leaders() };
         let mut threads = Threads {
             queue: queue_with(limits, segments_of(1 << 20)),
             now: Instant::now(),

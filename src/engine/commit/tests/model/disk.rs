@@ -1,0 +1,60 @@
+//! Models of disks. All times are in microseconds.
+
+use super::Dice;
+
+#[derive(Clone, Copy)]
+pub(super) struct Disk {
+    pub(super) name: &'static str,
+    /// The part of a flush during which the disk does nothing else, and the part that overlaps.
+    blocking: f64,
+    overlapping: f64,
+    /// Both parts vary by up to this fraction.
+    jitter: f64,
+    bytes_per_micro: f64,
+    /// The disk throttles writes that come more often than this.
+    write_gap: f64,
+}
+
+pub(super) const LOCAL: Disk = Disk {
+    name: "local",
+    blocking: 100.0,
+    overlapping: 0.0,
+    jitter: 0.1,
+    bytes_per_micro: 2500.0,
+    write_gap: 0.0,
+};
+pub(super) const SLOW_FLUSH: Disk = Disk { name: "4 ms flush", blocking: 4000.0, ..LOCAL };
+pub(super) const CLOUD: Disk =
+    Disk { name: "cloud", blocking: 0.0, overlapping: 1000.0, write_gap: 333.0, ..LOCAL };
+pub(super) const THROTTLED: Disk = Disk { name: "throttled", write_gap: 1000.0, ..CLOUD };
+pub(super) const NOISY_CLOUD: Disk = Disk { name: "noisy cloud", jitter: 0.5, ..CLOUD };
+pub(super) const NOISY_FLUSH: Disk =
+    Disk { name: "noisy flush", blocking: 800.0, overlapping: 200.0, jitter: 0.5, ..LOCAL };
+
+/// A throttle saves up at most this much idle time.
+const BURST: f64 = 10_000.0;
+
+impl Disk {
+    /// The mean time of a small write and its sync.
+    pub(super) fn sync(&self) -> f64 {
+        self.blocking + self.overlapping
+    }
+}
+
+/// The work that a disk has accepted.
+#[derive(Default)]
+pub(super) struct Backlog {
+    busy_until: f64,
+    throttled_until: f64,
+}
+
+impl Backlog {
+    /// Starts a write and its sync, and returns when they complete.
+    pub(super) fn flush(&mut self, disk: &Disk, bytes: usize, now: f64, dice: &mut Dice) -> f64 {
+        let factor = 1.0 + disk.jitter * (2.0 * dice.uniform() - 1.0);
+        self.throttled_until = self.throttled_until.max(now - BURST) + disk.write_gap;
+        let start = now.max(self.throttled_until).max(self.busy_until);
+        self.busy_until = start + bytes as f64 / disk.bytes_per_micro + disk.blocking * factor;
+        self.busy_until + disk.overlapping * factor
+    }
+}
