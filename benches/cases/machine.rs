@@ -1,5 +1,6 @@
 //! State machines: their cost over a hand-written service, and what a snapshot costs its writers.
 
+pub(crate) mod keys;
 pub(crate) mod process;
 
 use std::collections::BTreeMap;
@@ -232,7 +233,7 @@ fn rate<S: Service>(setup: &Setup, has_tasks: bool) -> Outcome<f64> {
 }
 
 pub(crate) fn execute(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let of = |(load, has_tasks)| {
+    let of = |(load, has_tasks, goal)| {
         let [machine, baseline] =
             interleave([&|_| rate::<Durable<Bank>>(setup, has_tasks), &|_| {
                 rate::<HandWritten>(setup, has_tasks)
@@ -240,9 +241,10 @@ pub(crate) fn execute(setup: &Setup) -> Outcome<Vec<Figure>> {
         let name = format!("execute from {load}, of a hand-written service");
         let ratio = machine.over(&baseline);
         println!("{name}: {ratio}; {:.0} commands/s", machine.median());
-        Ok(Figure::new(name, ratio.median(), Goal::AtLeast(0.9)))
+        Ok(Figure::new(name, ratio.median(), Goal::AtLeast(goal)))
     };
-    [("16 threads", false), ("1,000 tasks", true)].into_iter().map(of).collect()
+    // The checks of a command may cost 15% of release 0.1.2, whose ratios were 1.00 and 0.85.
+    [("16 threads", false, 0.85), ("1,000 tasks", true, 0.72)].into_iter().map(of).collect()
 }
 
 /// The p99 of `execute` while a snapshot is written, relative to that without one.

@@ -61,7 +61,7 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a goal.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 34] = [
+const CASES: [(&str, Case); 35] = [
     ("loads", loads::loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
@@ -91,6 +91,7 @@ const CASES: [(&str, Case); 34] = [
     ("execute", machine::execute),
     ("snapshot", machine::snapshot),
     ("snapshot-memory", machine::process::memory),
+    ("snapshot-keys", machine::keys::run),
     ("restart", machine::process::restart),
     ("store-memory", large::memory::store),
     ("streams-memory", large::memory::streams),
@@ -101,7 +102,8 @@ const CASES: [(&str, Case); 34] = [
 /// Runs a step of a case in a child process, given an amount and a directory.
 type Child = fn(&str, u64, &Path) -> Outcome<()>;
 
-const CHILDREN: [(&str, Child); 2] = [
+const CHILDREN: [(&str, Child); 3] = [
+    (machine::keys::CHILD, machine::keys::child),
     (machine::process::CHILD, machine::process::child),
     (large::memory::CHILD, large::memory::child),
 ];

@@ -75,6 +75,8 @@ def function(declared: str, rest: str, qualifier: str = "") -> str:
         # The listing omits the bounds of a type's own parameter.
         own = [part for part in own if part.split(":")[0] != "S"]
         own.append("S: ringwal::machine::StateMachine")
+    if "::CommandCommit<R>" in rest and "R" not in [part.split(":")[0] for part in own]:
+        own.append("R")
     used = set(re.findall(r"'[a-z]\w*", declared + rest)) - {"'static"}
     bound = {part.split(":")[0] for part in own}
     bound.update(re.findall(r"'\w+", " ".join(re.findall(r"for<[^>]*>", declared + rest))))

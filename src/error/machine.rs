@@ -8,13 +8,14 @@ use crate::seq::Seq;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MachineError {
-    /// A command or the state cannot be encoded, or its encoding cannot be decoded again. The
-    /// command was not applied; the snapshot was not completed.
+    /// A command or the state cannot be encoded, or does not come back equal. The command was not
+    /// applied; the snapshot was not completed.
     Encode {
-        /// The codec's message.
+        /// The codec's message, with a path such as `$.users[*].name`.
         reason: String,
     },
-    /// A stored command or snapshot does not fit this program's types, or `apply` panicked on it.
+    /// A stored command or snapshot does not fit this program's types, has a field that they would
+    /// lose, or made `apply` panic.
     Decode {
         /// The command's record, or the first record of the snapshot.
         seq: Seq,
@@ -47,6 +48,14 @@ pub enum MachineError {
         /// The follower's name.
         follower: String,
     },
+    /// The option `check_replay` has found that a restart would give another state. The snapshot
+    /// was not completed.
+    Nondeterministic {
+        /// Where the states differ, or why the replay failed.
+        reason: String,
+    },
+    /// The state machine was called from inside its own `read` or `apply`. Nothing has changed.
+    Reentrant,
 }
 
 impl fmt::Display for MachineError {
@@ -60,7 +69,8 @@ impl fmt::Display for MachineError {
             MachineError::Decode { seq, reason } => write!(
                 f,
                 "record {seq} cannot be replayed: {reason:?}; open the log with the program that \
-                 wrote it, or give new fields a #[serde(default)]"
+                 wrote it; to change the types, give new fields a #[serde(default)], and raise \
+                 VERSION to remove one"
             ),
             MachineError::Panicked { message } => write!(
                 f,
@@ -87,6 +97,16 @@ impl fmt::Display for MachineError {
                 f,
                 "follower {follower} has not confirmed the last change in time, so a failover may \
                  undo it; start the follower, or reopen without naming one"
+            ),
+            MachineError::Nondeterministic { reason } => write!(
+                f,
+                "replaying the commands gives another state: {reason:?}; apply must not depend on \
+                 hash order, clocks, random numbers or fields that serde skips"
+            ),
+            MachineError::Reentrant => write!(
+                f,
+                "a state machine was called from inside its own read or apply; make the call after \
+                 that has returned"
             ),
         }
     }

@@ -27,6 +27,15 @@
 //! A command and a snapshot are each one MessagePack value, with structs as maps and enum variants
 //! by name. A record is at most as long as the log allows, 1 GiB.
 //!
+//! A value that would not come back equal from that has another [`Encoding`], and a prefix:
+//!
+//! ```text
+//!   0    1  0xc1, which MessagePack never uses
+//!   1    1  version of the encoding: 2
+//!   2    1  bit 0: a nil inside n `Some`s is an extension of type -128, with n as its one byte
+//!           bit 1: types that have a human-readable form use it, such as addresses
+//! ```
+//!
 //! Commands have numbers of their own because salvage renumbers records, and would hide a gap. It
 //! marks the commands after a gap as discarded; they are never applied.
 //!
@@ -39,6 +48,7 @@ use crate::seq::Seq;
 pub const VERSION: u8 = 1;
 
 /// The size of a command's record without the command.
+#[cfg(feature = "internals")]
 pub const COMMAND_HEAD_BYTES: usize = 14;
 
 /// The size of a chunk's record without the snapshot's bytes.
@@ -49,6 +59,58 @@ const CHUNK: u8 = 2;
 const END: u8 = 3;
 const DISCARDED: u8 = 4;
 const NUMBER_AT: usize = 2;
+
+/// The MessagePack extension for a nil inside `Some`.
+pub const SOME_EXTENSION: i8 = -128;
+
+/// The choices with which a value is encoded; see the [module](self). The default has no prefix.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Encoding {
+    /// `Some(None)` differs from `None`.
+    pub marks_some: bool,
+    /// Types use their human-readable form, which serde expects inside tagged enums.
+    pub is_readable: bool,
+}
+
+impl Encoding {
+    pub(crate) const PREFIX_BYTES: usize = 3;
+    const MARKER: u8 = 0xc1;
+    const VERSION: u8 = 2;
+
+    /// All encodings, in the order of their bits.
+    pub(crate) const ALL: [Encoding; 4] = [
+        Encoding { marks_some: false, is_readable: false },
+        Encoding { marks_some: true, is_readable: false },
+        Encoding { marks_some: false, is_readable: true },
+        Encoding { marks_some: true, is_readable: true },
+    ];
+
+    /// The encoding of a stored value, and its MessagePack; `None` if the encoding is unknown.
+    pub fn split(value: &[u8]) -> Option<(Encoding, &[u8])> {
+        match value {
+            [Self::MARKER, Self::VERSION, bits, rest @ ..] => {
+                Some((*Self::ALL.get(usize::from(*bits))?, rest))
+            }
+            [Self::MARKER, ..] => None,
+            _ => Some((Encoding::default(), value)),
+        }
+    }
+
+    pub(crate) fn write_prefix(self, out: &mut Vec<u8>) {
+        if self != Encoding::default() {
+            out.extend([Self::MARKER, Self::VERSION, self.bits()]);
+        }
+    }
+
+    /// The choices that both have.
+    pub(crate) fn and(self, other: Encoding) -> Encoding {
+        Self::ALL[usize::from(self.bits() & other.bits())]
+    }
+
+    fn bits(self) -> u8 {
+        u8::from(self.marks_some) | u8::from(self.is_readable) << 1
+    }
+}
 
 /// A record in the log of a state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,6 +243,15 @@ pub struct Survey {
     last_skipped: u64,
     /// The snapshot whose end has not been seen yet.
     partial: Option<Snapshot>,
+    pub(crate) unfinished: Unfinished,
+}
+
+/// The chunks after the newest complete snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Unfinished {
+    pub(crate) snapshots: u64,
+    pub(crate) bytes: u64,
+    pub(crate) last_seq: Seq,
 }
 
 impl Survey {
@@ -197,7 +268,10 @@ impl Survey {
             }
             Body::Discarded { .. } => {}
             Body::Chunk { offset, bytes } => {
+                self.unfinished.bytes += bytes.len() as u64;
+                self.unfinished.last_seq = seq;
                 if offset == 0 {
+                    self.unfinished.snapshots += 1;
                     // The commands that were executed between the clone and its first chunk are
                     // consecutive records.
                     let needed_from = match self.last_command.checked_sub(number + 1) {
@@ -214,6 +288,7 @@ impl Survey {
                 let matches = |it: &Snapshot| (it.covers, it.bytes, it.crc) == (number, bytes, crc);
                 if let Some(snapshot) = self.partial.take().filter(matches) {
                     self.snapshot = Some(Snapshot { version, last_seq: seq, ..snapshot });
+                    self.unfinished = Unfinished::default();
                 }
             }
         }
@@ -232,6 +307,7 @@ impl Survey {
     /// Whether the snapshot and the commands after it have no gap, in a log that begins at
     /// `first_seq`. A log that has lost all of them must not pass for a new one.
     pub fn is_whole(&self, first_seq: Seq) -> bool {
-        self.last_skipped <= self.covered() && (self.commands() > 0 || first_seq == Seq::FIRST)
+        let has_state = self.snapshot.is_some() || self.last_command > 0;
+        self.last_skipped <= self.covered() && (has_state || first_seq == Seq::FIRST)
     }
 }

@@ -9,9 +9,11 @@ use std::time::Duration;
 use crate::MachineError;
 use crate::format::machine::{Body, Survey};
 use crate::machine::chunks::{CHUNK_BYTES_MIN, reserve_like};
-use crate::machine::replay::{parse, replay};
-use crate::machine::snapshot::Snapshots;
-use crate::machine::state::{Machine, NamedFollower};
+use crate::machine::codec::on_large_stack;
+use crate::machine::confirm::NamedFollower;
+use crate::machine::replay::{Replayed, parse, replay};
+use crate::machine::snapshot::{SnapshotOptions, Snapshots};
+use crate::machine::state::Machine;
 use crate::machine::{Durable, StateMachine};
 use crate::replication::check_name;
 use crate::shard::ShardId;
@@ -20,11 +22,14 @@ use crate::{between, engine_setters};
 
 const SNAPSHOT_AFTER_BYTES_DEFAULT: u64 = 16 << 20;
 
+/// One unfinished snapshot is the trace of an ordinary crash. This many suggest a crash loop.
+const CRASH_LOOP_SNAPSHOTS: u64 = 2;
+
 /// Sets the options of a state machine and opens it.
 #[must_use = "a builder does nothing until it is opened"]
 pub struct DurableBuilder<S> {
     engine: Builder,
-    snapshot_after_bytes: u64,
+    snapshots: SnapshotOptions,
     follower: Option<NamedFollower>,
     state: PhantomData<fn() -> S>,
 }
@@ -36,7 +41,11 @@ impl<S: StateMachine> DurableBuilder<S> {
     pub(super) fn new(dir: &Path) -> DurableBuilder<S> {
         DurableBuilder {
             engine: Log::builder(dir).kind(Some(Kind::Machine)).reserve_segments(1),
-            snapshot_after_bytes: SNAPSHOT_AFTER_BYTES_DEFAULT,
+            snapshots: SnapshotOptions {
+                after_bytes: SNAPSHOT_AFTER_BYTES_DEFAULT,
+                checks_replay: false,
+                has_threads: true,
+            },
             follower: None,
             state: PhantomData,
         }
@@ -66,8 +75,20 @@ impl<S: StateMachine> DurableBuilder<S> {
     /// Starts a snapshot once commands have added this many bytes to the log, or as many as the
     /// last snapshot has if that is more; at least 1, and 16 MiB by default. A larger value pauses
     /// writers less often, and makes the log longer and a restart slower.
-    pub fn snapshot_after_bytes(self, bytes: u64) -> Self {
-        DurableBuilder { snapshot_after_bytes: bytes, ..self }
+    pub fn snapshot_after_bytes(mut self, bytes: u64) -> Self {
+        self.snapshots.after_bytes = bytes;
+        self
+    }
+
+    /// Checks that `apply` is deterministic; off by default. Each snapshot then loads the previous
+    /// one, applies the commands since, and fails with [`MachineError::Nondeterministic`] if that
+    /// gives another state. This adds about the time of a restart to each snapshot.
+    ///
+    /// The comparison includes the order of each `Vec`, `VecDeque`, `LinkedList` and slice. A
+    /// hand-written `Serialize` that fills such a field from a hash map must sort it.
+    pub fn check_replay(mut self, is_on: bool) -> Self {
+        self.snapshots.checks_replay = is_on;
+        self
     }
 
     /// Returns replies and reads only once the follower `name` has every command that they depend
@@ -89,13 +110,14 @@ impl<S: StateMachine> DurableBuilder<S> {
     }
 
     /// Opens the state machine on a simulated disk; see [`Builder::open_sim`]. It has no thread, so
-    /// only [`Durable::snapshot`] and [`Durable::close`] take snapshots.
+    /// only opening, [`Durable::snapshot`] and [`Durable::close`] take snapshots.
     ///
     /// # Errors
     ///
     /// As [`Durable::open`].
     #[cfg(feature = "sim")]
-    pub fn open_sim(self, disk: &crate::SimDisk) -> Result<Durable<S>> {
+    pub fn open_sim(mut self, disk: &crate::SimDisk) -> Result<Durable<S>> {
+        self.snapshots.has_threads = false;
         self.load(|engine, on_record| engine.open_sim_replaying(disk, on_record)).map(Durable::new)
     }
 
@@ -103,7 +125,7 @@ impl<S: StateMachine> DurableBuilder<S> {
         let options = &self.engine.options;
         let record_bytes = CHUNK_BYTES_MIN as u64..=1 << 30;
         between("record_bytes_max", options.record_bytes_max as u64, record_bytes)?;
-        between("snapshot_after_bytes", self.snapshot_after_bytes, 1..=u64::MAX)?;
+        between("snapshot_after_bytes", self.snapshots.after_bytes, 1..=u64::MAX)?;
         self.follower.iter().try_for_each(|follower| check_name(&follower.name))?;
         let dir = options.dir.clone();
         let mut survey = Survey::default();
@@ -120,15 +142,45 @@ impl<S: StateMachine> DurableBuilder<S> {
         // This prepares the first segment, so that the first command does not wait for it.
         let is_full = matches!(log.block_on(log.reserve(0)), Err(Error::NoSpace { .. }));
         log.check()?;
-        if is_full && needed_seq != Seq::NONE {
-            // The chunks of an interrupted snapshot may have used up the space that was set aside,
-            // and only a complete snapshot would free them. Nothing depends on those at the end.
+        let is_crash_loop = survey.unfinished.snapshots >= CRASH_LOOP_SNAPSHOTS && !is_full;
+        // Between earlier commands lie chunks, which must not make the next snapshot due.
+        let grown_after = if is_crash_loop {
+            survey.unfinished.last_seq
+        } else {
+            survey.snapshot.unwrap_or_default().last_seq
+        };
+        // `Default` runs on the caller's thread, whose runtime or other context it may need.
+        let default = if survey.snapshot.is_none() { Some(S::default()) } else { None };
+        let has_threads = self.snapshots.has_threads;
+        let replay = || replay(&log, &survey, default, grown_after);
+        let Replayed { state, is_made_up, encoding, growth } =
+            if has_threads { on_large_stack(&dir, replay)? } else { replay()? };
+
+        // Only a complete snapshot frees the chunks of an interrupted one, but nothing depends on
+        // those at the end. They are cut if they may have used up the space that was set aside, or
+        // if each start adds more because its snapshot cannot be postponed.
+        let piles_up = is_crash_loop && is_made_up && !is_consumed_after(&log, needed_seq)?;
+        if (is_full || piles_up) && needed_seq != Seq::NONE {
             log.truncate_after(needed_seq)?;
         }
-        let (state, growth) = replay(&log, &survey)?;
-        let machine = Machine::new(log, self.follower, state, survey.commands(), growth);
-        Ok(Snapshots::new(machine, survey.snapshot, self.snapshot_after_bytes))
+        let machine = Machine::new(log, state, survey.commands(), growth, has_threads);
+        let mut snapshots = Snapshots::new(machine, survey.snapshot, encoding, self.snapshots);
+        if is_made_up {
+            snapshots.store_made_up()?;
+        } else if is_crash_loop {
+            snapshots.postpone_after(survey.unfinished);
+        }
+        snapshots.machine.finish_opening(self.follower);
+        Ok(snapshots)
     }
+}
+
+fn is_consumed_after(log: &Log, seq: Seq) -> Result<bool> {
+    Ok(log
+        .consumers()
+        .list()?
+        .iter()
+        .any(|consumer| consumer.committed.is_none_or(|it| it.seq() > seq)))
 }
 
 // Derived implementations would require the traits of `S`.
@@ -142,7 +194,8 @@ impl<S> fmt::Debug for DurableBuilder<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("DurableBuilder")
             .field("engine", &self.engine)
-            .field("snapshot_after_bytes", &self.snapshot_after_bytes)
+            .field("snapshot_after_bytes", &self.snapshots.after_bytes)
+            .field("check_replay", &self.snapshots.checks_replay)
             .field("follower", &self.follower)
             .finish()
     }

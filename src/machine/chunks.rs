@@ -1,13 +1,13 @@
 //! Writes a snapshot to the log and reads it back, with one chunk in memory at a time.
 
 use std::collections::VecDeque;
-use std::io;
 
 use crate::format::machine::{Body, CHUNK_HEAD_BYTES, Entry, Snapshot};
 use crate::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
+use crate::machine::StateMachine;
+use crate::machine::codec::{Codec, Digest, Fault, Tokens};
 use crate::machine::state::Machine;
-use crate::machine::{StateMachine, codec};
-use crate::{Commit, Error, Log, MachineError, Reader, Record, Result, Seq};
+use crate::{Commit, Log, MachineError, Result, Seq};
 
 /// The least size of a chunk's record.
 pub(super) const CHUNK_BYTES_MIN: usize = 4 << 10;
@@ -41,9 +41,10 @@ pub(super) fn reserve_like(log: &Log, snapshot: &Snapshot) {
 /// durable. After an error, `snapshot` describes the chunks that were appended.
 pub(super) fn write<S: StateMachine>(
     machine: &Machine<S>,
+    codec: &mut Codec<S>,
     state: &S,
     snapshot: &mut Snapshot,
-) -> Result<()> {
+) -> Result<Digest> {
     let record_bytes = record_bytes(&machine.log);
     let mut writer = ChunkWriter {
         machine,
@@ -54,14 +55,12 @@ pub(super) fn write<S: StateMachine>(
         record: Vec::with_capacity(record_bytes),
         in_flight: None,
         unconfirmed: Some(VecDeque::new()),
-        failure: None,
     };
-    if let Err(reason) = codec::encode(state, &mut writer) {
-        return Err(writer.failure.unwrap_or(MachineError::Encode { reason }.into()));
-    }
+    let digest = codec.write(state, &mut |bytes| writer.write(bytes)).map_err(Fault::refused)?;
     writer.append_chunk()?;
     writer.require_same_encoding()?;
-    machine.log.wait_durable(snapshot.last_seq)
+    machine.log.wait_durable(snapshot.last_seq)?;
+    Ok(digest)
 }
 
 struct ChunkWriter<'a, S> {
@@ -76,11 +75,22 @@ struct ChunkWriter<'a, S> {
     in_flight: Option<Commit>,
     /// `None` once the follower has failed to confirm a chunk.
     unconfirmed: Option<VecDeque<Seq>>,
-    /// The log's error, which the codec cannot carry.
-    failure: Option<Error>,
 }
 
 impl<S: StateMachine> ChunkWriter<'_, S> {
+    fn write(&mut self, mut bytes: &[u8]) -> Result<()> {
+        while !bytes.is_empty() {
+            if self.chunk.len() == self.chunk_bytes {
+                self.append_chunk()?;
+            }
+            let (taken, rest) =
+                bytes.split_at(bytes.len().min(self.chunk_bytes - self.chunk.len()));
+            self.chunk.extend_from_slice(taken);
+            bytes = rest;
+        }
+        Ok(())
+    }
+
     fn append_chunk(&mut self) -> Result<()> {
         // An attempt that a full disk has stopped is continued, not repeated. Its chunks cannot be
         // freed before a snapshot is complete, so each repetition would use up the space that the
@@ -116,7 +126,7 @@ impl<S: StateMachine> ChunkWriter<'_, S> {
         unconfirmed.push_back(seq);
         if unconfirmed.len() > UNCONFIRMED_CHUNKS_MAX
             && let Some(oldest) = unconfirmed.pop_front()
-            && !self.machine.lets_follower_reach(oldest)
+            && !self.machine.confirmer.lets_follower_reach(oldest)
         {
             self.unconfirmed = None;
         }
@@ -124,79 +134,18 @@ impl<S: StateMachine> ChunkWriter<'_, S> {
     }
 }
 
-impl<S: StateMachine> io::Write for ChunkWriter<'_, S> {
-    #[inline]
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.chunk.len() == self.chunk_bytes {
-            self.append_chunk().map_err(|error| keep(&mut self.failure, error))?;
-        }
-        let taken = bytes.len().min(self.chunk_bytes - self.chunk.len());
-        self.chunk.extend_from_slice(&bytes[..taken]);
-        Ok(taken)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
-/// Stores `error` in `failure`, and returns an error that stops the codec.
-fn keep(failure: &mut Option<Error>, error: Error) -> io::Error {
-    *failure = Some(error);
-    io::ErrorKind::Other.into()
-}
-
-/// Decodes the chunks of `snapshot`. The inner error is the codec's.
-pub(super) fn read<S: StateMachine>(log: &Log, snapshot: &Snapshot) -> Result<Result<S, String>> {
-    let mut reader = ChunkReader {
-        records: log.reader_from(snapshot.first_seq)?,
-        last_seq: snapshot.last_seq,
-        chunk: None,
-        position: 0,
-        failure: None,
-    };
-    let state = codec::decode_state(&mut reader);
-    reader.failure.map_or(Ok(state), Err)
-}
-
-struct ChunkReader {
-    records: Reader,
-    last_seq: Seq,
-    chunk: Option<Record>,
-    /// The next byte in the record of `chunk`.
-    position: usize,
-    /// The log's error, which the codec cannot carry.
-    failure: Option<Error>,
-}
-
-impl ChunkReader {
-    fn unread(&self) -> &[u8] {
-        self.chunk.as_ref().map_or(&[], |chunk| &chunk.data()[self.position..])
-    }
-
-    /// Moves to the next chunk that has bytes, if there is one.
-    fn advance(&mut self) -> Result<()> {
-        while self.unread().is_empty() && self.records.next_seq() <= self.last_seq {
-            // Without a record in use, the reader can reuse its buffer.
-            self.chunk = None;
-            let record = self.records.next().expect("the snapshot's records are durable")?;
-            if let Some(Entry { body: Body::Chunk { .. }, .. }) = Entry::parse(record.data()) {
-                self.chunk = Some(record);
-                self.position = CHUNK_HEAD_BYTES;
+/// Reads the chunks of `snapshot`.
+pub(super) fn read(log: &Log, snapshot: &Snapshot) -> Result<Tokens<'static>, Fault> {
+    let mut records = log.reader_from(snapshot.first_seq)?;
+    let last_seq = snapshot.last_seq;
+    Tokens::of_chunks(Box::new(move |buffer| {
+        while records.next_seq() <= last_seq {
+            let record = records.next().expect("the snapshot's records are durable")?;
+            if let Some(Body::Chunk { bytes, .. }) = Entry::parse(record.data()).map(|it| it.body) {
+                buffer.extend_from_slice(bytes);
+                return Ok(true);
             }
         }
-        Ok(())
-    }
-}
-
-impl io::Read for ChunkReader {
-    #[inline]
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        if self.unread().is_empty() {
-            self.advance().map_err(|error| keep(&mut self.failure, error))?;
-        }
-        let bytes = self.unread().read(out)?;
-        self.position += bytes;
-        Ok(bytes)
-    }
+        Ok(false)
+    }))
 }

@@ -7,11 +7,11 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::machine::snapshot::Snapshots;
-use crate::machine::state::{Executed, Machine};
+use crate::machine::state::{Caller, Executed, Machine};
+use crate::machine::ticket::CommandCommit;
 use crate::machine::{DurableBuilder, StateMachine};
 use crate::replication::WalShipper;
 use crate::sync::plain::Mutex;
-use crate::wakers::budget::cooperate;
 use crate::wakers::may_block;
 use crate::{Backend, BackupReport, Consumers, Error, Log, Metrics, Recovery, Result};
 #[cfg(doc)]
@@ -34,7 +34,9 @@ struct Open<S: StateMachine> {
 
 impl<S: StateMachine> Durable<S> {
     /// Opens the state machine in `dir` with default options: loads its newest snapshot, and
-    /// applies the commands after it. If there is no log, creates one for the default state.
+    /// applies the commands after it. If there is no log, creates one for the default state. A
+    /// state that depends on [`Default`] or on the default of a new field is stored in a snapshot
+    /// before this returns.
     ///
     /// # Errors
     ///
@@ -79,8 +81,8 @@ impl<S: StateMachine> Durable<S> {
     ///
     /// # Errors
     ///
-    /// - [`MachineError::Encode`], [`Error::RecordTooLarge`], [`Error::NoSpace`] and
-    ///   [`Error::Closed`] change nothing.
+    /// - [`MachineError::Encode`], [`MachineError::Reentrant`], [`Error::RecordTooLarge`],
+    ///   [`Error::NoSpace`] and [`Error::Closed`] change nothing.
     /// - After [`MachineError::Panicked`] or [`Error::Poisoned`], every call fails. Close the state
     ///   machine and open it again. A command that panicked is not in the log; one that was
     ///   poisoned may be.
@@ -89,13 +91,14 @@ impl<S: StateMachine> Durable<S> {
     pub fn execute(&self, command: &S::Command) -> Result<S::Reply> {
         may_block()?;
         let Executed { reply, mark, .. } =
-            self.log().block_on(self.open.snapshots.submit(command))?;
-        self.machine().wait(&mark)?;
+            self.log().block_on(self.open.snapshots.submit(command, Caller::Thread))?;
+        self.machine().confirmer.wait(&mark)?;
         Ok(reply)
     }
 
     /// The async form of [`execute`](Self::execute), for any runtime. `apply` runs on the thread
-    /// that polls the future.
+    /// that polls the future. The commands of one task are applied in the order of their futures'
+    /// first polls, as long as it keeps polling them.
     ///
     /// If the future is dropped, the command is either both applied and logged, or neither.
     ///
@@ -103,16 +106,49 @@ impl<S: StateMachine> Durable<S> {
     ///
     /// As [`execute`](Self::execute).
     pub async fn execute_async(&self, command: &S::Command) -> Result<S::Reply> {
-        let Executed { reply, mark, .. } = self.open.snapshots.submit(command).await?;
-        self.machine().wait_async(mark).await?;
+        let Executed { reply, mark, .. } =
+            self.open.snapshots.submit(command, Caller::Task).await?;
+        self.machine().confirmer.wait_async(mark).await?;
         Ok(reply)
+    }
+
+    /// Applies and logs a command, and returns a ticket for its reply without waiting for the sync.
+    /// Blocks while the queue is full or the state is in use.
+    ///
+    /// # Errors
+    ///
+    /// As [`execute`](Self::execute). The ticket reports the failures of the sync and the follower.
+    pub fn submit(&self, command: &S::Command) -> Result<CommandCommit<S::Reply>> {
+        may_block()?;
+        self.log().block_on(self.submit_as(command, Caller::Thread))
+    }
+
+    /// The async form of [`submit`](Self::submit), in the same order as
+    /// [`execute_async`](Self::execute_async). A future that is dropped before it resolves changes
+    /// nothing.
+    ///
+    /// # Errors
+    ///
+    /// As [`submit`](Self::submit).
+    pub async fn submit_async(&self, command: &S::Command) -> Result<CommandCommit<S::Reply>> {
+        self.submit_as(command, Caller::PipeliningTask).await
+    }
+
+    async fn submit_as(
+        &self,
+        command: &S::Command,
+        caller: Caller,
+    ) -> Result<CommandCommit<S::Reply>> {
+        let Executed { reply, mark, .. } = self.open.snapshots.submit(command, caller).await?;
+        Ok(CommandCommit::new(reply, mark, Arc::clone(&self.machine().confirmer)))
     }
 
     /// Calls `read` with the state, and returns its result once every command in that state is
     /// durable, and confirmed by the [follower](DurableBuilder::follower) if there is one.
     ///
     /// `read` itself runs before that wait, so it must not pass on what it sees in any other way.
-    /// Commands wait while it runs, and it must not call this state machine.
+    /// Commands wait while it runs. Inside it, a command, a read, a snapshot or a close of this
+    /// state machine fails with [`MachineError::Reentrant`].
     ///
     /// # Errors
     ///
@@ -120,7 +156,7 @@ impl<S: StateMachine> Durable<S> {
     pub fn read<T>(&self, read: impl FnOnce(&S) -> T) -> Result<T> {
         may_block()?;
         let (value, mark) = self.machine().read(read)?;
-        self.machine().wait(&mark)?;
+        self.machine().confirmer.wait(&mark)?;
         Ok(value)
     }
 
@@ -131,21 +167,20 @@ impl<S: StateMachine> Durable<S> {
     ///
     /// As [`read`](Self::read).
     pub async fn read_async<T>(&self, read: impl FnOnce(&S) -> T) -> Result<T> {
-        cooperate().await;
-        let (value, mark) = self.machine().read(read)?;
-        self.machine().wait_async(mark).await?;
+        let (value, mark) = self.machine().read_async(read).await?;
+        self.machine().confirmer.wait_async(mark).await?;
         Ok(value)
     }
 
     /// Blocks until a durable snapshot covers every command so far, and frees the segments that it
     /// makes obsolete. Snapshots are [automatic](DurableBuilder::snapshot_after_bytes), so this
-    /// call is optional.
+    /// call is optional. It also replaces a snapshot that is damaged or of an earlier version.
     ///
     /// # Errors
     ///
-    /// [`MachineError::Encode`] and [`Error::NoSpace`] leave the previous snapshot valid. After
-    /// `NoSpace`, commands fail with it too until the snapshot is complete; it is retried in the
-    /// background. Otherwise as [`read`](Self::read).
+    /// [`MachineError::Encode`], [`MachineError::Nondeterministic`] and [`Error::NoSpace`] leave
+    /// the previous snapshot valid. After `NoSpace`, commands fail with it too until the snapshot
+    /// is complete; it is retried in the background. Otherwise as [`read`](Self::read).
     pub fn snapshot(&self) -> Result<()> {
         may_block()?;
         self.machine().check()?;
@@ -157,8 +192,8 @@ impl<S: StateMachine> Durable<S> {
         self.open.snapshots.failure()
     }
 
-    /// Takes a snapshot if there are new commands, and releases the log, for all handles. Closing
-    /// again does nothing.
+    /// Takes a [snapshot](Self::snapshot) if one is needed, and releases the log, for all handles.
+    /// Closing again does nothing.
     ///
     /// # Errors
     ///
@@ -166,6 +201,7 @@ impl<S: StateMachine> Durable<S> {
     /// reply was returned.
     pub fn close(&self) -> Result<()> {
         self.log().may_close()?;
+        self.machine().require_outside()?;
         let mut thread = self.open.thread.lock();
         let usable = self.machine().refuse_calls();
         if matches!(usable, Err(Error::Closed)) {
@@ -180,7 +216,7 @@ impl<S: StateMachine> Durable<S> {
     /// The shipper that serves this log to followers. Call [`WalShipper::serve`] on it, or on a
     /// clone, for each connection.
     pub fn shipper(&self) -> WalShipper {
-        self.machine().shipper.clone()
+        self.machine().confirmer.shipper.clone()
     }
 
     /// The named consumers of the underlying log, which include its followers and archivers.
@@ -247,7 +283,7 @@ fn stop<S: StateMachine>(snapshots: &Snapshots<S>, thread: Option<JoinHandle<()>
     // A waker may drop the last handle on a thread that the snapshot waits for, or on the
     // snapshot's own. That thread then closes the log when it ends.
     if may_block().is_ok() {
-        // The thread catches the panics of the user's code, except those of `Drop`.
+        // The thread catches the panics of the user's code.
         let _panicked = thread.join();
     }
 }

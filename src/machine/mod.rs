@@ -30,28 +30,37 @@
 
 // | file | job |
 // |---|---|
-// | `builder`, `handle` | the public interface |
-// | `state` | applies and logs commands, and waits until their effects may be shown |
+// | `builder`, `handle`, `ticket` | the public interface |
+// | `state` | applies and logs commands |
+// | `lock`, `fifo` | the lock around the state, and the order of futures |
+// | `confirm` | waits until the effects of a command may be shown |
 // | `snapshot` | takes snapshots and truncates the log |
+// | `verify` | the checks before a snapshot is completed |
 // | `chunks` | a snapshot as a stream of bytes over records |
 // | `replay` | rebuilds the state from the log |
-// | `codec` | MessagePack, and panics in the user's code |
+// | `codec` | MessagePack, and the comparison of values |
 //
 // `format/machine.rs` specifies the records.
 
 mod builder;
 mod chunks;
 mod codec;
+mod confirm;
+mod fifo;
 mod handle;
+mod lock;
 mod replay;
 mod snapshot;
 mod state;
+mod ticket;
+mod verify;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 pub use builder::DurableBuilder;
 pub use handle::Durable;
+pub use ticket::CommandCommit;
 
 /// State that changes only through commands. [`Default`] is the state before the first command, and
 /// [`Clone`] must give a copy that later commands do not change.
@@ -60,10 +69,11 @@ pub use handle::Durable;
 ///
 /// - Values are stored as MessagePack. A command has at most 64 MiB (`record_bytes_max`) and 128
 ///   levels of nesting. The state has any size and 256 levels of structs and collections, each with
-///   fewer than 2^32 elements. An enum that contains itself thousands of times overflows the stack.
+///   fewer than 2^32 elements. With enums, options and newtypes, it has at most 8,192 levels.
 /// - A string takes twice its memory while it is loaded.
-/// - Skipped fields come back as their default, and `Some(None)` and `Some(())` as `None`.
-///   [`apply`](Self::apply) gets each command as it will be replayed.
+/// - A command or a snapshot that would not come back equal is refused. Only fields that the type
+///   always skips are exempt. They come back as their default, also in the command that
+///   [`apply`](Self::apply) gets. The [manual](crate::manual::machine#choosing-types) has details.
 pub trait StateMachine:
     Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
 {
@@ -73,13 +83,15 @@ pub trait StateMachine:
     /// The outcome of a command. It is not stored.
     type Reply;
 
-    /// Raise this whenever [`apply`](Self::apply) or [`Default`] changes what a logged command
-    /// does. Commands of another version are never replayed; snapshots of an earlier one are
-    /// loaded.
+    /// Raise this whenever [`apply`](Self::apply) changes what a logged command does, and to remove
+    /// a field. Commands of another version are never replayed. Snapshots of an earlier one are
+    /// loaded, without the fields that are gone.
     const VERSION: u32 = 0;
 
     /// Changes the state. Opening the log calls this again for each command after the last
     /// snapshot, so the result must depend only on the state and the command: put times and random
-    /// numbers in the command, and do no I/O. To refuse a command, return an error as the reply.
+    /// numbers in the command, do no I/O, and do not depend on the order of a hash map or set.
+    /// [`DurableBuilder::check_replay`] tests that. To refuse a command, return an error as the
+    /// reply.
     fn apply(&mut self, command: &Self::Command) -> Self::Reply;
 }

@@ -1,23 +1,27 @@
 //! Takes snapshots, and frees the records that they make obsolete.
 //!
 //! 1. One snapshot is written at a time, so the chunks of two never mix.
-//! 2. The end record is appended only after the chunks have been read back and decoded.
+//! 2. The end record is appended only after the chunks have been read back and compared.
 //! 3. The log is truncated only up to a snapshot whose end record is durable. The truncation stores
 //!    that record's number, so a copy frees nothing before it has the record too.
 //!
 //! Threading: any thread. `progress` is locked before the machine.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use crate::format::machine::{Body, Entry, Snapshot};
-use crate::machine::state::{Executed, Machine};
+use crate::format::machine::{Body, Encoding, Entry, Snapshot, Unfinished};
+use crate::machine::codec::{Fault, catching, on_large_stack};
+use crate::machine::state::{Caller, Executed, Machine};
+use crate::machine::verify::Verifier;
 use crate::machine::{StateMachine, chunks};
 use crate::sync::plain::Mutex;
+use crate::wakers::budget::cooperate;
 use crate::wakers::run_callback;
-use crate::{Error, MachineError, Result, trace_snapshot_failure};
+use crate::{Error, MachineError, Result, Seq, trace_snapshot_failure};
 
 /// The time between two rounds of the background thread.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -25,11 +29,19 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// After a failed round, the thread pauses for this many times as long as the round took.
 const PAUSE_FACTOR: u32 = 4;
 
+#[derive(Clone, Copy)]
+pub(super) struct SnapshotOptions {
+    pub(super) after_bytes: u64,
+    pub(super) checks_replay: bool,
+    /// False on a simulated disk.
+    pub(super) has_threads: bool,
+}
+
 /// A machine and its snapshots.
 pub(super) struct Snapshots<S> {
     pub(super) machine: Machine<S>,
     progress: Mutex<Progress<S>>,
-    after_bytes: u64,
+    options: SnapshotOptions,
     /// The growth of the log at which the next snapshot is due.
     due_bytes: AtomicU64,
     failure: Mutex<Option<Arc<Error>>>,
@@ -42,6 +54,11 @@ struct Progress<S> {
     complete: Option<Snapshot>,
     /// The snapshot that is being written, or that a full disk has stopped.
     partial: Option<Partial<S>>,
+    /// The state depends on a default that no snapshot has.
+    is_made_up: bool,
+    /// Records that a restart would read are damaged.
+    is_damaged: bool,
+    verifier: Verifier,
 }
 
 struct Partial<S> {
@@ -51,47 +68,108 @@ struct Partial<S> {
 }
 
 impl<S: StateMachine> Snapshots<S> {
-    pub(super) fn new(machine: Machine<S>, complete: Option<Snapshot>, after_bytes: u64) -> Self {
+    pub(super) fn new(
+        machine: Machine<S>,
+        complete: Option<Snapshot>,
+        encoding: Encoding,
+        options: SnapshotOptions,
+    ) -> Self {
+        let progress = Progress {
+            complete,
+            partial: None,
+            is_made_up: false,
+            is_damaged: false,
+            verifier: Verifier::new(encoding),
+        };
         Snapshots {
             machine,
-            progress: Mutex::new(Progress { complete, partial: None }),
-            after_bytes,
-            due_bytes: AtomicU64::new(after_bytes.max(complete.map_or(0, |it| it.bytes))),
+            progress: Mutex::new(progress),
+            options,
+            due_bytes: AtomicU64::new(options.after_bytes.max(complete.map_or(0, |it| it.bytes))),
             failure: Mutex::default(),
             thread: OnceLock::new(),
             is_stopped: AtomicBool::new(false),
         }
     }
 
-    /// Makes a snapshot cover every command so far, and truncates the log.
+    /// Stores a state that depends on a default, while the log is opened.
+    pub(super) fn store_made_up(&self) -> Result<()> {
+        let progress = &mut *self.progress.lock();
+        progress.is_made_up = true;
+        match self.write(progress) {
+            // The log must still open. On a full disk, commands are refused until the snapshot is
+            // complete. A state that cannot be encoded can only be corrected by a command.
+            Err(Error::NoSpace { .. } | Error::Machine(MachineError::Encode { .. })) => Ok(()),
+            outcome => outcome,
+        }
+    }
+
+    /// Treats the snapshots that earlier processes did not finish like one that has just failed.
+    /// They may be what ended those processes, and a follower may have them, so they cannot be cut.
+    pub(super) fn postpone_after(&self, unfinished: Unfinished) {
+        self.due_bytes.fetch_max(unfinished.bytes, Ordering::Relaxed);
+        let cause = io::Error::other(format!(
+            "the last {} attempts did not finish, perhaps for lack of memory; call snapshot() to \
+             try again now",
+            unfinished.snapshots
+        ));
+        self.report(Some(&Error::io("take a snapshot of", self.machine.log.dir(), cause)));
+    }
+
+    /// Makes an intact snapshot of this version cover every command so far, and truncates the log.
     pub(super) fn take(&self) -> Result<()> {
         let commands = self.machine.commands();
-        let mut progress = self.progress.lock();
-        // The first turn may only finish a snapshot of an earlier state.
-        while progress.complete.map_or(0, |it| it.covers) < commands {
-            self.write(&mut progress)?;
+        let progress = &mut *self.progress.lock();
+        let current = |progress: &Progress<S>| {
+            progress.complete.filter(|it| it.covers >= commands && it.version == S::VERSION)
+        };
+        let kept_from = current(progress).map(|snapshot| snapshot.needed_from);
+        match self.read_segments(kept_from.unwrap_or(self.machine.log.appended_seq().next())) {
+            Err(error) if is_damage(&error) => progress.is_damaged = true,
+            // Whatever else is wrong with the log stops the next step too.
+            _ => {}
         }
-        self.truncate(&progress)
+        // The first turn may only finish a snapshot of an earlier state.
+        while current(progress).is_none() || progress.is_made_up || progress.is_damaged {
+            let was_damaged = progress.is_damaged;
+            let written = self.write(progress);
+            // An attempt that has only just found damage is repeated in a new segment.
+            if was_damaged || !progress.is_damaged {
+                written?;
+            }
+        }
+        self.truncate(progress)?;
+        if progress.partial.is_none() {
+            self.report(None);
+        }
+        Ok(())
+    }
+
+    /// Reads the segments that a truncation before `seq` would keep, as the next start will.
+    fn read_segments(&self, seq: Seq) -> Result<()> {
+        let log = &self.machine.log;
+        let kept = log.segments().into_iter().find(|it| it.last_seq.is_none_or(|last| last >= seq));
+        let Some(kept) = kept else { return Ok(()) };
+        log.reader_from(kept.first_seq)?.try_for_each(|record| record.map(drop))
     }
 
     /// Completes the partial snapshot or a new one, truncates the log, and records the outcome.
     fn write(&self, progress: &mut Progress<S>) -> Result<()> {
-        let written = self.complete_partial(progress);
-        if !matches!(written, Err(Error::NoSpace { .. })) {
-            // Commands then add at least as many bytes as snapshots do, however large the state is.
-            // That also spaces out the attempts to write a state that cannot be encoded.
-            let bytes = progress.partial.take().map_or(0, |it| it.snapshot.bytes);
-            self.due_bytes.store(self.after_bytes.max(bytes), Ordering::Relaxed);
-            self.machine.reset_growth();
-        }
+        let dir = self.machine.log.dir();
+        let mut complete = || self.complete_in_any_encoding(progress);
+        let written =
+            if self.options.has_threads { on_large_stack(dir, complete) } else { complete() };
+        progress.is_damaged |= written.as_ref().is_err_and(is_damage);
         let outcome = written.and_then(|snapshot| {
             progress.complete = Some(snapshot);
+            progress.is_made_up = false;
+            progress.is_damaged = false;
             chunks::reserve_like(&self.machine.log, &snapshot);
             // The truncation measures lag from a follower's stored cursor, which trails its
             // acknowledgements. With a small limit, it could free the commands that are in transit.
             // And if the follower took over without the end record, this log could not be rewound
             // to their last common record: it would have neither the commands nor the snapshot.
-            self.machine.lets_follower_reach(snapshot.last_seq);
+            self.machine.confirmer.lets_follower_reach(snapshot.last_seq);
             self.truncate(progress)
         });
         // Only a complete snapshot shrinks the log. Once a full disk has stopped one, commands
@@ -101,11 +179,36 @@ impl<S: StateMachine> Snapshots<S> {
         outcome
     }
 
+    fn complete_in_any_encoding(&self, progress: &mut Progress<S>) -> Result<Snapshot> {
+        let mut tried = Vec::new();
+        let mut bytes = 0;
+        loop {
+            // Dropping a copy of the state runs the user's code too.
+            let written = catching(|| self.complete_partial(progress));
+            let written = written.map_err(Fault::refused).flatten();
+            if matches!(written, Err(Error::NoSpace { .. })) {
+                return written;
+            }
+            bytes += progress.partial.as_ref().map_or(0, |it| it.snapshot.bytes);
+            let _has_failed_anyway = catching(|| drop(progress.partial.take()));
+            if !progress.verifier.tries_another_encoding(&mut tried) {
+                // Commands then add at least as many bytes as snapshots do, however large the state
+                // is. That also spaces out the attempts to write a state that cannot be encoded.
+                self.due_bytes.store(self.options.after_bytes.max(bytes), Ordering::Relaxed);
+                self.machine.reset_growth();
+                return written;
+            }
+        }
+    }
+
     fn complete_partial(&self, progress: &mut Progress<S>) -> Result<Snapshot> {
         let partial = match &mut progress.partial {
             Some(partial) => partial,
             none => {
-                if self.machine.is_disk_full() {
+                if progress.is_damaged {
+                    // The damaged segment can be freed only if the snapshot begins after it.
+                    self.machine.log.rotate()?;
+                } else if self.machine.is_disk_full() {
                     // Otherwise the commands in the active segment would outlive the snapshot.
                     self.machine.log.seal_for_space()?;
                 }
@@ -120,15 +223,9 @@ impl<S: StateMachine> Snapshots<S> {
             }
         };
         let log = &self.machine.log;
-        if let Some(state) = &partial.state {
-            chunks::write(&self.machine, state, &mut partial.snapshot)?;
-            // The clone goes first, so that at most two copies of the state exist.
-            partial.state = None;
-            // The snapshot is about to become the only source of the state. A type that serde can
-            // write but not read would lose everything, and only the next start would show it.
-            let decoded = chunks::read::<S>(log, &partial.snapshot)?;
-            decoded.map_err(|reason| MachineError::Encode { reason })?;
-        }
+        let can_replay = !progress.is_made_up && !progress.is_damaged;
+        let base = if self.options.checks_replay && can_replay { progress.complete } else { None };
+        progress.verifier.write(&self.machine, &mut partial.state, &mut partial.snapshot, base)?;
         let Snapshot { covers, version, bytes, crc, .. } = partial.snapshot;
         let mut end = Vec::new();
         Entry { number: covers, body: Body::End { version, bytes, crc } }.encode(&mut end);
@@ -159,8 +256,12 @@ impl<S: StateMachine> Snapshots<S> {
     }
 
     /// Submits a command, and wakes the background thread if the log needs a snapshot.
-    pub(super) async fn submit(&self, command: &S::Command) -> Result<Executed<S::Reply>> {
-        let executed = self.machine.submit(command).await;
+    pub(super) async fn submit(
+        &self,
+        command: &S::Command,
+        caller: Caller,
+    ) -> Result<Executed<S::Reply>> {
+        let executed = self.machine.submit(command, caller).await;
         let is_due = match &executed {
             Ok(executed) => executed.grown_bytes >= self.due_bytes.load(Ordering::Relaxed),
             Err(error) => matches!(error, Error::NoSpace { .. }),
@@ -168,7 +269,14 @@ impl<S: StateMachine> Snapshots<S> {
         if is_due {
             self.thread.get().into_iter().for_each(Thread::unpark);
         }
-        executed
+        match executed {
+            Err(error) if caller != Caller::Thread => {
+                // A task that retries in a loop never reaches a commit, where it would yield.
+                cooperate().await;
+                Err(error)
+            }
+            executed => executed,
+        }
     }
 
     /// The background thread. It makes one more round after [`stop`](Self::stop), so that a program
@@ -218,4 +326,8 @@ impl<S: StateMachine> Snapshots<S> {
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
     }
+}
+
+fn is_damage(error: &Error) -> bool {
+    matches!(error, Error::Corrupt { .. } | Error::Io { op: "read", .. })
 }

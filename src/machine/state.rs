@@ -1,4 +1,4 @@
-//! Applies and logs commands, and waits until their effects may be shown.
+//! Applies and logs commands.
 //!
 //! 1. A command is applied and numbered under one lock, so the log has the order of `apply`.
 //! 2. Whatever can refuse a command comes before `apply`: its encoding, its size, and a permit for
@@ -10,44 +10,46 @@
 //! Threading: any thread. `applied` is locked before any lock of the log, and never during a wait.
 
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Poll, Waker};
-use std::time::Duration;
 
-use crate::format::machine::{Body, COMMAND_HEAD_BYTES, Entry, set_number};
-use crate::machine::{StateMachine, codec};
-use crate::replication::WalShipper;
-use crate::sync::plain::RwLock;
+use crate::format::machine::{Body, Entry, set_number};
+use crate::machine::StateMachine;
+use crate::machine::codec::{self, Fault};
+use crate::machine::confirm::{Confirmer, Mark, NamedFollower};
+use crate::machine::fifo::Fifo;
+use crate::machine::lock::StateLock;
+use crate::sync::plain::Mutex;
+use crate::wakers::budget::cooperate;
 use crate::wakers::run_callback;
-use crate::{Commit, Error, Log, MachineError, RecordRef, Result, Seq};
-
-/// The longest that a snapshot waits for the follower at a time.
-const SNAPSHOT_WAIT_MAX: Duration = Duration::from_secs(5);
+use crate::{Error, Log, MachineError, RecordRef, Result, Seq};
 
 /// The state and its log.
 pub(super) struct Machine<S> {
     pub(super) log: Log,
-    pub(super) shipper: WalShipper,
-    follower: Option<NamedFollower>,
-    /// The highest record that the follower is known to have.
-    confirmed_seq: AtomicU64,
-    applied: RwLock<Applied<S>>,
+    pub(super) confirmer: Arc<Confirmer>,
+    applied: StateLock<Applied<S>>,
+    /// Orders the commands of tasks. A thread's commands are in order because each call blocks.
+    order: Fifo,
+    /// While a snapshot clones the state, the writers that wait for that.
+    paused: Mutex<Option<Vec<Waker>>>,
 }
 
-/// The follower that must confirm each change.
-#[derive(Clone, Debug)]
-pub(super) struct NamedFollower {
-    pub(super) name: String,
-    pub(super) timeout: Duration,
+/// Who submits a command.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Caller {
+    Thread,
+    /// A task that awaits the commit next, and yields there.
+    Task,
+    /// A task that may submit in a loop, and must yield now and then.
+    PipeliningTask,
 }
 
 struct Applied<S> {
     /// Shared only while a snapshot clones it. The lock is free meanwhile, so reads continue, and a
     /// task waits without blocking its executor.
     state: Arc<S>,
-    /// The writers that wait for that clone.
-    paused: Vec<Waker>,
     /// The number of the last command.
     commands: u64,
     last: Mark,
@@ -57,13 +59,6 @@ struct Applied<S> {
     /// Why commands are refused until further notice.
     refusal: Option<Error>,
     is_closed: bool,
-}
-
-/// The last record that a reply or a read depends on.
-#[derive(Clone)]
-pub(super) enum Mark {
-    Recovered(Seq),
-    Submitted(Commit),
 }
 
 /// How much the log has grown since the last snapshot, including the padding of batches.
@@ -117,59 +112,97 @@ impl<S: StateMachine> Machine<S> {
     /// `state` is the result of all `commands` in the log.
     pub(super) fn new(
         log: Log,
-        follower: Option<NamedFollower>,
         state: S,
         commands: u64,
         growth: Growth,
+        has_threads: bool,
     ) -> Machine<S> {
         let applied = Applied {
             state: Arc::new(state),
-            paused: Vec::new(),
             commands,
-            // The follower may lack what was recovered, so even the first read waits for it.
-            last: Mark::Recovered(log.durable_seq()),
+            last: Mark::Recovered(Seq::NONE),
             growth,
             failure: None,
             refusal: None,
             is_closed: false,
         };
         Machine {
-            shipper: WalShipper::new(log.consumers()),
+            confirmer: Arc::new(Confirmer::new(&log, None)),
             log,
-            follower,
-            confirmed_seq: AtomicU64::new(0),
-            applied: RwLock::new(applied),
+            applied: StateLock::new(applied, has_threads),
+            order: Fifo::new(has_threads),
+            paused: Mutex::default(),
         }
     }
 
+    /// The last step of opening. Nothing waits for the follower before it, because the program
+    /// cannot serve one yet.
+    pub(super) fn finish_opening(&mut self, follower: Option<NamedFollower>) {
+        self.confirmer = Arc::new(Confirmer::new(&self.log, follower));
+        // The follower may lack what was recovered, so even the first read waits for it.
+        self.applied.write().last = Mark::Recovered(self.log.durable_seq());
+    }
+
     /// Applies a command and submits its record. Nothing changes before the poll that completes.
-    pub(super) async fn submit(&self, command: &S::Command) -> Result<Executed<S::Reply>> {
+    pub(super) async fn submit(
+        &self,
+        command: &S::Command,
+        caller: Caller,
+    ) -> Result<Executed<S::Reply>> {
         self.log.require_own_process()?;
-        let (mut record, command) = self.encode(command)?;
+        self.require_outside()?;
+        let mut record = Vec::with_capacity(128);
+        let body = Body::Command { version: S::VERSION, bytes: &[] };
+        Entry { number: 0, body }.encode(&mut record);
+        let limit = self.log.options().record_bytes_max;
+        let command = codec::store_command(command, &mut record, limit)?;
+        let work = pin!(self.apply(&command, &mut record, caller));
+        if caller == Caller::Thread { work.await } else { self.order.run(work).await }
+    }
+
+    async fn apply(
+        &self,
+        command: &S::Command,
+        record: &mut [u8],
+        caller: Caller,
+    ) -> Result<Executed<S::Reply>> {
+        if caller == Caller::PipeliningTask {
+            cooperate().await;
+        }
+        let bytes = record.len();
+        let reserve = || self.log.at(self.log.durability()).reserve_in_order(bytes);
         loop {
-            // A failed machine must report its failure, not whatever else keeps the log waiting.
-            let permit = self.log.reserve(record.len()).await;
+            // The permit is released after the lock, because that runs wakers. It is not kept
+            // during a clone: the snapshot needs the queue next, and this task may be stalled.
             {
-                let mut guard = self.applied.write();
+                let (permit, mut guard) = if caller == Caller::Thread {
+                    self.applied.write_blocking(reserve()).await
+                } else {
+                    self.applied.write_async(reserve).await?
+                };
                 let applied = &mut *guard;
+                // A failed machine must report its failure, not whatever else the log refuses.
                 applied.check()?;
-                applied.refusal.clone().filter(|_| permit.is_ok()).map_or(Ok(()), Err)?;
+                if let (Some(refusal), Ok(_)) = (&applied.refusal, &permit) {
+                    return Err(refusal.clone());
+                }
                 if let Some(state) = Arc::get_mut(&mut applied.state) {
                     applied.growth.is_refused = matches!(permit, Err(Error::NoSpace { .. }));
                     let permit = permit?;
-                    let reply = match codec::catching(|| state.apply(&command)) {
-                        Ok(reply) => reply,
-                        Err(message) => {
-                            let panicked = Error::from(MachineError::Panicked { message });
-                            applied.failure = Some(panicked.clone());
-                            // Releasing the permit runs wakers.
-                            drop(guard);
-                            return Err(panicked);
-                        }
-                    };
+                    let reply =
+                        match self.applied.enter(|| codec::catching(|| state.apply(command))) {
+                            Ok(reply) => reply,
+                            Err(panic) => {
+                                let message = panic.to_string();
+                                let panicked = Error::from(MachineError::Panicked { message });
+                                applied.failure = Some(panicked.clone());
+                                drop(guard);
+                                return Err(panicked);
+                            }
+                        };
                     applied.commands += 1;
-                    set_number(&mut record, applied.commands);
-                    let commit = permit.submit(&record);
+                    set_number(record, applied.commands);
+                    let commit = permit.submit(&*record);
                     let commit = commit.inspect_err(|it| applied.failure = Some(it.clone()))?;
                     applied.growth.add(commit.record_ref());
                     applied.last = Mark::Submitted(commit.clone());
@@ -177,117 +210,65 @@ impl<S: StateMachine> Machine<S> {
                     return Ok(Executed { reply, mark, grown_bytes: applied.growth.bytes });
                 }
             }
-            // The snapshot needs the queue's capacity next, and this task may not be polled again.
-            drop(permit);
             self.wait_for_clone().await;
         }
-    }
-
-    /// Returns the command's record, without its number, and the command as replay will see it.
-    fn encode(&self, command: &S::Command) -> Result<(Vec<u8>, S::Command)> {
-        let unencodable = |reason| MachineError::Encode { reason };
-        let mut record = Vec::with_capacity(128);
-        let body = Body::Command { version: S::VERSION, bytes: &[] };
-        Entry { number: 0, body }.encode(&mut record);
-        codec::encode(command, &mut record).map_err(unencodable)?;
-        let limit = self.log.options().record_bytes_max;
-        if record.len() > limit {
-            return Err(Error::RecordTooLarge { bytes: record.len() as u64, limit: limit as u64 });
-        }
-        // Serde does not promise that a value comes back, or comes back equal. A command that did
-        // not decode would be acknowledged and then keep the log from opening, and one that lost a
-        // skipped field would be replayed differently. So `apply` gets the decoded command.
-        let decoded = codec::decode_command(&record[COMMAND_HEAD_BYTES..]).map_err(unencodable)?;
-        Ok((record, decoded))
     }
 
     async fn wait_for_clone(&self) {
         poll_fn(|context| {
             // Cloning a waker runs user code, so do it before taking the lock.
             let waker = context.waker().clone();
-            let mut applied = self.applied.write();
-            if Arc::strong_count(&applied.state) == 1 {
-                return Poll::Ready(());
-            }
-            applied.paused.push(waker);
+            let mut paused = self.paused.lock();
+            let Some(wakers) = &mut *paused else { return Poll::Ready(()) };
+            wakers.push(waker);
             Poll::Pending
         })
         .await;
     }
 
+    /// Fails inside this machine's `read` or `apply`.
+    pub(super) fn require_outside(&self) -> Result<()> {
+        self.applied.require_outside()
+    }
+
     pub(super) fn read<T>(&self, read: impl FnOnce(&S) -> T) -> Result<(T, Mark)> {
         self.log.check()?;
-        let applied = self.applied.read();
+        self.require_outside()?;
+        self.read_locked(&self.applied.read(), read)
+    }
+
+    pub(super) async fn read_async<T>(&self, read: impl FnOnce(&S) -> T) -> Result<(T, Mark)> {
+        self.require_outside()?;
+        cooperate().await;
+        self.log.check()?;
+        self.read_locked(&*self.applied.read_async().await?, read)
+    }
+
+    fn read_locked<T>(
+        &self,
+        applied: &Applied<S>,
+        read: impl FnOnce(&S) -> T,
+    ) -> Result<(T, Mark)> {
         applied.check()?;
-        Ok((read(&applied.state), applied.last.clone()))
-    }
-
-    /// Blocks until neither a crash nor, with a follower, a failover can undo `mark`.
-    pub(super) fn wait(&self, mark: &Mark) -> Result<()> {
-        let seq = match mark {
-            Mark::Recovered(seq) => *seq,
-            Mark::Submitted(commit) => self.log.wait_for(commit)?,
-        };
-        self.wait_for_follower(seq, Duration::MAX)
-    }
-
-    /// The async form of [`wait`](Self::wait).
-    pub(super) async fn wait_async(&self, mark: Mark) -> Result<()> {
-        let seq = match mark {
-            Mark::Recovered(seq) => seq,
-            Mark::Submitted(commit) => commit.await?,
-        };
-        let Some(follower) = self.follower_to_ask(seq) else { return Ok(()) };
-        // Boxed, so that the future of a machine without a follower stays small.
-        let wait = Box::pin(self.shipper.wait_until(&follower.name, seq, Some(follower.timeout)));
-        self.confirm(follower, seq, wait.await)
-    }
-
-    /// Gives the follower some time to reach `seq`, and returns whether it did. A follower that is
-    /// down must not keep a snapshot from freeing disk space, or `close` from returning.
-    pub(super) fn lets_follower_reach(&self, seq: Seq) -> bool {
-        self.wait_for_follower(seq, SNAPSHOT_WAIT_MAX).is_ok()
-    }
-
-    fn wait_for_follower(&self, seq: Seq, timeout_max: Duration) -> Result<()> {
-        let Some(follower) = self.follower_to_ask(seq) else { return Ok(()) };
-        let timeout = follower.timeout.min(timeout_max);
-        self.confirm(follower, seq, self.shipper.wait_for(&follower.name, seq, timeout))
-    }
-
-    fn follower_to_ask(&self, seq: Seq) -> Option<&NamedFollower> {
-        self.follower.as_ref().filter(|_| seq.get() > self.confirmed_seq.load(Ordering::Relaxed))
-    }
-
-    fn confirm(&self, follower: &NamedFollower, seq: Seq, waited: Result<bool>) -> Result<()> {
-        match waited {
-            Ok(true) => {
-                self.confirmed_seq.fetch_max(seq.get(), Ordering::Relaxed);
-                Ok(())
-            }
-            // `Closed` would tell the caller that its command was not applied.
-            Ok(false) | Err(Error::Closed) => {
-                Err(MachineError::Unconfirmed { follower: follower.name.clone() }.into())
-            }
-            Err(error) => Err(error),
-        }
+        Ok((self.applied.enter(|| read(&applied.state)), applied.last.clone()))
     }
 
     /// Clones the state, while writers wait. Only one thread may call this at a time.
     pub(super) fn clone_state(&self) -> Result<Cloned<S>> {
         let applied = self.applied.read();
         applied.failure.clone().map_or(Ok(()), Err)?;
+        *self.paused.lock() = Some(Vec::new());
         let shared = Arc::clone(&applied.state);
         let commands = applied.commands;
         let needed_from = self.log.appended_seq().next();
         drop(applied);
         let state = codec::catching(|| S::clone(&shared));
         drop(shared);
-        let paused = std::mem::take(&mut self.applied.write().paused);
+        let paused = self.paused.lock().take().unwrap_or_default();
         for waker in paused {
             run_callback(|| waker.wake());
         }
-        let state = state.map_err(|reason| MachineError::Encode { reason })?;
+        let state = state.map_err(Fault::refused)?;
         Ok(Cloned { state, commands, needed_from })
     }
 

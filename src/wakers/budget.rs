@@ -5,7 +5,7 @@
 //! returns `Pending`, and the budget is refilled when that call is polled again.
 //!
 //! A call yields either before it has any effect or after it has had all of them. So a yield
-//! changes neither the order of appends nor what a cancellation does.
+//! does not change what a cancellation does. A call that yields first can be overtaken, though.
 
 use std::cell::Cell;
 use std::future::poll_fn;

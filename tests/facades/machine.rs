@@ -2,8 +2,11 @@
 
 mod followers;
 mod opening;
+mod order;
 mod snapshots;
+mod types;
 
+use std::cell::Cell;
 use std::path::Path;
 use std::thread;
 
@@ -11,6 +14,11 @@ use ringwal::machine::{Durable, DurableBuilder, StateMachine};
 use ringwal::{BackendKind, Error, Log, MachineError};
 use serde::{Deserialize, Serialize};
 use support::executor::{block_on, poll_and_drop, run_all};
+
+thread_local! {
+    /// Runs inside this thread's next command to a [`Diary`].
+    static INSIDE_APPLY: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
+}
 
 /// Keeps every line, so that a lost, repeated or reordered command shows.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -24,6 +32,7 @@ impl StateMachine for Diary {
     type Reply = Option<usize>;
 
     fn apply(&mut self, line: &String) -> Option<usize> {
+        INSIDE_APPLY.take().into_iter().for_each(|run| run());
         if line.is_empty() {
             self.refused += 1;
             return None;
@@ -71,6 +80,12 @@ fn machine_error<T>(result: ringwal::Result<T>) -> MachineError {
     }
 }
 
+#[track_caller]
+fn assert_fails<T>(result: ringwal::Result<T>, text: &str) {
+    let error = machine_error(result).to_string();
+    assert!(error.contains(text), "{error}");
+}
+
 #[test]
 fn concurrent_commands_are_replayed_in_the_order_of_their_replies() {
     for backend in [BackendKind::Auto, BackendKind::Std] {
@@ -112,9 +127,10 @@ fn the_futures_can_be_spawned() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let task = runtime.spawn(async move {
         diary.execute_async(&"one".to_owned()).await?;
+        diary.submit_async(&"two".to_owned()).await?.await?;
         diary.read_async(|diary| diary.lines.len()).await
     });
-    assert_eq!(runtime.block_on(task).unwrap().unwrap(), 1);
+    assert_eq!(runtime.block_on(task).unwrap().unwrap(), 2);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! The golden records of a state machine, and the limits of what they may contain.
 //!
-//! `v1-log.batch` has the records of a whole log, as one stand-alone batch. The types below wrote
-//! it, and must not change.
+//! `v1-log.batch` has the records of a whole log, as one stand-alone batch. `encoding-2.batch` has
+//! those of values with a prefix. The types below wrote them, and may only gain variants.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
@@ -39,6 +39,7 @@ enum Item {
     Texts { letter: char, text: String, bytes: CString, list: Vec<u8>, set: BTreeSet<u16> },
     Others { unit: (), marker: Marker, array: [bool; 2], time: Duration, address: IpAddr },
     Attributes(Tagged, Vec<Untagged>, Flattened),
+    Prefixed(Option<Option<()>>, Tagged),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,6 +52,7 @@ struct Marker;
 #[serde(tag = "type", rename_all = "lowercase")]
 enum Tagged {
     Circle { radius: u8 },
+    Host { address: IpAddr },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -114,7 +116,7 @@ fn encoded(entry: Entry<'_>) -> Vec<u8> {
 }
 
 /// The records that this version writes for `commands` and a close, with the snapshot in short
-/// chunks.
+/// chunks. The chunk and the end of the default state are left out.
 fn written<S: StateMachine>(commands: &[S::Command]) -> Vec<Vec<u8>> {
     let dir = tempfile::tempdir().unwrap();
     let machine = Durable::<S>::open(dir.path()).unwrap();
@@ -129,7 +131,7 @@ fn written<S: StateMachine>(commands: &[S::Command]) -> Vec<Vec<u8>> {
         }
         _ => vec![record.clone()],
     };
-    records.iter().flat_map(split).collect()
+    records[2..].iter().flat_map(split).collect()
 }
 
 /// A log of eight commands, with a complete and an unfinished snapshot and a discarded command
@@ -170,8 +172,8 @@ fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format/golden_machines").join(name)
 }
 
-fn golden_records() -> Vec<Vec<u8>> {
-    let bytes = fs::read(path(LOG)).unwrap();
+fn golden_records(name: &str) -> Vec<Vec<u8>> {
+    let bytes = fs::read(path(name)).unwrap();
     decode(&bytes, None).unwrap().records().map(|record| record.bytes.to_vec()).collect()
 }
 
@@ -198,7 +200,7 @@ fn this_version_still_writes_the_golden_records() {
     for (name, bytes) in entries {
         assert_eq!(bytes, fs::read(path(name)).unwrap(), "{name}");
     }
-    assert_eq!(records, golden_records());
+    assert_eq!(records, golden_records(LOG));
 }
 
 #[test]
@@ -211,7 +213,7 @@ fn each_type_of_record_is_parsed_for_ever() {
 
 #[test]
 fn the_golden_log_opens_with_the_same_state_for_ever() {
-    let records = golden_records();
+    let records = golden_records(LOG);
     let mut survey = Survey::default();
     for (seq, record) in (1..).zip(&records) {
         survey.add(Seq::new(seq), Entry::parse(record).unwrap());
@@ -226,6 +228,30 @@ fn the_golden_log_opens_with_the_same_state_for_ever() {
     let is_end = |record: &Vec<u8>| matches!(Entry::parse(record).unwrap().body, Body::End { .. });
     let without_end: Vec<_> = records.into_iter().filter(|record| !is_end(record)).collect();
     assert_eq!(open::<Shelf>(&without_end, 0).unwrap(), expected);
+}
+
+#[test]
+fn this_version_still_writes_and_opens_the_golden_values_with_a_prefix() {
+    const NAME: &str = "encoding-2.batch";
+    let host = Tagged::Host { address: [192, 0, 2, 1].into() };
+    let items = [
+        Item::Prefixed(Some(None), Tagged::Circle { radius: 2 }),
+        Item::Prefixed(None, host.clone()),
+        Item::Prefixed(Some(Some(())), host),
+    ];
+    let records = written::<Shelf>(&items);
+    if std::env::var_os("RINGWAL_REGENERATE_CORPUS").is_some() {
+        let log = encode_stand_alone(records.iter().map(Vec::as_slice), 1, TIME_NANOS, 0);
+        fs::write(path(NAME), log.unwrap()).unwrap();
+    }
+    let mut golden = golden_records(NAME);
+    assert_eq!(records, golden);
+    assert_eq!(open::<Shelf>(&golden[..items.len()], 0).unwrap().items, items);
+    assert_eq!(open::<Shelf>(&golden, items.len()).unwrap().items, items);
+
+    golden[0][COMMAND_HEAD_BYTES + 1] += 1;
+    let refused = open::<Shelf>(&golden[..1], 0).unwrap_err();
+    assert!(refused.to_string().contains("a later release"), "{refused}");
 }
 
 /// Nests without any list or struct.

@@ -79,10 +79,10 @@ fn shares_a_segment(dir: &Path, backend: BackendKind) {
     if !preallocates(dir) {
         return;
     }
+    // The commands take most of the first segment.
+    let commands = (1600 << 10) / support::backend_in(dir.parent().unwrap(), backend).unit_bytes;
     let builder = Durable::<Text>::builder(dir).backend(backend).first_segment_bytes(2 << 20);
     let (text, command) = (builder.clone().open().unwrap(), "x".to_owned());
-    // They take most of the first segment.
-    let commands = (1600 << 10) / support::backend_in(dir.parent().unwrap(), backend).unit_bytes;
     (0..commands).for_each(|_| text.execute(&command).unwrap());
     text.close().unwrap();
     fill(dir);

@@ -75,6 +75,7 @@ fn open(options: &Options) -> ringwal::Result<Durable<Bank>> {
     let mut builder = Durable::builder(&options.dir)
         // Otherwise a wrong path or a missing mount would start a bank without money.
         .create_if_missing(false)
+        .check_replay(cfg!(debug_assertions))
         .segment_bytes(options.segment_bytes)
         .snapshot_after_bytes(options.snapshot_after_bytes);
     if !options.alone {

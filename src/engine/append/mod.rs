@@ -207,8 +207,13 @@ impl<'a> At<'a> {
     ///
     /// As [`Log::reserve`].
     pub async fn reserve(&self, bytes: usize) -> Result<Permit<'a>> {
-        let payload = Permit::payload_of(bytes, self.log.options())?;
         cooperate().await;
+        self.reserve_in_order(bytes).await
+    }
+
+    /// [`reserve`](Self::reserve) without its yield, during which a later call could overtake it.
+    pub(crate) async fn reserve_in_order(self, bytes: usize) -> Result<Permit<'a>> {
+        let payload = Permit::payload_of(bytes, self.log.options())?;
         let mut waiter = Waiter::new(self.log.shared());
         let acquire = |queue: &mut WriteQueue, waiter_id| queue.acquire_permit(payload, waiter_id);
         let permit_bytes = poll_fn(|context| waiter.poll(context, acquire)).await?;

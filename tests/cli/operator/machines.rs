@@ -41,7 +41,7 @@ fn placed(dir: &Path) -> Vec<u64> {
 
 /// Commands 3 and 4, a snapshot in records 7 and 8, and commands 5 to 8.
 pub(crate) fn machine_log(dir: &Path) {
-    place(dir, 1..=2).close().unwrap();
+    place(dir, 1..=2);
     place(dir, 3..=4).close().unwrap();
     place(dir, 5..=8);
 }
@@ -148,6 +148,12 @@ fn salvage_falls_back_to_the_commands_if_the_snapshot_is_lost() {
     let (report, new) = salvage(&dir);
     assert!(stdout(&report).contains("after command 4, from 4 commands\n"), "{}", stdout(&report));
     assert_eq!(placed(&new), [1, 2, 3, 4]);
+
+    let warns = || stdout(&run(&["salvage", "--dry-run"], &dir)).contains("a new default state");
+    assert!(!warns());
+    let first_chunk = [&[1, 2][..], &[0; 16], &[0x90]].concat();
+    flip_bit_in(&dir, &first_chunk, 0);
+    assert!(warns());
 }
 
 #[test]

@@ -30,7 +30,8 @@ fn no_reply_and_no_read_shows_what_the_follower_lacks() {
     let builder = builder.follower(NAME, Duration::from_millis(1));
     let unconfirmed = MachineError::Unconfirmed { follower: NAME.to_owned() };
     let diary = builder.clone().open().unwrap();
-    assert_eq!(state(&diary), Diary::default());
+    // Even the default state is a record that the follower lacks.
+    assert_eq!(machine_error(diary.read(|_| ())), unconfirmed);
     assert_eq!(machine_error(diary.execute(&"one".to_owned())), unconfirmed);
     assert_eq!(machine_error(block_on(diary.execute_async(&String::new()))), unconfirmed);
     assert_eq!(machine_error(diary.read(|_| ())), unconfirmed);
@@ -43,7 +44,8 @@ fn no_reply_and_no_read_shows_what_the_follower_lacks() {
     assert_eq!(state(&diary), Diary { lines: vec!["one".to_owned()], refused: 1 });
 
     // The error's other advice.
-    assert_eq!(machine_error(diary.execute(&"two".to_owned())), unconfirmed);
+    assert_eq!(machine_error(diary.submit(&"two".to_owned()).unwrap().wait()), unconfirmed);
+    assert_eq!(machine_error(block_on(diary.submit(&String::new()).unwrap())), unconfirmed);
     diary.close().unwrap();
     assert_eq!(reopened::<Diary>(diary.dir()).lines, ["one", "two"]);
 }
@@ -58,7 +60,7 @@ fn a_close_does_not_tell_a_waiting_caller_that_its_command_changed_nothing() {
             scope.spawn(|| diary.execute(&line)),
             scope.spawn(|| block_on(diary.execute_async(&line))),
         ];
-        support::poll_until(|| diary.metrics().records == 2);
+        support::poll_until(|| diary.metrics().records == 2 + 2);
         diary.close().unwrap();
         for caller in callers {
             let error = machine_error(caller.join().unwrap());
@@ -147,7 +149,7 @@ fn a_named_follower_that_is_connected_survives_any_lag_limit() {
         scope.spawn(|| follower.follow(far, slowly));
         sum.execute(&command).unwrap();
         let clients: Vec<_> = (0..8).map(|_| scope.spawn(|| sum.execute(&command))).collect();
-        support::poll_until(|| sum.metrics().records == 9);
+        support::poll_until(|| sum.metrics().records == 2 + 9);
         sum.snapshot().unwrap();
         let replies: Vec<_> = clients.into_iter().map(|it| it.join().unwrap()).collect();
         sum.close().unwrap();

@@ -4,7 +4,7 @@ use ringwal::{Kind, Seq};
 
 use super::*;
 
-/// A [`Diary`] with a new field.
+/// A [`Diary`] with a new field, and without `refused`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct Later<const VERSION: u32> {
     lines: Vec<String>,
@@ -18,7 +18,6 @@ impl<const VERSION: u32> StateMachine for Later<VERSION> {
     const VERSION: u32 = VERSION;
 
     fn apply(&mut self, line: &String) {
-        assert!(line != "new panic");
         self.lines.push(line.to_uppercase());
         self.shouted += 1;
     }
@@ -29,7 +28,7 @@ fn commands_of_another_version_are_refused_until_their_version_has_closed_the_lo
     let dir = tempfile::tempdir().unwrap();
     write(&Durable::open(dir.path()).unwrap(), "one");
     let refused = machine_error(Durable::<Later<1>>::open(dir.path()));
-    assert_eq!(refused, MachineError::Version { seq: Seq::FIRST, found: 0, wanted: 1 });
+    assert_eq!(refused, MachineError::Version { seq: Seq::new(3), found: 0, wanted: 1 });
     assert!(refused.to_string().contains("open the log with version 0 and close it"));
 
     Durable::<Diary>::open(dir.path()).unwrap().close().unwrap();
@@ -51,17 +50,45 @@ fn data_that_does_not_fit_the_program_is_an_error_with_its_record() {
     let dir = tempfile::tempdir().unwrap();
     let diary = Durable::open(dir.path()).unwrap();
     write(&diary, "one");
-    write(&diary, "new panic");
     drop(diary);
     let failed_at = |error| match error {
         MachineError::Decode { seq, .. } => seq.get(),
         other => panic!("{other}"),
     };
     assert_eq!(failed_at(machine_error(Durable::<Odd>::open(dir.path()))), 1);
-    assert_eq!(failed_at(machine_error(Durable::<Later<0>>::open(dir.path()))), 2);
-    Durable::<Diary>::open(dir.path()).unwrap().close().unwrap();
-    assert_eq!(failed_at(machine_error(Durable::<Odd>::open(dir.path()))), 3);
-    assert_eq!(reopened::<Diary>(dir.path()).lines, ["one", "new panic"]);
+    // These are the records of command 2.
+    for (command, text) in [(&b"\x07"[..], "expected a string"), (b"\xa5panic", "half changed")] {
+        let log = Log::builder(dir.path()).kind(None).open().unwrap();
+        log.truncate_after(Seq::new(3)).unwrap();
+        log.append([&[1, 1, 2][..], &[0; 11], command].concat()).unwrap();
+        drop(log);
+        let error = machine_error(Durable::<Diary>::open(dir.path()));
+        assert!(error.to_string().contains(text), "{error}");
+        assert_eq!(failed_at(error), 4);
+    }
+}
+
+#[test]
+fn a_field_is_dropped_only_by_a_later_version_and_a_new_one_is_stored_at_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let diary = Durable::open(dir.path()).unwrap();
+    write(&diary, "one");
+    diary.close().unwrap();
+    assert_fails(Durable::<Later<0>>::open(dir.path()), "would lose the stored field $.refused");
+    assert_eq!(reopened::<Diary>(dir.path()).lines, ["one"]);
+    // A chunk and an end, and then nothing more.
+    for records in [2, 0] {
+        assert_eq!(Durable::<Later<1>>::open(dir.path()).unwrap().metrics().records, records);
+    }
+}
+
+#[test]
+fn closing_replaces_the_snapshot_of_an_earlier_version_without_any_command() {
+    let dir = tempfile::tempdir().unwrap();
+    Durable::<Later<1>>::open(dir.path()).unwrap().close().unwrap();
+    Durable::<Later<2>>::open(dir.path()).unwrap().close().unwrap();
+    let refused = machine_error(Durable::<Later<1>>::open(dir.path()));
+    assert!(matches!(refused, MachineError::Version { found: 2, wanted: 1, .. }), "{refused}");
 }
 
 #[test]
@@ -75,7 +102,7 @@ fn a_log_that_has_lost_its_beginning_never_opens_as_another_state() {
             write(&Durable::open(dir.path()).unwrap(), "two");
         }
         let log = Log::builder(dir.path()).kind(None).open().unwrap();
-        assert_eq!(log.truncate_before(Seq::new(4)).unwrap().segments, 1);
+        assert_eq!(log.truncate_before(Seq::new(6)).unwrap().segments, 1);
         drop(log);
         let refused = machine_error(Durable::<Diary>::open(dir.path()));
         assert_eq!(refused, MachineError::Missing { command: 1 });

@@ -1,7 +1,9 @@
 //! Snapshots: when they are taken, what they pause, and what their failure leaves.
 
+use std::fs;
+use std::io::{Seek, SeekFrom, Write};
 use std::pin::pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Barrier, Mutex};
 use std::task::{Context, Wake, Waker};
 
@@ -54,8 +56,29 @@ fn a_snapshot_without_new_commands_writes_nothing() {
     diary.snapshot().unwrap();
     diary.close().unwrap();
     Durable::<Diary>::open(dir.path()).unwrap().close().unwrap();
-    // A command, a chunk and an end.
-    assert_eq!(Log::builder(dir.path()).verify().unwrap().last_seq.get(), 3);
+    // The command, and a chunk and an end before and after it.
+    assert_eq!(Log::builder(dir.path()).verify().unwrap().last_seq.get(), 5);
+}
+
+#[test]
+fn a_running_machine_replaces_its_damaged_snapshot() {
+    for commands in 0..2 {
+        let dir = tempfile::tempdir().unwrap();
+        let diary = Durable::<Diary>::open(dir.path()).unwrap();
+        write(&diary, "a line to damage");
+        diary.snapshot().unwrap();
+        let segment = support::files(dir.path()).into_iter().rfind(|name| name.ends_with(".seg"));
+        let path = dir.path().join(segment.unwrap());
+        let at = fs::read(&path).unwrap().windows(5).rposition(|it| it == b"lines").unwrap();
+        let mut file = fs::File::options().write(true).open(path).unwrap();
+        file.seek(SeekFrom::Start(at as u64)).unwrap();
+        file.write_all(b"x").and_then(|()| file.sync_all()).unwrap();
+        drop(file);
+        (0..commands).for_each(|n| _ = write(&diary, n));
+        diary.snapshot().unwrap();
+        drop(diary);
+        assert_eq!(reopened::<Diary>(dir.path()).lines.len(), 1 + commands);
+    }
 }
 
 #[test]
@@ -68,20 +91,24 @@ fn segments_that_a_consumer_held_are_freed_once_it_has_read_them() {
     }
     sum.snapshot().unwrap();
     assert_eq!(first_seq(&sum), 1);
-    let tenth = audit.nth(9).unwrap().unwrap();
+    let tenth = audit.nth(2 + 9).unwrap().unwrap();
     audit.commit(tenth.position()).unwrap();
     poll_until(|| first_seq(&sum) > 1);
 }
 
-/// Its clone and its encoding each stop between two waits for [`GATE`].
+/// Its clone and its encoding stop between two waits for [`GATE`], as often as [`STOPS`] says.
 #[derive(Default, Deserialize)]
 struct Gated(u64);
 
 static GATE: Barrier = Barrier::new(2);
+static STOPS: AtomicU8 = AtomicU8::new(0);
 
 fn stop_at_gate() {
-    GATE.wait();
-    GATE.wait();
+    if STOPS.load(Ordering::Relaxed) > 0 {
+        STOPS.fetch_sub(1, Ordering::Relaxed);
+        GATE.wait();
+        GATE.wait();
+    }
 }
 
 impl Clone for Gated {
@@ -113,6 +140,7 @@ fn only_writers_pause_and_only_for_the_clone() {
     let dir = tempfile::tempdir().unwrap();
     let gated = Durable::<Gated>::builder(dir.path()).segment_bytes(128).open().unwrap();
     gated.execute(&1).unwrap();
+    STOPS.store(2, Ordering::Relaxed);
     thread::scope(|scope| {
         let snapshot = scope.spawn(|| gated.snapshot());
         GATE.wait();
@@ -152,6 +180,7 @@ fn a_waker_may_drop_the_last_handle_while_a_snapshot_is_due() {
     let dir = tempfile::tempdir().unwrap();
     let sum = small::<Sum>(dir.path()).snapshot_after_bytes(1).open().unwrap();
     let mut audit = sum.consumers().open("audit").unwrap();
+    audit.nth(1).unwrap().unwrap();
     let dropper = Arc::new(Dropper(Mutex::new(None)));
     let waker = Waker::from(Arc::clone(&dropper));
     let mut next = pin!(audit.next_async());

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use indicatif::{BinaryBytes, HumanCount};
-use ringwal::format::machine::{Body, Entry, Survey};
+use ringwal::format::machine::{Body, Encoding, Entry, SOME_EXTENSION, Survey};
 use ringwal::replication::ShardId;
 use ringwal::{Log, Result};
 use rmpv::ValueRef;
@@ -24,12 +24,12 @@ pub(super) fn write_entry(out: &mut dyn Write, seq: u64, entry: Entry<'_>) -> io
             let is_command = matches!(entry.body, Body::Command { .. });
             let name = if is_command { "command" } else { "discarded" };
             write!(out, r#""type":"{name}","number":{number},"version":{version},"#)?;
-            match rmpv::decode::read_value_ref(&mut &*bytes) {
-                Ok(command) => {
+            match Encoding::split(bytes).map(|(_, mut it)| rmpv::decode::read_value_ref(&mut it)) {
+                Some(Ok(command)) => {
                     out.write_all(br#""command":"#)?;
                     write_value(out, &command)?;
                 }
-                Err(_) => {
+                Some(Err(_)) | None => {
                     out.write_all(br#""hex":"#)?;
                     write_hex(out, bytes)?;
                 }
@@ -52,7 +52,7 @@ pub(super) fn write_entry(out: &mut dyn Write, seq: u64, entry: Entry<'_>) -> io
 fn write_value(out: &mut dyn Write, value: &ValueRef<'_>) -> io::Result<()> {
     let is_name = |key: &ValueRef<'_>| matches!(key, ValueRef::String(_) | ValueRef::Integer(_));
     match value {
-        ValueRef::Nil => out.write_all(b"null"),
+        ValueRef::Nil | ValueRef::Ext(SOME_EXTENSION, [_]) => out.write_all(b"null"),
         ValueRef::Boolean(truth) => write!(out, "{truth}"),
         ValueRef::Integer(number) => {
             let number = number.as_u64().map_or_else(|| json!(number.as_i64()), Value::from);
@@ -197,6 +197,7 @@ mod tests {
         let json = r#""command":[{"1":"\"\n"},[[[1,2],3]]]"#;
         assert_eq!(shown(&rmp_serde::to_vec(&maps).unwrap()), json);
         assert_eq!(shown(b"\xdd\xff\xff\xff\xff"), r#""hex":"ddffffffff""#);
+        assert_eq!(shown(b"\xc1\x02\x01\x91\xd4\x80\x01"), r#""command":[null]"#);
         assert!(shown(&[0x91; 5000]).starts_with(r#""hex":"9191"#));
     }
 }

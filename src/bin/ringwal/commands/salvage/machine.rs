@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use ringwal::format::machine::{Body, Entry, Survey};
+use ringwal::format::machine::{Body, Encoding, Entry, Survey};
 use ringwal::{Result, Salvage, Seq};
 use serde_json::{Value, json};
 
@@ -17,7 +17,8 @@ pub(super) fn has_machine_records(found: &Salvage) -> Result<bool> {
     let mut has_evidence = false;
     found.for_each_record(&mut |_, record| {
         match Entry::parse(record).map(|entry| entry.body) {
-            Some(Body::Command { mut bytes, .. }) => {
+            Some(Body::Command { bytes, .. }) => {
+                let (_, mut bytes) = Encoding::split(bytes).unwrap_or_default();
                 all_fit &= rmpv::decode::read_value_ref(&mut bytes).is_ok() && bytes.is_empty();
                 has_evidence = true;
             }
@@ -34,6 +35,7 @@ pub(super) fn has_machine_records(found: &Salvage) -> Result<bool> {
 pub(super) struct StateLeft {
     /// The last command in the snapshot; 0 if there is none.
     covered: u64,
+    has_snapshot: bool,
     /// The last command in the state.
     commands: u64,
     /// The number of intact commands after the first gap.
@@ -50,8 +52,13 @@ impl StateLeft {
             Ok(())
         })?;
         let covered = survey.covered();
-        let mut left =
-            StateLeft { covered, commands: covered, discarded: 0, may_lack_commands: false };
+        let mut left = StateLeft {
+            covered,
+            has_snapshot: survey.snapshot.is_some(),
+            commands: covered,
+            discarded: 0,
+            may_lack_commands: false,
+        };
         let mut last_command_seq = Seq::NONE;
         found.for_each_record(&mut |at, record| {
             if let Some(Entry { number, body: Body::Command { .. } }) = Entry::parse(record) {
@@ -98,10 +105,13 @@ impl fmt::Display for StateLeft {
                 "machine: no state is left: no complete snapshot, and no command 1"
             );
         }
-        let StateLeft { covered, commands, discarded, may_lack_commands } = *self;
+        let StateLeft { covered, has_snapshot, commands, discarded, may_lack_commands } = *self;
         let replayed = count(commands - covered, "command");
         let snapshot = if covered > 0 { "a snapshot and " } else { "" };
         writeln!(f, "machine: the state after command {commands}, from {snapshot}{replayed}")?;
+        if !has_snapshot {
+            writeln!(f, "         No snapshot is left, so it starts from a new default state.")?;
+        }
         match (discarded, may_lack_commands) {
             (0, false) => writeln!(f, "         No command is lost."),
             (0, true) => writeln!(f, "         Later commands may be among the lost records."),

@@ -1,0 +1,397 @@
+//! Decodes a value from tokens.
+//!
+//! This reads whatever rmp-serde writes. That crate's decoder cannot return `Some(None)`, does not
+//! limit the depth of enums, and does not say where it has failed.
+
+#![allow(clippy::big_endian_bytes, reason = "MessagePack is big-endian")]
+
+use std::collections::BTreeSet;
+
+use serde::de::value::{SeqDeserializer, StringDeserializer};
+use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
+
+use crate::machine::codec::depth::{Depth, STACK_BYTES, stack_address};
+use crate::machine::codec::fault::{Fault, catching};
+use crate::machine::codec::tokens::{Token, Tokens};
+
+/// The most names in [`Decoder::ignored`].
+const IGNORED_MAX: usize = 1024;
+
+/// Decodes a value without any comparison.
+pub(crate) fn decode<T: DeserializeOwned>(tokens: Tokens<'_>, depth: Depth) -> Result<T, Fault> {
+    Decoder::new(tokens, depth).run()
+}
+
+pub(super) struct Decoder<'de> {
+    tokens: Tokens<'de>,
+    peeked: Option<Token>,
+    /// The length of the last token, if it was a text.
+    text_bytes: Option<u32>,
+    depth: Depth,
+    collections: usize,
+    stack_start: usize,
+    /// The sorted offsets of the fields to spoil. Each is delivered twice, with a value of no
+    /// ordinary type, so that decoding fails if the type reads the field.
+    pub(super) spoiled: Vec<u64>,
+    /// The fields that the type was seen to ignore. Serde buffers tagged and untagged enums and
+    /// flattened structs, and ignores their fields unseen.
+    pub(super) ignored: BTreeSet<String>,
+}
+
+impl<'de> Decoder<'de> {
+    pub(super) fn new(tokens: Tokens<'de>, depth: Depth) -> Decoder<'de> {
+        Decoder {
+            tokens,
+            peeked: None,
+            text_bytes: None,
+            depth,
+            collections: 0,
+            stack_start: stack_address(),
+            spoiled: Vec::new(),
+            ignored: BTreeSet::new(),
+        }
+    }
+
+    pub(super) fn run<T: DeserializeOwned>(&mut self) -> Result<T, Fault> {
+        let value = catching(|| T::deserialize(&mut *self)).flatten();
+        // The encoder wraps a length of 2^32 or more, and the value then seems to end early.
+        if self.tokens.fill(1)? && value.is_ok() {
+            return Err(Fault::new("bytes are left after the value"));
+        }
+        value
+    }
+
+    #[inline]
+    fn next(&mut self) -> Result<Token, Fault> {
+        self.text_bytes = None;
+        match self.peeked.take() {
+            Some(token) => Ok(token),
+            None => self.tokens.next(),
+        }
+    }
+
+    /// The name of the field whose value comes next.
+    fn field(&self) -> Option<&str> {
+        str::from_utf8(self.tokens.last(self.text_bytes?)).ok()
+    }
+
+    /// Replaces the next value if it is to be spoiled, and then returns the name of its field.
+    #[inline]
+    fn spoil(&mut self) -> Result<Option<String>, Fault> {
+        if self.spoiled.binary_search(&self.tokens.offset()).is_err() {
+            return Ok(None);
+        }
+        let field = self.field().map(str::to_owned);
+        let token = self.next()?;
+        self.tokens.skip(token)?;
+        self.peeked = Some(SPOILED);
+        Ok(field)
+    }
+
+    fn part<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Fault> {
+        let start = self.tokens.offset();
+        seed.deserialize(self).map_err(|fault| fault.within(start))
+    }
+
+    /// Fails unless there is room for this many more levels of collections.
+    #[inline]
+    fn require_depth(&self, collections: usize) -> Result<(), Fault> {
+        // Stored enums may be deeper than the encoder now allows, so only the stack limits them.
+        let has_stack = self.stack_start.abs_diff(stack_address()) < STACK_BYTES / 4 * 3;
+        if has_stack && self.collections + collections <= self.depth.collections {
+            return Ok(());
+        }
+        Err(Fault::new("the value is nested too deeply"))
+    }
+
+    fn collection<T>(
+        &mut self,
+        length: u32,
+        visit: impl FnOnce(&mut Parts<'_, 'de>) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        self.require_depth(1)?;
+        self.collections += 1;
+        let mut parts = Parts { decoder: self, left: length, repeated: None };
+        let value = visit(&mut parts);
+        let left = parts.left;
+        self.collections -= 1;
+        if left > 0 && value.is_ok() {
+            return Err(Fault::new(format!("the type has no place for {left} of {length} parts")));
+        }
+        value
+    }
+
+    /// An extension as rmp-serde presents it: a pair of its type and its bytes.
+    fn extension(&mut self, kind: i8, bytes: u32) -> Result<Decoder<'de>, Fault> {
+        let head = [0x92, 0xd0, kind.cast_unsigned(), 0xc6];
+        let pair = [&head, &bytes.to_be_bytes(), self.tokens.take(bytes)?].concat();
+        Ok(Decoder::new(Tokens::of(pair)?, self.depth))
+    }
+
+    fn visit<V: Visitor<'de>>(&mut self, token: Token, visitor: V) -> Result<V::Value, Fault> {
+        match token {
+            Token::Nil(0) => visitor.visit_unit(),
+            Token::Nil(somes) => {
+                self.peeked = Some(Token::Nil(somes - 1));
+                visitor.visit_some(self)
+            }
+            Token::Bool(value) => visitor.visit_bool(value),
+            Token::U8(value) => visitor.visit_u8(value),
+            Token::U16(value) => visitor.visit_u16(value),
+            Token::U32(value) => visitor.visit_u32(value),
+            Token::U64(value) => visitor.visit_u64(value),
+            Token::I8(value) => visitor.visit_i8(value),
+            Token::I16(value) => visitor.visit_i16(value),
+            Token::I32(value) => visitor.visit_i32(value),
+            Token::I64(value) => visitor.visit_i64(value),
+            Token::F32(value) => visitor.visit_f32(value),
+            Token::F64(value) => visitor.visit_f64(value),
+            Token::Text(bytes) => {
+                self.tokens.take(bytes)?;
+                self.text_bytes = Some(bytes);
+                match self.tokens.last_borrowed(bytes) {
+                    Some(borrowed) => visitor.visit_borrowed_str(text(borrowed)?),
+                    None => visitor.visit_str(text(self.tokens.last(bytes))?),
+                }
+            }
+            Token::Bytes(bytes) => {
+                self.tokens.take(bytes)?;
+                match self.tokens.last_borrowed(bytes) {
+                    Some(borrowed) => visitor.visit_borrowed_bytes(borrowed),
+                    None => visitor.visit_bytes(self.tokens.last(bytes)),
+                }
+            }
+            Token::Extension(kind, bytes) => {
+                visitor.visit_newtype_struct(&mut self.extension(kind, bytes)?)
+            }
+            Token::Array(length) => self.collection(length, |parts| visitor.visit_seq(parts)),
+            Token::Map(length) => self.collection(length, |parts| visitor.visit_map(parts)),
+        }
+    }
+}
+
+/// A value that serde can buffer, but that no ordinary type accepts.
+const SPOILED: Token = Token::Extension(0, 0);
+
+#[inline]
+fn text(bytes: &[u8]) -> Result<&str, Fault> {
+    str::from_utf8(bytes).map_err(Fault::new)
+}
+
+impl<'de> Deserializer<'de> for &mut Decoder<'de> {
+    type Error = Fault;
+
+    serde::forward_to_deserialize_any! {
+        bool u8 u16 u32 u64 i8 i16 i32 i64 f32 f64 char str string bytes byte_buf unit map struct
+        identifier
+    }
+
+    fn is_human_readable(&self) -> bool {
+        self.tokens.encoding.is_readable
+    }
+
+    fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        let token = self.next()?;
+        self.visit(token, visitor)
+    }
+
+    fn deserialize_ignored_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        if let Some(field) = self.field()
+            && self.ignored.len() < IGNORED_MAX
+            && !self.ignored.contains(field)
+        {
+            self.ignored.insert(field.to_owned());
+        }
+        let token = self.next()?;
+        self.tokens.skip(token)?;
+        visitor.visit_unit()
+    }
+
+    fn deserialize_u128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        match self.next()? {
+            Token::Bytes(16) => visitor.visit_u128(u128::from_be_bytes(self.tokens.array()?)),
+            token => self.visit(token, visitor),
+        }
+    }
+
+    fn deserialize_i128<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        match self.next()? {
+            Token::Bytes(16) => visitor.visit_i128(i128::from_be_bytes(self.tokens.array()?)),
+            token => self.visit(token, visitor),
+        }
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        self.require_depth(0)?;
+        self.peeked = match self.next()? {
+            Token::Nil(0) => return visitor.visit_none(),
+            Token::Nil(somes) => Some(Token::Nil(somes - 1)),
+            token => Some(token),
+        };
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_unit_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Fault> {
+        match self.next()? {
+            Token::Array(0) => visitor.visit_unit(),
+            token => self.visit(token, visitor),
+        }
+    }
+
+    fn deserialize_newtype_struct<V: Visitor<'de>>(
+        self,
+        name: &'static str,
+        visitor: V,
+    ) -> Result<V::Value, Fault> {
+        if name == rmp_serde::MSGPACK_EXT_STRUCT_NAME {
+            return self.deserialize_any(visitor);
+        }
+        visitor.visit_newtype_struct(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Fault> {
+        match self.next()? {
+            Token::Bytes(bytes) => {
+                let bytes = self.tokens.take(bytes)?.iter().copied();
+                SeqDeserializer::new(bytes).deserialize_any(visitor)
+            }
+            token => self.visit(token, visitor),
+        }
+    }
+
+    fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Fault> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_tuple_struct<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: usize,
+        visitor: V,
+    ) -> Result<V::Value, Fault> {
+        self.deserialize_seq(visitor)
+    }
+
+    fn deserialize_enum<V: Visitor<'de>>(
+        self,
+        _: &'static str,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Fault> {
+        let token = self.next()?;
+        let has_content = matches!(token, Token::Map(1));
+        if !has_content {
+            self.peeked = Some(token);
+        }
+        let levels = usize::from(has_content && self.depth.counts_variants);
+        self.require_depth(levels)?;
+        self.collections += levels;
+        let value = visitor.visit_enum(Variant { decoder: self, has_content });
+        self.collections -= levels;
+        value
+    }
+}
+
+/// The elements of an array, or the entries of a map.
+struct Parts<'a, 'de> {
+    decoder: &'a mut Decoder<'de>,
+    left: u32,
+    /// A spoiled field that is still to be delivered again.
+    repeated: Option<String>,
+}
+
+impl<'de> de::SeqAccess<'de> for Parts<'_, 'de> {
+    type Error = Fault;
+
+    fn next_element_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Fault> {
+        if self.left == 0 {
+            return Ok(None);
+        }
+        self.left -= 1;
+        self.decoder.text_bytes = None;
+        self.decoder.part(seed).map(Some)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left as usize)
+    }
+}
+
+impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
+    type Error = Fault;
+
+    fn next_key_seed<S: DeserializeSeed<'de>>(
+        &mut self,
+        seed: S,
+    ) -> Result<Option<S::Value>, Fault> {
+        if let Some(field) = self.repeated.take() {
+            self.decoder.peeked = Some(SPOILED);
+            return seed.deserialize(StringDeserializer::new(field)).map(Some);
+        }
+        de::SeqAccess::next_element_seed(self, seed)
+    }
+
+    fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Fault> {
+        self.repeated = self.decoder.spoil()?;
+        self.decoder.part(seed)
+    }
+
+    fn size_hint(&self) -> Option<usize> {
+        Some(self.left as usize)
+    }
+}
+
+struct Variant<'a, 'de> {
+    decoder: &'a mut Decoder<'de>,
+    has_content: bool,
+}
+
+impl<'a, 'de> Variant<'a, 'de> {
+    fn content(self) -> Result<&'a mut Decoder<'de>, Fault> {
+        if !self.has_content {
+            return Err(Fault::new("the variant is stored without content"));
+        }
+        self.decoder.spoil()?;
+        Ok(self.decoder)
+    }
+}
+
+impl<'de> de::EnumAccess<'de> for Variant<'_, 'de> {
+    type Error = Fault;
+    type Variant = Self;
+
+    fn variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<(S::Value, Self), Fault> {
+        Ok((seed.deserialize(&mut *self.decoder)?, self))
+    }
+}
+
+impl<'de> de::VariantAccess<'de> for Variant<'_, 'de> {
+    type Error = Fault;
+
+    fn unit_variant(self) -> Result<(), Fault> {
+        if self.has_content { de::Deserialize::deserialize(self.content()?) } else { Ok(()) }
+    }
+
+    fn newtype_variant_seed<S: DeserializeSeed<'de>>(self, seed: S) -> Result<S::Value, Fault> {
+        self.content()?.part(seed)
+    }
+
+    fn tuple_variant<V: Visitor<'de>>(self, _: usize, visitor: V) -> Result<V::Value, Fault> {
+        self.content()?.deserialize_seq(visitor)
+    }
+
+    fn struct_variant<V: Visitor<'de>>(
+        self,
+        _: &'static [&'static str],
+        visitor: V,
+    ) -> Result<V::Value, Fault> {
+        self.content()?.deserialize_any(visitor)
+    }
+}

@@ -1,0 +1,50 @@
+//! Limits on nesting, and a stack that is large enough for them.
+
+use std::panic::resume_unwind;
+use std::path::Path;
+use std::thread;
+
+use crate::{Error, Result};
+
+/// The stack on which a state is cloned, encoded and decoded. Only the part in use takes memory.
+pub(super) const STACK_BYTES: usize = 64 << 20;
+
+/// How deeply a value may nest.
+#[derive(Clone, Copy)]
+pub(crate) struct Depth {
+    /// The levels of structs and collections, which the decoder counts.
+    pub(super) collections: usize,
+    /// Whether a variant with content is such a level too.
+    pub(super) counts_variants: bool,
+    /// The levels of any kind, including options and newtypes, which the encoder counts.
+    pub(super) levels: usize,
+}
+
+impl Depth {
+    /// A command is encoded and decoded on its caller's stack.
+    pub(crate) const COMMAND: Depth =
+        Depth { collections: 128, counts_variants: true, levels: 640 };
+    /// A state must be able to hold a command.
+    pub(crate) const STATE: Depth =
+        Depth { collections: 256, counts_variants: false, levels: 8192 };
+}
+
+/// An address in the caller's stack frame.
+#[inline(always)]
+pub(super) fn stack_address() -> usize {
+    let local = 0_u8;
+    (&raw const local).addr()
+}
+
+/// Runs `work` for the log in `dir` on a stack of [`STACK_BYTES`].
+pub(crate) fn on_large_stack<T: Send>(
+    dir: &Path,
+    work: impl FnOnce() -> Result<T> + Send,
+) -> Result<T> {
+    thread::scope(|scope| {
+        let thread = thread::Builder::new().name("ringwal-state".to_owned());
+        let thread = thread.stack_size(STACK_BYTES).spawn_scoped(scope, work);
+        let thread = thread.map_err(|error| Error::io("start a thread for", dir, error))?;
+        thread.join().unwrap_or_else(|panic| resume_unwind(panic))
+    })
+}

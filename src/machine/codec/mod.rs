@@ -1,0 +1,34 @@
+//! Encodes and decodes the user's values, and checks that nothing changes on the way.
+//!
+//! Serde does not promise that a value comes back equal, and the user's types need not implement
+//! `PartialEq`. So values are compared by what their `Serialize` shows.
+//!
+//! | file | job |
+//! |---|---|
+//! | `command` | stores and loads a command |
+//! | `compare` | decides whether a difference is a fault |
+//! | `outline`, `census` | what a value, and what its stored bytes, have at each path |
+//! | `encode`, `output` | from a value to its bytes and its digest |
+//! | `decode`, `tokens` | from bytes to a value |
+//! | `depth`, `fault` | limits on nesting; errors and panics |
+
+mod census;
+mod command;
+mod compare;
+mod decode;
+mod depth;
+mod encode;
+mod fault;
+mod outline;
+mod output;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+pub(super) use command::{load_command, store_command};
+pub(super) use compare::{Codec, Loaded, MayDrop};
+pub(super) use decode::decode;
+pub(super) use depth::{Depth, on_large_stack};
+pub(super) use fault::{Fault, catching};
+pub(super) use outline::Digest;
+pub(super) use tokens::Tokens;

@@ -1,0 +1,215 @@
+//! Values that must be refused or repaired, and changes of types.
+
+mod generated;
+
+use std::collections::HashMap;
+use std::net::SocketAddr;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Value, json};
+
+use super::*;
+
+/// Returns the stored bytes and what they load as, or the error's text.
+fn stored<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, T), String> {
+    let mut bytes = Vec::new();
+    store_command(value, &mut bytes, usize::MAX).map_err(|error| error.to_string())?;
+    let loaded = load_command(&bytes, MayDrop::Nothing).unwrap();
+    Ok((bytes, loaded.value))
+}
+
+#[track_caller]
+fn assert_fails<T>(outcome: Result<T, String>, text: &str) {
+    let error = outcome.err().expect("an error");
+    assert!(error.contains(text), "{error}");
+}
+
+fn yes() -> bool {
+    true
+}
+
+fn or_default<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
+    Ok(u8::deserialize(deserializer).unwrap_or(0).into())
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(untagged)]
+enum Untagged {
+    Deposit { to: u8 },
+    Refund { to: u8 },
+    Transfer { from: u8, to: u8 },
+    Small(u8),
+    Large(u64),
+}
+
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Tagged {
+    User {
+        #[serde(skip_deserializing)]
+        logins: u8,
+        #[serde(default = "yes", skip_serializing_if = "std::ops::Not::not")]
+        may_log_in: bool,
+    },
+    Lenient {
+        #[serde(deserialize_with = "or_default")]
+        logins: u32,
+    },
+    Untagged {
+        inner: Untagged,
+    },
+    Wide {
+        number: u128,
+    },
+    Peer {
+        address: Option<SocketAddr>,
+        nested: Option<Option<Option<u8>>>,
+        json: Option<Value>,
+    },
+}
+
+#[test]
+fn a_value_that_comes_back_changed_is_refused_with_its_path() {
+    let user = |may_log_in| Tagged::User { logins: 7, may_log_in };
+    let inside = |inner| vec![user(true), Tagged::Untagged { inner }];
+    for (values, text) in [
+        (vec![user(false)], "changed at $[*](User).may_log_in"),
+        (vec![user(true), user(false)], "changed at $[*](User).may_log_in"),
+        (vec![user(true), Tagged::Lenient { logins: 300 }], "changed at $[*](Lenient).logins"),
+        (inside(Untagged::Transfer { from: 1, to: 2 }), "changed at $[*](Untagged).inner.from"),
+        (inside(Untagged::Large(1)), "changed at $[*](Untagged).inner"),
+        // Serde's buffer for such enums cannot return this type, whatever the encoding is.
+        (vec![user(true), Tagged::Wide { number: 1 }], "u128 is not supported at $[1]"),
+    ] {
+        assert_fails(stored(&values), text);
+    }
+    assert_fails(stored(&Untagged::Transfer { from: 1, to: 2 }), "changed at $.from");
+    assert_fails(stored(&Untagged::Refund { to: 2 }), "another variant");
+    stored(&std::borrow::Cow::Borrowed("owned when it is read")).unwrap();
+}
+
+#[test]
+fn nested_options_nulls_and_addresses_come_back_and_only_they_need_a_prefix() {
+    for address in [None, "192.0.2.1:631".parse().ok(), "[2001:db8::1]:1".parse().ok()] {
+        for nested in [None, Some(None), Some(Some(None)), Some(Some(Some(1)))] {
+            for json in [None, Some(Value::Null), Some(json!([null]))] {
+                let is_plain = address.is_none()
+                    && matches!(nested, None | Some(Some(Some(_))))
+                    && json != Some(Value::Null);
+                let values = vec![Tagged::Peer { address, nested, json }];
+                let (bytes, back) = stored(&values).unwrap();
+                assert_eq!(back, values);
+                assert_eq!(bytes == rmp_serde::to_vec_named(&values).unwrap(), is_plain);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_wide_number_comes_back_from_an_enum_with_a_tag_and_content() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    #[serde(tag = "type", content = "content")]
+    enum Adjacent {
+        Wide { number: u128 },
+    }
+
+    let value = Adjacent::Wide { number: u128::MAX };
+    assert_eq!(stored(&value).unwrap().1, value);
+}
+
+/// The types of a program that opens what another one has stored.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Shop {
+    #[serde(alias = "items")]
+    articles: Vec<Article>,
+    events: Vec<Event>,
+    flat: HashMap<String, Flat>,
+    #[serde(skip_deserializing)]
+    cache: Option<Article>,
+    #[serde(skip)]
+    _index: u8,
+    #[serde(skip_serializing)]
+    _retired: u8,
+    total: u128,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Article {
+    price: u8,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "type")]
+enum Event {
+    Sold { why: u8 },
+    Returned {},
+}
+
+#[derive(Serialize, Deserialize)]
+struct Flat {
+    #[serde(flatten)]
+    article: Article,
+}
+
+fn load_shop(value: &Value, may_drop: MayDrop) -> Result<bool, String> {
+    let loaded = load_command::<Shop>(&rmp_serde::to_vec(value).unwrap(), may_drop);
+    loaded.map(|loaded| loaded.is_made_up).map_err(|fault| fault.to_string())
+}
+
+#[test]
+fn a_field_that_would_be_lost_is_named_wherever_it_is() {
+    let events = json!([{"type": "Sold", "why": 1}, {"type": "Returned", "why": 1}]);
+    for (value, field) in [
+        (json!({"refunds": []}), "$.refunds"),
+        (json!({"_index": 1}), "$._index"),
+        (json!({"cache": {"price": 1}, "articles": [{}, {"tax": 1}]}), "$.articles[*].tax"),
+        (json!({"items": [{"price": 1, "tax": 1}]}), "tax"),
+        (json!({"flat": {"key": {"price": 1, "tax": 1}}}), "$.flat[*].tax"),
+        (json!({"events": events}), "$.events[*](Returned).why"),
+    ] {
+        assert_fails(load_shop(&value, MayDrop::Nothing), &format!("the stored field {field}"));
+        load_shop(&value, MayDrop::Anything).unwrap();
+    }
+}
+
+#[test]
+fn aliases_and_retired_fields_load_and_each_default_is_noticed() {
+    let whole = json!({"articles": [{"price": 1}], "events": [], "flat": {}, "cache": {"price": 1},
+        "_retired": 1, "total": 5});
+    assert_eq!(load_shop(&whole, MayDrop::Nothing), Ok(false));
+    for (field, value) in [("articles", json!([{"price": 1}, {}])), ("flat", json!({"key": {}}))] {
+        let mut partial = whole.clone();
+        partial[field] = value;
+        assert_eq!(load_shop(&partial, MayDrop::Nothing), Ok(true));
+    }
+    load_shop(&json!({"items": [{"price": 1}]}), MayDrop::Nothing).unwrap();
+    assert_fails(load_shop(&json!({"total": -5}), MayDrop::Anything), "at $.total");
+}
+
+#[test]
+fn an_untagged_command_that_was_stored_unchecked_is_replayed_as_it_was_applied() {
+    let bytes = rmp_serde::to_vec_named(&Untagged::Transfer { from: 1, to: 2 }).unwrap();
+    let loaded = load_command::<Untagged>(&bytes, MayDrop::Untagged).unwrap();
+    assert_eq!(loaded.value, Untagged::Deposit { to: 2 });
+    assert!(load_command::<Untagged>(&bytes, MayDrop::Nothing).is_err());
+    assert_fails(load_shop(&json!({"refunds": []}), MayDrop::Untagged), "$.refunds");
+}
+
+#[test]
+fn a_command_has_up_to_128_levels_and_may_borrow_while_it_is_decoded() {
+    #[derive(Serialize, Deserialize)]
+    struct Borrowing(#[serde(deserialize_with = "borrow")] String, Value);
+
+    fn borrow<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+        <&str>::deserialize(deserializer).map(str::to_owned)
+    }
+
+    let nested =
+        |depth| Borrowing(String::new(), (1..depth).fold(0.into(), |it, _| vec![it].into()));
+    stored(&nested(128)).unwrap();
+    assert_fails(stored(&nested(129)), "nested too deeply");
+    assert_fails(stored(&nested(1000)), "nested too deeply");
+}
