@@ -56,6 +56,8 @@ struct Progress<S> {
     partial: Option<Partial<S>>,
     /// The state depends on a default that no snapshot has.
     is_made_up: bool,
+    /// Commands are refused, so each round tries to complete a snapshot.
+    refuses_commands: bool,
     /// Records that a restart would read are damaged.
     is_damaged: bool,
     verifier: Verifier,
@@ -78,6 +80,7 @@ impl<S: StateMachine> Snapshots<S> {
             complete,
             partial: None,
             is_made_up: false,
+            refuses_commands: false,
             is_damaged: false,
             verifier: Verifier::new(encoding),
         };
@@ -174,7 +177,13 @@ impl<S: StateMachine> Snapshots<S> {
         });
         // Only a complete snapshot shrinks the log. Once a full disk has stopped one, commands
         // would take the space that the operator frees for it, and fill the disk again.
-        self.machine.refuse_commands(outcome.clone().err().filter(|_| progress.partial.is_some()));
+        let is_stopped = progress.partial.is_some();
+        // Commands also wait for a made-up state, whatever has failed, unless only a command can
+        // correct it.
+        let needs_command = matches!(outcome, Err(Error::Machine(MachineError::Encode { .. })));
+        progress.refuses_commands = is_stopped || progress.is_made_up && !needs_command;
+        let refusal = if progress.refuses_commands { outcome.clone().err() } else { None };
+        self.machine.refuse_commands(refusal);
         self.report(outcome.as_ref().err());
         outcome
     }
@@ -306,7 +315,7 @@ impl<S: StateMachine> Snapshots<S> {
         let grown_bytes = self.machine.grown_bytes();
         let is_due = grown_bytes >= self.due_bytes.load(Ordering::Relaxed)
             || self.machine.is_disk_full() && (grown_bytes > 0 || self.shares_segment(&progress));
-        if is_due || progress.partial.is_some() {
+        if is_due || progress.refuses_commands {
             return self.write(&mut progress);
         }
         // Consumers may have held segments, or a crash may have prevented the last truncation.

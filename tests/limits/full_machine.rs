@@ -1,6 +1,7 @@
 //! A state machine on a full disk, and the manual's way out.
 
 use std::fs;
+use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 
 use ringwal::machine::{Durable, StateMachine};
@@ -89,6 +90,58 @@ fn shares_a_segment(dir: &Path, backend: BackendKind) {
     let text = builder.first_segment_bytes(64 << 10).open().unwrap();
     support::poll_until(|| text.execute(&command).is_ok());
     assert!(text.consumers().state().unwrap().first_seq > commands);
+}
+
+/// A [`Text`] with a new field, whose default is another one each time.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Keyed {
+    kept: String,
+    commands: u64,
+    #[serde(default = "draw_key")]
+    key: (u64, String),
+}
+
+/// The key is larger than the space that is set aside for a snapshot.
+fn draw_key() -> (u64, String) {
+    (RandomState::new().hash_one(0), "x".repeat(STATE_BYTES))
+}
+
+impl StateMachine for Keyed {
+    type Command = String;
+    type Reply = u64;
+
+    fn apply(&mut self, _: &String) -> u64 {
+        self.key.0
+    }
+}
+
+#[test]
+fn on_a_full_ext4_commands_fail_until_the_default_of_a_new_field_is_stored() {
+    let test = "on_a_full_ext4_commands_fail_until_the_default_of_a_new_field_is_stored";
+    run_case(test, stores_default_first, Some(EXT4));
+}
+
+fn stores_default_first(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
+    let old = Durable::<Text>::builder(dir).backend(backend);
+    old.segment_bytes(SEGMENT_BYTES as u64).open().unwrap().close().unwrap();
+    let ballast = dir.with_file_name("ballast");
+    fs::write(&ballast, vec![1; 3 * STATE_BYTES]).unwrap();
+    fill(dir);
+    let builder = Durable::<Keyed>::builder(dir).backend(backend);
+    let builder = builder.segment_bytes(SEGMENT_BYTES as u64);
+    let keyed = builder.clone().open().unwrap();
+    assert!(keyed.snapshot_failure().is_some());
+    assert!(matches!(keyed.execute(&String::new()), Err(Error::NoSpace { .. })));
+
+    make_room(&ballast);
+    support::poll_until(|| keyed.execute(&String::new()).is_ok());
+    assert!(keyed.consumers().state().unwrap().first_seq > 1, "no snapshot came first");
+    let key = keyed.read(|keyed| keyed.key.0).unwrap();
+    drop(keyed);
+    assert_eq!(builder.open().unwrap().read(|keyed| keyed.key.0).unwrap(), key);
 }
 
 fn full_machine(dir: &Path, backend: BackendKind) {
