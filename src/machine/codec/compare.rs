@@ -27,6 +27,7 @@ use crate::machine::codec::fault::Fault;
 use crate::machine::codec::outline::{Digest, Node, Outline, ROOT};
 use crate::machine::codec::output::{Output, Sink};
 use crate::machine::codec::tokens::Tokens;
+use crate::machine::codec::tripwire;
 
 /// The most fields of one value that are probed one by one. Each probe may decode all of it.
 const PROBED_FIELDS_MAX: usize = 64;
@@ -197,6 +198,28 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         }
     }
 
+    /// Whether the ignored field at `offset` is read by another variant of an untagged enum.
+    ///
+    /// Release 0.1.2 stored a value that fits an earlier variant, and loaded it as that variant,
+    /// without its other fields. Its logs must still open, and no record says which release wrote
+    /// it. But unchanged types know such a field, whereas they do not know an added one.
+    fn is_of_another_variant(&self, stored: Stored<'_, '_>, offset: u64) -> Result<bool, Fault> {
+        if self.encoding != Encoding::default() {
+            return Ok(false);
+        }
+        let variants_that_pass = |spoiled| {
+            let mut decoder = Decoder::new(stored()?, self.depth);
+            decoder.spoiled = spoiled;
+            decoder.tripwire = Some(offset);
+            let before = tripwire::trips();
+            match decoder.run::<T>() {
+                Err(fault) if fault.is_of_log() => Err(fault),
+                _ => Ok(tripwire::trips() - before),
+            }
+        };
+        Ok(variants_that_pass(vec![offset])? < variants_that_pass(Vec::new())?)
+    }
+
     /// Decodes a value that another program may have stored.
     pub(crate) fn load(
         stored: Stored<'_, '_>,
@@ -255,7 +278,9 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
             }
             probed_fields += 1;
             for sample in &found[node].samples {
-                if !self.ignores(stored, &[sample.offset])? {
+                if !self.ignores(stored, &[sample.offset])?
+                    || self.is_of_another_variant(stored, sample.offset)?
+                {
                     continue;
                 }
                 if enclosing.is_none() || !self.ignores(stored, enclosing.as_slice())? {

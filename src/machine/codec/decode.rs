@@ -7,12 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use serde::de::value::{SeqDeserializer, StringDeserializer};
+use serde::de::value::{F64Deserializer, SeqDeserializer, StringDeserializer};
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Visitor};
 
 use crate::machine::codec::depth::{Depth, STACK_BYTES, stack_address};
 use crate::machine::codec::fault::{Fault, catching};
 use crate::machine::codec::tokens::{Token, Tokens};
+use crate::machine::codec::tripwire;
 
 /// The most names in [`Decoder::ignored`].
 const IGNORED_MAX: usize = 1024;
@@ -33,6 +34,8 @@ pub(super) struct Decoder<'de> {
     /// The sorted offsets of the fields to spoil. Each is delivered twice, with a value of no
     /// ordinary type, so that decoding fails if the type reads the field.
     pub(super) spoiled: Vec<u64>,
+    /// The offset of the field after which a [`tripwire`] is delivered.
+    pub(super) tripwire: Option<u64>,
     /// The fields that the type was seen to ignore. Serde buffers tagged and untagged enums and
     /// flattened structs, and ignores their fields unseen.
     pub(super) ignored: BTreeSet<String>,
@@ -48,6 +51,7 @@ impl<'de> Decoder<'de> {
             collections: 0,
             stack_start: stack_address(),
             spoiled: Vec::new(),
+            tripwire: None,
             ignored: BTreeSet::new(),
         }
     }
@@ -111,7 +115,8 @@ impl<'de> Decoder<'de> {
     ) -> Result<T, Fault> {
         self.require_depth(1)?;
         self.collections += 1;
-        let mut parts = Parts { decoder: self, left: length, repeated: None };
+        let mut parts =
+            Parts { decoder: self, left: length, repeated: None, is_tripwire_due: false };
         let value = visit(&mut parts);
         let left = parts.left;
         self.collections -= 1;
@@ -302,6 +307,7 @@ struct Parts<'a, 'de> {
     left: u32,
     /// A spoiled field that is still to be delivered again.
     repeated: Option<String>,
+    is_tripwire_due: bool,
 }
 
 impl<'de> de::SeqAccess<'de> for Parts<'_, 'de> {
@@ -335,10 +341,15 @@ impl<'de> de::MapAccess<'de> for Parts<'_, 'de> {
             self.decoder.peeked = Some(SPOILED);
             return seed.deserialize(StringDeserializer::new(field)).map(Some);
         }
+        if std::mem::take(&mut self.is_tripwire_due) {
+            self.decoder.peeked = Some(Token::Nil(0));
+            return seed.deserialize(F64Deserializer::new(tripwire::KEY)).map(Some);
+        }
         de::SeqAccess::next_element_seed(self, seed)
     }
 
     fn next_value_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Result<S::Value, Fault> {
+        self.is_tripwire_due |= self.decoder.tripwire == Some(self.decoder.tokens.offset());
         self.repeated = self.decoder.spoil()?;
         self.decoder.part(seed)
     }

@@ -3,6 +3,9 @@
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use serde::de::{Expected, Unexpected};
+
+use crate::machine::codec::tripwire;
 use crate::{Error, MachineError, Seq};
 
 /// The longest message that is kept. Serde may quote a whole value.
@@ -92,6 +95,11 @@ impl serde::ser::Error for Fault {
 impl serde::de::Error for Fault {
     fn custom<T: fmt::Display>(reason: T) -> Fault {
         Fault::new(reason)
+    }
+
+    fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Fault {
+        tripwire::notice(found);
+        Fault::new(format_args!("invalid type: {found}, expected {expected}"))
     }
 }
 

@@ -192,10 +192,31 @@ fn aliases_and_retired_fields_load_and_each_default_is_noticed() {
 #[test]
 fn an_untagged_command_that_was_stored_unchecked_is_replayed_as_it_was_applied() {
     let bytes = rmp_serde::to_vec_named(&Untagged::Transfer { from: 1, to: 2 }).unwrap();
-    let loaded = load_command::<Untagged>(&bytes, MayDrop::Untagged).unwrap();
-    assert_eq!(loaded.value, Untagged::Deposit { to: 2 });
-    assert!(load_command::<Untagged>(&bytes, MayDrop::Nothing).is_err());
+    for may_drop in [MayDrop::Untagged, MayDrop::Nothing] {
+        let loaded = load_command::<Untagged>(&bytes, may_drop).unwrap();
+        assert_eq!(loaded.value, Untagged::Deposit { to: 2 });
+    }
     assert_fails(load_shop(&json!({"refunds": []}), MayDrop::Untagged), "$.refunds");
+}
+
+#[test]
+fn a_field_of_another_untagged_variant_loads_and_an_added_one_is_refused() {
+    #[derive(Serialize)]
+    #[serde(tag = "type")]
+    enum Written {
+        Untagged { inner: Value },
+    }
+
+    let load = |inner: Value| {
+        let bytes = rmp_serde::to_vec_named(&[Written::Untagged { inner }]).unwrap();
+        let loaded = load_command::<Vec<Tagged>>(&bytes, MayDrop::Nothing);
+        loaded.map(|loaded| loaded.value).map_err(|fault| fault.to_string())
+    };
+    let deposit = Tagged::Untagged { inner: Untagged::Deposit { to: 2 } };
+    assert_eq!(load(json!({"from": 1, "to": 2})), Ok(vec![deposit]));
+    assert_fails(load(json!({"memo": 1, "to": 2})), "inner.memo");
+    assert_fails(load(json!({"from": 1, "to": 2, "why": 1})), "inner.why");
+    assert_fails(load(json!({"from": "another type", "to": 2})), "inner.from");
 }
 
 #[test]
