@@ -98,7 +98,8 @@ impl<S: StateMachine> Durable<S> {
 
     /// The async form of [`execute`](Self::execute), for any runtime. `apply` runs on the thread
     /// that polls the future. The commands of one task are applied in the order of their futures'
-    /// first polls, as long as it keeps polling them.
+    /// first polls, as long as it keeps polling them. While the state is in use, a poll retries the
+    /// lock for up to 1 ms before it returns `Pending`.
     ///
     /// If the future is dropped, the command is either both applied and logged, or neither.
     ///

@@ -86,7 +86,7 @@ const OTHERS: &[&[Clients]] = &[
 fn steady(disk: Disk, load: &[Clients]) -> Phase<'_> {
     let syncs = match load[0] {
         Tasks(1000.., _) => 200,
-        Threads(100.., _) | Tasks(64.., _) | Arrivals(100.0..) => 300,
+        Threads(100.., _) | Tasks(64.., _) | Arrivals(100.0..) => 600,
         _ => 1000,
     };
     Phase { disk, load, syncs }
