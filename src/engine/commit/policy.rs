@@ -41,6 +41,14 @@ const FLUSH_FACTOR_MAX: u32 = 2;
 /// The inverse EWMA weight for flush latency.
 const SMOOTHING: u32 = 4;
 
+/// On a fast disk, this many appenders need about a flush to return. A larger group is written in
+/// up to `PARTS` parts, so that the disk and the appenders work at the same time.
+const PART_APPENDS_MIN: u32 = 256;
+const PARTS: u32 = 4;
+
+/// Appenders count as waiting for a follower until this many flushes after its last confirmation.
+const CONFIRMED_MEMORY: u32 = 8;
+
 /// The appends of one or more batches.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Load {
@@ -55,6 +63,9 @@ pub(crate) struct Load {
 #[derive(Debug)]
 pub(super) struct CommitPolicy {
     typical_flush: Duration,
+    /// An open batch with this many appends waits for nothing.
+    pub(super) part_appends: u32,
+    flushes_since_confirmed: u32,
     pub(super) delay: CommitDelay,
     pub(super) overlap: Overlap,
     tuner: YieldTuner,
@@ -78,6 +89,8 @@ impl CommitPolicy {
     pub(super) fn new(delay_max: Duration, depth: Depth) -> CommitPolicy {
         CommitPolicy {
             typical_flush: Duration::ZERO,
+            part_appends: u32::MAX,
+            flushes_since_confirmed: CONFIRMED_MEMORY,
             delay: CommitDelay::new(delay_max),
             overlap: Overlap::new(depth),
             tuner: YieldTuner::default(),
@@ -104,12 +117,21 @@ impl CommitPolicy {
 
         let had_company = queued.appends + in_flight.flushes > 0;
         self.overlap.completed(took, self.typical_flush, had_company, now);
+        let group = batch.appends + queued.appends + in_flight.appends;
+        self.part_appends = if self.overlap.is_disk_fast() {
+            PART_APPENDS_MIN.max(group / PARTS)
+        } else {
+            u32::MAX
+        };
+
+        self.flushes_since_confirmed = self.flushes_since_confirmed.saturating_add(1);
         let expected = Expected {
             appends,
             returning: batch.appends,
             queued: queued.appends,
             interval: self.overlap.interval(),
             could_overlap: self.overlap.pays(),
+            is_confirmed: self.flushes_since_confirmed < CONFIRMED_MEMORY,
             // A delay would outlast the yields of contending appenders, and would keep memory from
             // those that wait for it.
             may_delay: !yields && !has_backpressure,
@@ -119,7 +141,12 @@ impl CommitPolicy {
         self.overlap.set_suspended(self.delay.ends_at(now).is_some());
     }
 
-    /// Lets the next batch of an idle log wait for `returning` appenders that have just been woken.
+    /// Notes that a follower has confirmed the records of waiting appenders.
+    pub(super) fn confirmed(&mut self) {
+        self.flushes_since_confirmed = 0;
+    }
+
+    /// Lets the next batch of an idle log wait for `returning` confirmed appenders.
     pub(super) fn expect_back(&mut self, returning: u32, appends: u64, now: Instant) {
         let expected = Expected {
             appends,
@@ -127,6 +154,7 @@ impl CommitPolicy {
             queued: 0,
             interval: self.overlap.interval(),
             could_overlap: self.overlap.pays(),
+            is_confirmed: true,
             may_delay: true,
         };
         self.delay.expect(expected, now);

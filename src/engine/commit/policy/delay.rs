@@ -33,9 +33,12 @@ use crate::engine::commit::owner::Due;
 /// some appenders return at once, and others do not return.
 const DIVISORS: [u32; 4] = [1, 2, 4, 8];
 
-/// An append that misses a batch also pays for the thread handoffs and the CPU time of another
-/// flush. That counts as this long, but as a quarter to a half of a flush.
-const OVERHEAD: Duration = Duration::from_micros(80);
+/// An append that misses a batch also waits for a thread handoff, counted as `1 / HANDOFF` flushes.
+const HANDOFF: u32 = 4;
+
+/// If appenders also wait for a follower, a missed batch counts as this many flushes. The append
+/// then needs its own message, flush and reply there, and its group stays split.
+const CONFIRMED_FLUSHES: f32 = 4.0;
 
 /// The EWMA weight of a score.
 const WEIGHT: f32 = 1.0 / 16.0;
@@ -60,6 +63,8 @@ pub(super) struct Expected {
     /// The time between the starts of two flushes, if neither is delayed.
     pub(super) interval: Duration,
     pub(super) could_overlap: bool,
+    /// Appenders have lately waited for a follower.
+    pub(super) is_confirmed: bool,
     /// A delay would not hold up other appenders.
     pub(super) may_delay: bool,
 }
@@ -166,8 +171,7 @@ impl CommitDelay {
         if is_alone || self.max.is_zero() || expected.interval.is_zero() {
             return;
         }
-        let interval = expected.interval;
-        let flush = interval + OVERHEAD.clamp(interval / 4, interval / 2);
+        let flush = expected.interval + expected.interval / HANDOFF;
         let limits = DIVISORS.map(|divisor| (flush / divisor).min(self.max));
         let counts = [0; DIVISORS.len()];
         self.arrivals =
@@ -202,6 +206,7 @@ impl Arrivals {
             delay = delay.saturating_sub(self.first.expect("an append has arrived"));
         }
         let delay = delay.div_duration_f32(self.flush);
-        (arrived as f32 * (1.0 - delay) - queued as f32 * delay) / group as f32
+        let saved = if self.expected.is_confirmed { CONFIRMED_FLUSHES } else { 1.0 };
+        (arrived as f32 * (saved - delay) - queued as f32 * delay) / group as f32
     }
 }

@@ -25,8 +25,10 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::owner::Due;
 use crate::engine::commit::policy::backoff::Backoff;
 
-/// Faster flushes do not overlap. The timer and the thread handoffs would cost what it gains.
-const FLUSH_MIN: Duration = Duration::from_micros(300);
+/// A disk is *fast* if one of its last `FAST_MEMORY` flushes took less than `FAST_FLUSH`. The
+/// typical latency would not show that, because it includes waits for a busy CPU.
+const FAST_FLUSH: Duration = Duration::from_micros(300);
+const FAST_MEMORY: u32 = 64;
 
 /// The sum of gains is capped at this many flushes, and one flush loses at most half of it. So a
 /// single slow flush does not end the overlap, and a disk that begins to throttle soon does.
@@ -66,9 +68,10 @@ pub(crate) struct Overlap {
     /// The sum of the gains.
     credit: Duration,
     backoff: Backoff,
-    /// The number of consecutive flushes that started early, and that had no company.
+    /// The number of consecutive flushes that started early, had no company, or were not fast.
     streak: u32,
     lone_flushes: u32,
+    slow_flushes: u32,
     last_start: Option<Instant>,
     last_end: Option<Instant>,
 }
@@ -86,6 +89,7 @@ impl Overlap {
             backoff: Backoff::default(),
             streak: 0,
             lone_flushes: LONE_FLUSHES,
+            slow_flushes: FAST_MEMORY,
             last_start: None,
             last_end: None,
         }
@@ -116,6 +120,10 @@ impl Overlap {
         self.depth > 1
     }
 
+    pub(super) fn is_disk_fast(&self) -> bool {
+        self.slow_flushes < FAST_MEMORY
+    }
+
     /// The time between the starts of two flushes in a busy log.
     pub(super) fn interval(&self) -> Duration {
         self.interval
@@ -138,6 +146,7 @@ impl Overlap {
         now: Instant,
     ) {
         self.lone_flushes = if had_company { 0 } else { self.lone_flushes.saturating_add(1) };
+        self.slow_flushes = if took < FAST_FLUSH { 0 } else { self.slow_flushes.saturating_add(1) };
         let head_start = match self.last_end.replace(now) {
             Some(last_end) => took.saturating_sub(now - last_end),
             None => Duration::ZERO,
@@ -158,7 +167,8 @@ impl Overlap {
         self.alone = typical.min(recent + recent / 8);
         self.streak = 0;
         let Depth::Measured(depth_max) = self.depth_max else { return };
-        if self.alone < FLUSH_MIN {
+        if self.is_disk_fast() {
+            // The timer and the thread handoffs would cost what the overlap gains.
             self.depth = 1;
         } else if !self.is_suspended && self.backoff.allows() {
             self.depth = depth_max;

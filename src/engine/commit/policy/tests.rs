@@ -147,3 +147,29 @@ fn a_lone_appender_leads_on_a_disk_that_overlaps() {
     (0..8).for_each(|_| log.flush(1, 0, FLUSH));
     assert!(!log.policy.overlap.needs_ring());
 }
+
+#[test]
+fn a_large_group_is_split_only_on_a_fast_disk_even_if_its_cpus_are_busy() {
+    let mut log = Driver::after(8000, 0);
+    assert_eq!(log.policy.part_appends, u32::MAX);
+    log.flush(600, 0, FLUSH / 10);
+    assert_eq!(log.policy.part_appends, 256);
+    (0..20).for_each(|_| log.flush(8000, 0, FLUSH));
+    assert_eq!(log.policy.part_appends, 2000);
+}
+
+#[test]
+fn a_longer_delay_pays_for_appenders_that_also_wait_for_a_follower() {
+    for is_confirmed in [false, true] {
+        let mut log = Driver::after(8, 8);
+        for _ in 0..20 {
+            log.now += FLUSH;
+            log.append(8);
+            if is_confirmed {
+                log.policy.confirmed();
+            }
+            log.flush(8, 8, FLUSH);
+        }
+        assert_eq!(log.append(1) != Due::Now, is_confirmed);
+    }
+}

@@ -168,8 +168,9 @@ impl WriteQueue {
         self.decline();
     }
 
-    /// Lets the next batch wait for `appends` appenders that are about to return.
+    /// Lets the next batch wait for `appends` appenders that a follower has just confirmed.
     pub(crate) fn expect_back(&mut self, appends: u32, now: Instant) {
+        self.policy.confirmed();
         if self.is_idle() {
             self.policy.expect_back(appends, self.appends, now);
         }
@@ -189,7 +190,9 @@ impl WriteQueue {
             return Due::Now;
         }
         let may_delay = !is_full && !self.is_urgent(oldest);
-        let due = if self.in_flight.flushes > 0 {
+        let due = if !is_full && oldest.load.appends >= self.policy.part_appends {
+            Due::Now
+        } else if self.in_flight.flushes > 0 {
             self.policy.overlap.due(self.in_flight.flushes, now)
         } else if may_delay {
             self.policy.delay.due(self.appends, now)
