@@ -374,8 +374,8 @@ impl Builder {
     /// one.
     ///
     /// By default, a second write starts only while the disk is measured to overlap writes, and
-    /// queued batches share one linked write and sync. Up to 4 are in flight if full batches cannot
-    /// share one, or if hundreds of appenders use a fast disk.
+    /// queued batches share one linked write and sync. Up to 4 are in flight if full batches have
+    /// no linked sync, or if hundreds of appenders use a fast disk.
     ///
     /// With an explicit depth, each batch has its own sync, and that many overlap if it pays. If
     /// [`gather`](Self::gather) is off as well, they overlap whether it pays or not.

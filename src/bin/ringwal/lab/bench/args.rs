@@ -347,10 +347,11 @@ impl BenchArgs {
         let case = Case { mode, threads, workers, size, window, think, burst, grow: false };
         let bytes = case.outstanding().saturating_mul(size);
         if bytes > OUTSTANDING_BYTES_MAX {
+            let options = if threads > 1 { "--threads, --window" } else { "--window" };
             return Err(Failure::Request(format!(
                 "--mode {mode} with {threads} threads, a window of {window} and {size}-byte \
                  records has {bytes} bytes outstanding, and the limit is {OUTSTANDING_BYTES_MAX}: \
-                 lower --threads, --window or --size"
+                 lower {options} or --size"
             )));
         }
         Ok(case)

@@ -83,7 +83,9 @@ fn depth(findings: &Findings) -> Option<Setting> {
     let write_then_sync = find(findings, Files::Prepared, Method::Direct, one)?;
     let gain = together.per_second / alone.per_second;
     // A deeper queue helps only if a single dsync write is no slower than a write and a sync.
-    let pays = gain >= SPEEDUP_MIN * 2.0 && alone.times.p50 <= write_then_sync.times.p50;
+    let pays = gain >= SPEEDUP_MIN * 2.0
+        && alone.times.p50 <= write_then_sync.times.p50
+        && !together.is_merged();
     let (value, mut reason) = match pays {
         true => (
             format!("{many}, to try"),
@@ -93,7 +95,7 @@ fn depth(findings: &Findings) -> Option<Setting> {
             ),
         ),
         false => (
-            "4 (default)".to_owned(),
+            "unset (default)".to_owned(),
             format!(
                 "{many} small writes in flight have {gain:.1} times the throughput of one; \
                  batching does the same with one flush"

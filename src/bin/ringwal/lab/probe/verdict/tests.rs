@@ -235,7 +235,7 @@ fn settings_follow_from_the_measurements() {
     let mut found = disk_of(400.0);
     for (option, default) in [
         ("strategy", "auto (default)"),
-        ("queue_depth", "4 (default)"),
+        ("queue_depth", "unset (default)"),
         ("segment_bytes", "32 MiB (default)"),
     ] {
         assert_eq!(value(&found, option), default);
@@ -248,6 +248,8 @@ fn settings_follow_from_the_measurements() {
     found.logs[3].mib_per_second = 100.0;
     assert_eq!(value(&found, "queue_depth"), "8, to try");
     assert_eq!(value(&found, "segment_bytes"), "128 MiB for such a load");
+    found.writes.iter_mut().for_each(|row| row.merged_share = Some(0.5));
+    assert_eq!(value(&found, "queue_depth"), "unset (default)");
 }
 
 #[test]
