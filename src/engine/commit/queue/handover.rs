@@ -73,9 +73,9 @@ impl WriteQueue {
         next
     }
 
-    /// Like [`take`](Self::take) by the ring thread, but first lets the oldest batch join the `open`
-    /// write. Afterwards, `open` is the write that the next batch may join. Without a free slot in
-    /// the pipeline, a batch can only join.
+    /// Like [`take`](Self::take) by the ring thread, but first lets the oldest batch join the
+    /// `open` write. Afterwards, `open` is the write that the next batch may join. Without a free
+    /// slot in the pipeline, a batch can only join.
     pub(crate) fn take_or_join(
         &mut self,
         open: &mut Option<OpenWrite>,
