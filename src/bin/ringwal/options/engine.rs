@@ -27,7 +27,7 @@ pub(crate) struct EngineArgs {
     /// Open the log without reading its sealed segments. They are verified when they are read.
     #[arg(long)]
     fast_open: bool,
-    /// Maximum number of batches in flight, each with its own sync [default: adaptive, up to 4].
+    /// Maximum number of writes in flight; unless it is given, batches may share one [default: 4].
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
     /// Segment size [default: 32MiB].
