@@ -136,7 +136,7 @@ impl CommitPolicy {
             // those that wait for it.
             may_delay: !yields && !has_backpressure,
         };
-        self.delay.expect(expected, now);
+        self.delay.plan(expected, now);
         // An overlapping flush would split the group that the delay gathers.
         self.overlap.set_suspended(self.delay.ends_at(now).is_some());
     }
@@ -157,6 +157,6 @@ impl CommitPolicy {
             is_confirmed: true,
             may_delay: true,
         };
-        self.delay.expect(expected, now);
+        self.delay.plan(expected, now);
     }
 }

@@ -155,7 +155,7 @@ impl CommitDelay {
     }
 
     /// Scores the arrivals since the last call, and chooses the delay of the next batch.
-    pub(super) fn expect(&mut self, expected: Expected, now: Instant) {
+    pub(super) fn plan(&mut self, expected: Expected, now: Instant) {
         self.current = None;
         self.next_sample = 0;
         // If the log stayed idle, there was no batch to delay.
