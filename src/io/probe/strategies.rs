@@ -91,7 +91,7 @@ impl Choice {
 ///
 /// On a slow disk, one linked batch decides. A comparison would more than double the time to open
 /// the log there, and could only lose the overlap of writes. `blocking_sync` is the time of a sync
-/// without the ring, which tells a slow disk from a slow ring.
+/// without the ring, which distinguishes a slow disk from a slow ring.
 pub(super) fn choose(
     wanted: &[Strategy],
     blocking_sync: Duration,

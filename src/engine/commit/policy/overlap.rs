@@ -2,15 +2,15 @@
 //!
 //! With one flush at a time, an append waits half a flush on average before its own begins. A
 //! network volume runs several flushes at once, and starting them at even intervals shortens that
-//! wait. But on a disk that a flush blocks, or one that throttles, the second flush only queues
-//! behind the first, and the appends that it could still have taken need a third.
+//! wait. But on a disk that a flush blocks, or one that throttles, the second flush only waits
+//! for the first, and the appends that it could still have taken need a third.
 //!
 //! ```text
 //!   a disk that overlaps    ─ 1 ─────── 3 ───────       one that blocks    ─ 1 ──────····· 3 ──
 //!                                ─ 2 ─────── 4 ───────                          ····· 2 ─────
 //! ```
 //!
-//! Only a trial tells the two apart. A flush that starts early saves its appends about half of its
+//! Only a trial distinguishes them. A flush that starts early saves its appends about half of its
 //! head start, and costs them the time by which it is slower than a flush alone:
 //!
 //! ```text

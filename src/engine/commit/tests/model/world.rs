@@ -10,11 +10,11 @@ pub(super) const WAKE: f64 = 10.0;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Clients {
-    /// So many blocking threads, with a random pause of so many syncs on average between appends.
+    /// The number of blocking threads, and their mean pause between appends, in syncs.
     Threads(u32, f64),
-    /// So many tasks without pauses, with records of so many bytes.
+    /// The number of tasks, which never pause, and the size of their records.
     Tasks(u32, usize),
-    /// So many independent arrivals per sync.
+    /// The number of independent arrivals per sync.
     Arrivals(f64),
 }
 
