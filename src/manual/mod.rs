@@ -1,6 +1,6 @@
 //! The manual.
 //!
-//! - **Start:** [Getting started](getting_started), [Durability](durability)
+//! - **Start:** [Getting started](getting_started), [Durability](durability), [Glossary](glossary)
 //! - **Build:** [State machines](machine), [Async tasks](tasks), [Consumers](consumers),
 //!   [Event log](events), [Key-value store](kv), [Streams](streams), [Tuning](tuning)
 //! - **Operate:** [The command](command), [Monitoring](monitoring),
@@ -39,6 +39,7 @@ pages! {
     events: "events.md",
     #[cfg(any(feature = "machine", not(doctest)))]
     getting_started: "getting-started.md",
+    glossary: "glossary.md",
     kv: "kv.md",
     #[cfg(any(feature = "machine", not(doctest)))]
     machine: "machine.md",
