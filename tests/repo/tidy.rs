@@ -18,7 +18,7 @@ mod source;
 mod text;
 
 /// The layers of ARCHITECTURE.md, lowest first. A module uses its own layer and those below.
-const LAYERS: [&[&str]; 7] = [
+const LAYERS: [&[&str]; 8] = [
     &[
         "buf",
         "clock",
@@ -38,12 +38,13 @@ const LAYERS: [&[&str]; 7] = [
     &["io"],
     &["segment"],
     &["compaction", "engine"],
+    &["replication"],
     &["datawal", "kv", "machine", "streams", "wal"],
-    &["compat", "replication"],
+    &["compat"],
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
-const FACADE_LAYER: usize = 5;
-const FACADE_MAY_USE: [&str; 10] = [
+const FACADE_LAYER: usize = 6;
+const FACADE_MAY_USE: [&str; 11] = [
     "buf",
     "clock",
     "collections",
@@ -51,18 +52,17 @@ const FACADE_MAY_USE: [&str; 10] = [
     "error",
     "format",
     "random",
+    "replication",
     "shard",
     "sync",
     "wakers",
 ];
 /// Exceptions: a facade, and another module that it may use.
-const FACADE_EXCEPTIONS: [(&str, &str); 3] = [
+const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
     // It re-exports segment names, which the engine does not export.
     ("src/wal/segment.rs", "segment"),
     // It shares the key-value store's limits and its rename-on-completion helper.
     ("src/datawal/", "kv"),
-    // Its replies wait for a follower.
-    ("src/machine/", "replication"),
 ];
 
 /// The only files that may contain `unsafe`.
