@@ -6,6 +6,8 @@ mod bench;
 mod command;
 mod consumers;
 mod crash;
+#[cfg(target_os = "linux")]
+mod daemons;
 mod damage_reports;
 mod events;
 #[cfg(target_os = "linux")]

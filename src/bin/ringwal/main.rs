@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 
 use cli::Args;
-use output::stdio::say_also;
+use output::stdio::{flush_messages, say_also};
 use output::{advice, usage};
 use util::system;
 
@@ -40,8 +40,10 @@ fn main() -> ExitCode {
         Ok(args) => args.command.run(),
         Err(error) => usage::report(&error, Args::command()).map(ExitCode::from),
     };
-    result.unwrap_or_else(|failure| {
+    let code = result.unwrap_or_else(|failure| {
         say_also(format_args!("ringwal: {failure}"));
         ExitCode::from(failure.code())
-    })
+    });
+    flush_messages();
+    code
 }

@@ -1,12 +1,14 @@
 //! `ringwal follow`: keeps a replica up to date from a command that runs `ringwal ship`.
 //!
-//! Only a lost connection and a full disk are retried. Every child process is ended and reaped
-//! before the next one starts.
+//! A lost connection, a full disk and a lack of threads or descriptors are retried. Every child
+//! process is ended and reaped before the next one starts. Other threads print the progress and the
+//! messages, so a stalled reader holds up neither replication nor a stop.
 
 use std::ffi::OsString;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::process::{Child, Command, ExitCode, Stdio};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, select};
@@ -19,8 +21,10 @@ use crate::options::parse::parse_timeout;
 use crate::output::advice::shard_option;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::json::exact;
+use crate::output::printer::{LAST_LINES_WAIT, Printer};
 use crate::output::relay::Relay;
-use crate::output::stdio::{print, say, say_also};
+use crate::output::shortage::is_shortage;
+use crate::output::stdio::{print, say_also, say_in_background};
 use crate::util::signal::{Stop, stop_on_signals};
 use crate::util::text::count;
 
@@ -51,8 +55,8 @@ Examples:
   ringwal follow /backup/copy --name copy --once -- ringwal ship /srv/log
   ringwal follow /srv/standby --rewind-to 4711    # discard records after a divergence
 
-COMMAND runs without a shell. If the connection is lost or the disk is full, it runs again \
-after 0.1 to 10 seconds. \
+COMMAND runs without a shell. If the connection is lost, the disk is full, or threads or \
+descriptors run out, it runs again after 0.1 to 10 seconds. \
 The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \
 stop the follower with exit code 0.
 
@@ -93,40 +97,65 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
     if args.must_exist {
         require_log(&log_dir(&args.dir), ShardId::new(args.shard))?;
     }
+    say_in_background();
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
+    let mut report = Report::new(args.json)?;
+    let followed = follow_with_retries(args, &stop, &mut report);
+    let mut printed = report.printer.flush(LAST_LINES_WAIT);
+    // The report of `--once` is its result, so only a signal ends the wait for its reader.
+    while args.once && matches!(printed, Ok(false)) && !stop.is_stopped() {
+        printed = report.printer.flush(TICK);
+    }
+    let code = followed?;
+    printed?;
+    Ok(code)
+}
+
+fn follow_with_retries(
+    args: &FollowArgs,
+    stop: &Stop,
+    report: &mut Report,
+) -> Result<ExitCode, Failure> {
     let open = || {
         let replica = Log::builder(&args.dir).shard(ShardId::new(args.shard)).replica()?;
         Follower::new(replica, args.name.as_deref().unwrap_or_default())
             .map(|follower| follower.timeout(args.timeout))
     };
-    let (mut report, mut delay) = (Report { json: args.json, last: None }, Duration::ZERO);
+    let mut delay = Duration::ZERO;
+    let mut has_worked = false;
     let relay = Relay::default();
     let mut opened = open();
     loop {
         let (error, attempt) = match &mut opened {
             Err(error) => (error.clone(), Attempt::default()),
-            Ok(follower) => match follow(args, follower, &stop, &relay, &mut report)? {
+            Ok(follower) => match follow(args, follower, stop, &relay, report)? {
                 ControlFlow::Break(code) => return Ok(code),
                 ControlFlow::Continue(failed) => failed,
             },
         };
-        let Some(cause) = passing_cause(args, &stop, error.clone(), &attempt)? else {
+        has_worked |= attempt.worked.is_some();
+        let Some(cause) = passing_cause(args, stop, error.clone(), &attempt, has_worked)? else {
             return Ok(ExitCode::SUCCESS);
         };
-        if matches!(error.root_cause(), Error::NoSpace { .. }) {
+        if lacks_resources(&error) {
             // A replica accepts nothing after a failed write, until it is reopened. That also
             // frees the space that the failed write took.
             drop(opened);
             opened = open();
         }
         delay = attempt.next_delay(delay);
-        say(format_args!("ringwal: {cause}; next try in {delay:?}"))?;
+        say_also(format_args!("ringwal: {cause}; next try in {delay:?}"));
         if stop.receiver().recv_timeout(delay) == Err(RecvTimeoutError::Disconnected) {
             return Ok(ExitCode::SUCCESS);
         }
         opened = opened.or_else(|_| open());
     }
+}
+
+/// Whether the replica has run out of disk space, threads or descriptors.
+fn lacks_resources(error: &Error) -> bool {
+    matches!(error.root_cause(), Error::NoSpace { .. }) || is_shortage(error)
 }
 
 /// How a session went, apart from its error.
@@ -165,26 +194,34 @@ fn follow(
     relay: &Relay,
     report: &mut Report,
 ) -> Result<ControlFlow<ExitCode, (Error, Attempt)>, Failure> {
-    let (mut printed, mut goal, mut first, mut worked) = (Ok(()), Goal::default(), None, None);
+    let mut goal = Goal::default();
+    let mut first = None;
+    let mut worked = None;
     let was_missing = follower.position().is_none();
-    let (result, attempt) = connected(&args.command, stop, relay, |transport| {
+    let ended = connected(&args.command, stop, relay, |transport| {
         follower.follow(transport, |progress| {
             if was_missing && first.is_none() {
                 say_also(format_args!("created:  a new replica in {}", args.dir.display()));
             }
             worked = Some(first.get_or_insert_with(Instant::now).elapsed());
             let is_reached = goal.is_over(progress);
-            if !args.once && printed.is_ok() {
-                printed = report.show(progress, REPORT_INTERVAL);
+            if !args.once {
+                report.show(progress, REPORT_INTERVAL);
             }
-            let is_over = stop.is_stopped() || printed.is_err() || args.once && is_reached;
+            let is_over = stop.is_stopped() || args.once && is_reached;
             if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })
-    })?;
-    printed?;
+    });
+    let (result, attempt) = match ended {
+        Err(failure) if failure.is_shortage() && !args.once => {
+            let reason = format!("no thread or descriptor is left to start {failure}");
+            (Err(ReplicationError::Connection { reason }.into()), Attempt::default())
+        }
+        ended => ended?,
+    };
     match result {
         Ok(progress) => {
-            report.show(progress, Duration::ZERO)?;
+            report.show(progress, Duration::ZERO);
             let code = if args.once { goal.check(progress, stop)? } else { ExitCode::SUCCESS };
             Ok(ControlFlow::Break(code))
         }
@@ -198,17 +235,22 @@ fn passing_cause(
     stop: &Stop,
     error: Error,
     attempt: &Attempt,
+    has_worked: bool,
 ) -> Result<Option<String>, Failure> {
     let reason = match error.root_cause() {
         Error::Replication(ReplicationError::Connection { reason }) => reason,
-        Error::NoSpace { .. } if !args.once => return Ok(Some(Failure::from(error).to_string())),
+        cause if lacks_resources(cause) && !args.once => {
+            return Ok(Some(Failure::from(error).to_string()));
+        }
         _ => return Err(with_commands(error)),
     };
     let program = args.command[0].display();
     let reason = match (stop.reason(), attempt.code, attempt.pause) {
         (Some(signal), ..) if args.once => return Err(Failure::Stopped(signal)),
         (Some(_), ..) => return Ok(None),
-        (_, Some(code), _) if HOPELESS.contains(&code) => {
+        // A command that has worked is not mistyped. A shell that cannot fork, and a program that
+        // has no descriptor for its libraries, exit with the same codes.
+        (_, Some(code), _) if HOPELESS.contains(&code) && !has_worked => {
             let text = format!("{program} exited with code {code}; check the command after --");
             return Err(Failure::Request(text));
         }
@@ -338,7 +380,7 @@ fn connected(
     let mut child = spawned.map_err(|error| Failure::Raw(command[0].clone().into(), error))?;
     let pipes = child.stdout.take().zip(child.stdin.take()).expect("both streams are piped");
     let (running, ended) = crossbeam_channel::bounded::<()>(0);
-    std::thread::scope(|scope| {
+    let watched = std::thread::scope(|scope| {
         let watcher = std::thread::Builder::new().name("child".to_owned());
         let watcher = watcher.spawn_scoped(scope, || reap(&mut child, stop, &ended));
         let watcher = watcher.map_err(|error| Failure::Setup("a thread", error))?;
@@ -349,7 +391,13 @@ fn connected(
         // as a shared ssh connection, can keep the pipe open.
         let _ended = relayed.recv_timeout(GRACE);
         Ok((result, attempt))
-    })
+    });
+    if watched.is_err() {
+        // No thread has reaped the child, which would count against the limit on processes.
+        let _killed = child.kill();
+        let _reaped = child.wait();
+    }
+    watched
 }
 
 /// Waits for the end of the session or a signal, and then ends the child. Killing the child also
@@ -386,18 +434,26 @@ fn reap(child: &mut Child, stop: &Stop, ended: &Receiver<()>) -> Attempt {
 struct Report {
     json: bool,
     last: Option<(Progress, Instant)>,
+    printer: Arc<Printer>,
 }
 
 impl Report {
+    fn new(json: bool) -> Result<Report, Failure> {
+        // Each report supersedes the earlier ones, so only the newest waits for a stalled reader.
+        let printer = Printer::start(1, |line, _dropped| print(line));
+        let printer = printer.map_err(|error| Failure::Setup("a thread", error))?;
+        Ok(Report { json, last: None, printer })
+    }
+
     /// Prints `progress` if it is new, and the last report is at least `interval` old.
-    fn show(&mut self, progress: Progress, interval: Duration) -> Result<(), Failure> {
+    fn show(&mut self, progress: Progress, interval: Duration) {
         if self.last.is_some_and(|(last, at)| last == progress || at.elapsed() < interval) {
-            return Ok(());
+            return;
         }
         self.last = Some((progress, Instant::now()));
         let (durable, leader) = (progress.durable_seq.get(), progress.leader_seq.get());
         let (lag, written) = (progress.lag_records(), progress.leader_written_seq.get());
-        print(if self.json {
+        self.printer.add(if self.json {
             let value = json!({
                 "durable_seq": durable,
                 "leader_seq": leader,
@@ -410,7 +466,7 @@ impl Report {
             let (lag, note) =
                 (count(lag, "record"), if progress.is_complete { "" } else { ", incomplete" });
             format!("durable up to {durable}, leader at {written}, lag {lag}{note}\n")
-        })
+        });
     }
 }
 

@@ -14,7 +14,7 @@ use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::options::parse::parse_timeout;
 use crate::output::exit::Failure;
 use crate::output::losses::{other_files, report_files, report_other_shards};
-use crate::output::stdio::{say_also, stdin, stdout, stdout_is_terminal};
+use crate::output::stdio::{say_also, say_in_background, stdin, stdout, stdout_is_terminal};
 
 /// The time between two searches for files that the follower does not get.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
@@ -54,6 +54,7 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
                 .to_owned(),
         ));
     }
+    say_in_background();
     let options = ConsumerOptions::new();
     let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
     let options = args.idle_max.map_or(options, |it| options.idle_max(it.0));
@@ -77,6 +78,11 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
 
 /// Names the files that the follower does not get, once, as soon as there are any.
 fn watch_other_files(dir: PathBuf, shard: ShardId) {
+    let log = log_dir(&dir);
+    // The files next to an event log's `wal` count too.
+    let base = if log.ends_with("wal") { log.join("..") } else { log.clone() };
+    let modified =
+        move || [&log, &base].map(|dir| dir.metadata().and_then(|it| it.modified()).ok());
     let report = move || {
         let others = other_files(&dir, shard);
         for (dir, names) in &others {
@@ -90,7 +96,18 @@ fn watch_other_files(dir: PathBuf, shard: ShardId) {
     // A standby usually starts before the service writes its first snapshot. The session does not
     // depend on this thread, which ends with the process.
     let _started = thread::Builder::new().name("other-files".to_owned()).spawn(move || {
-        while !report() {
+        let mut last = None;
+        let mut was_changed = true;
+        loop {
+            let times = Some(modified());
+            let is_changed = times != last;
+            // A search lists the files of all shards, so only a change causes one. It is repeated
+            // once, because a second change can leave a directory's coarse time as it is.
+            if (is_changed || was_changed) && report() {
+                return;
+            }
+            last = times;
+            was_changed = is_changed;
             thread::park_timeout(SEARCH_INTERVAL);
         }
     });

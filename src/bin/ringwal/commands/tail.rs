@@ -2,6 +2,9 @@
 //!
 //! It prints only records that are proven durable, so it may withhold the last records of a log
 //! that is in use or whose writer was killed.
+//!
+//! The records are its work, so it waits for their reader. It handles no signal, so one ends it
+//! even then. That is safe, because a consumer commits only after the write has returned.
 
 use std::iter::from_fn;
 use std::path::{Path, PathBuf};
@@ -10,14 +13,15 @@ use std::time::Duration;
 
 use ringwal::format::RECORD_HEAD_SIZE;
 use ringwal::replication::ShardId;
-use ringwal::{Consumer, Error, Log, Record, Seq, Tail, TailFrom, Witness};
+use ringwal::{Consumer, Error, Log, Position, Record, Seq, Tail, TailFrom, Witness};
 
 use crate::options::format::{Format, Framing};
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
-use crate::output::stdio::{say, say_also, sync_stdout};
+use crate::output::shortage::is_shortage;
+use crate::output::stdio::{say, say_also, say_in_background, sync_stdout};
 
 /// The number of records printed without `--from`.
 const LAST: u64 = 10;
@@ -25,6 +29,9 @@ const LAST: u64 = 10;
 /// How long `--follow` waits before it explains why. An idle writer confirms its last sync within
 /// a second.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
+
+/// The time between two attempts to continue after a lack of descriptors.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A consumer that is catching up commits after this many bytes of records.
 const COMMIT_BYTES: usize = 16 << 20;
@@ -40,7 +47,8 @@ Only durable records are printed. A record appears once the writer has synced it
 written another batch, been idle for a second, or closed the log. By default, that takes about a
 second at most. Standard error names the records that are withheld; `ringwal dump` prints them.
 
-With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back.
+With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. A lack of
+threads or descriptors only delays the records.
 
 With --consumer, records are committed once they are written to standard output. A file is synced
 first; a pipe cannot tell whether the next program has read them. After a crash, some may be printed
@@ -104,18 +112,33 @@ impl Source {
         either!(self, next_timeout(timeout)).transpose()
     }
 
+    fn commit(&mut self, printed: Position) -> Result<(), Failure> {
+        if let Source::Consumer(consumer) = self {
+            sync_stdout()?;
+            consumer.commit(printed)?;
+        }
+        Ok(())
+    }
+
     /// Prints `first` and the available records. A consumer commits them once they are flushed.
-    /// Returns whether standard output still has a reader.
+    /// Returns whether standard output still has a reader. `printed` is the last flushed record.
     fn print_available(
         &mut self,
         mut first: Option<ringwal::Result<Record>>,
+        printed: &mut Option<Position>,
         print: impl Fn(&mut dyn Iterator<Item = ringwal::Result<Record>>) -> Result<bool, Failure>,
     ) -> Result<bool, Failure> {
         loop {
             let (mut last, mut bytes) = (None, 0);
+            let mut shortage = None;
             let mut chunk = from_fn(|| {
                 let next = || self.next_within(Duration::ZERO);
                 let next = (bytes < COMMIT_BYTES).then(|| first.take().or_else(next))??;
+                if next.as_ref().is_err_and(is_shortage) {
+                    // End the chunk in the usual way, to learn whether its records are written.
+                    shortage = next.err();
+                    return None;
+                }
                 last = next.as_ref().ok().cloned();
                 bytes += last.as_ref().map_or(0, |it| RECORD_HEAD_SIZE + it.data().len());
                 Some(next)
@@ -123,9 +146,12 @@ impl Source {
             if !print(&mut chunk)? {
                 return Ok(false);
             }
-            if let (Source::Consumer(consumer), Some(last)) = (&mut *self, last) {
-                sync_stdout()?;
-                consumer.commit(last.position())?;
+            if let Some(last) = last {
+                *printed = Some(last.position());
+                self.commit(last.position())?;
+            }
+            if let Some(error) = shortage {
+                return Err(error.into());
             }
             if bytes < COMMIT_BYTES {
                 return Ok(true);
@@ -135,6 +161,9 @@ impl Source {
 }
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
+    if args.follow {
+        say_in_background();
+    }
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
     require_log(&dir, shard)?;
@@ -146,21 +175,58 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
         ))?;
     }
     if let Some(name) = &args.consumer {
-        let consumers = Log::builder(&dir).shard(shard).consumers();
-        let is_new = consumers.list()?.iter().all(|info| info.name != *name);
-        let consumer = consumers.open(name)?;
-        // A mistyped name or a removed consumer must not look like a consumer that missed nothing.
-        if is_new && consumer.next_seq() > Seq::FIRST {
-            let next = consumer.next_seq();
-            say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
-        }
-        print_tail(args, &dir, &mut Source::Consumer(Box::new(consumer)))?;
+        print_tail(args, &dir, open_consumer(&dir, shard, name)?)?;
         return Ok(ExitCode::SUCCESS);
     }
     let begin = |from| Log::builder(&dir).shard(shard).tail(from).map(Box::new).map(Source::Tail);
     let Some(from) = args.from else { return last_records(args, &dir, begin) };
-    print_tail(args, &dir, &mut begin(from)?)?;
+    print_tail(args, &dir, begin(from)?)?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn open_consumer(dir: &Path, shard: ShardId, name: &str) -> Result<Source, Failure> {
+    let consumers = Log::builder(dir).shard(shard).consumers();
+    let is_new = consumers.list()?.iter().all(|info| info.name != name);
+    let consumer = consumers.open(name)?;
+    // A mistyped name or a removed consumer must not look like a consumer that missed nothing.
+    if is_new && consumer.next_seq() > Seq::FIRST {
+        let next = consumer.next_seq();
+        say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
+    }
+    Ok(Source::Consumer(Box::new(consumer)))
+}
+
+/// Replaces a source that began at `start` and has failed, without repeating what it has printed.
+fn reopen(
+    args: &TailArgs,
+    dir: &Path,
+    start: Seq,
+    printed: Option<Position>,
+) -> Result<Source, Failure> {
+    let shard = ShardId::new(args.shard);
+    let log = Log::builder(dir).shard(shard);
+    let Some(name) = &args.consumer else {
+        let tail = match printed {
+            Some(printed) => log.tail_after(printed)?,
+            None => log.tail(start)?,
+        };
+        return Ok(Source::Tail(Box::new(tail)));
+    };
+    let mut source = open_consumer(dir, shard, name)?;
+    // The shortage may have prevented the last commit. Make up for it, unless a cut has replaced
+    // the records since.
+    if let Some(printed) = printed
+        && source.next_seq() <= printed.seq()
+        && log.consumers().position(printed.seq())? == Some(printed)
+    {
+        while let Some(record) = source.next_within(Duration::MAX) {
+            if record?.seq() == printed.seq() {
+                source.commit(printed)?;
+                break;
+            }
+        }
+    }
+    Ok(source)
 }
 
 /// Prints the last readable records: those after any damage, or those before it if none follow.
@@ -174,7 +240,7 @@ fn last_records(
     let mut tail = begin(TailFrom::Last(LAST))?;
     loop {
         let first = tail.next_seq();
-        let damage = match print_tail(args, dir, &mut tail) {
+        let damage = match print_tail(args, dir, tail) {
             Err(Failure::Log(Error::Corrupt(damage))) => damage,
             Ok(()) if is_passed => return Ok(ExitCode::from(FAILED)),
             shown => return shown.map(|()| ExitCode::SUCCESS),
@@ -187,25 +253,55 @@ fn last_records(
             continue;
         }
         let lost = damage.last_seq.next().get().saturating_sub(damage.first_seq.get());
-        if !is_passed && damage.first_seq <= first {
-            // Start earlier, to print the records that precede the damage.
-            tail = begin(TailFrom::Last(LAST + lost))?;
+        if is_passed || damage.first_seq > first {
+            return Err(Error::Corrupt(damage).into());
         }
+        // Start earlier, to print the records that precede the damage.
+        tail = begin(TailFrom::Last(LAST + lost))?;
         if tail.next_seq() >= damage.first_seq {
             return Err(Error::Corrupt(damage).into());
         }
     }
 }
 
-/// Prints the available records, and with `--follow` all later ones. Explains on standard error why
-/// records are withheld, or why there are none.
-fn print_tail(args: &TailArgs, dir: &Path, tail: &mut Source) -> Result<(), Failure> {
+/// Prints the available records. With `--follow`, it prints all later ones too, and waits out a
+/// lack of descriptors.
+fn print_tail(args: &TailArgs, dir: &Path, source: Source) -> Result<(), Failure> {
+    let start = source.next_seq();
+    let mut printed = None;
+    let mut reported_at = None;
+    let mut opened = Ok(source);
+    loop {
+        let ended = opened.and_then(|mut it| print_source(args, dir, &mut it, start, &mut printed));
+        let failure = match ended {
+            Err(failure) if args.follow && failure.is_shortage() => failure,
+            ended => return ended,
+        };
+        if reported_at != Some(printed) {
+            say_also(format_args!("ringwal: {failure}; trying again until it succeeds"));
+            reported_at = Some(printed);
+        }
+        std::thread::park_timeout(RETRY_INTERVAL);
+        opened = reopen(args, dir, start, printed);
+    }
+}
+
+/// Prints records until the first failure. Explains on standard error why records are withheld, or
+/// why there are none.
+fn print_source(
+    args: &TailArgs,
+    dir: &Path,
+    tail: &mut Source,
+    start: Seq,
+    printed: &mut Option<Position>,
+) -> Result<(), Failure> {
     let format = Format::chosen(args.format, args.framing, either!(&*tail, kind()));
     let framing = args.framing.unwrap_or(Framing::Lines);
-    let start = tail.next_seq();
     let (mut first, mut has_explained) = (None, None);
     loop {
-        if !tail.print_available(first.take(), |it| print_records(it, dir, format, framing))? {
+        if !tail
+            .print_available(first.take(), printed, |it| print_records(it, dir, format, framing))?
+        {
             return Ok(());
         }
         if args.follow {

@@ -7,17 +7,26 @@
 //! 4. Output is unbuffered.
 //! 5. [`say`] always escapes control characters, and [`print()`] does on a terminal, because
 //!    messages and reports quote file names and other untrusted text.
+//! 6. After [`say_in_background`], [`say`] neither waits nor fails.
 //!
 //! A stream handle holds its stream's lock until it is dropped.
 
 use std::fmt;
 use std::io::{self, Read, StderrLock, StdinLock, StdoutLock, Write};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use crate::output::escape::Escaped;
 use crate::output::exit::Failure;
+use crate::output::printer::{LAST_LINES_WAIT, Printer};
 #[cfg(unix)]
 use crate::util::system::{self, Ready};
+use crate::util::text::count;
+
+/// The most messages that are kept while standard error is blocked.
+const MESSAGES_MAX: usize = 1000;
+
+/// Prints the messages of a long-running command.
+static MESSAGES: OnceLock<Arc<Printer>> = OnceLock::new();
 
 #[derive(Debug)]
 pub(crate) struct Stdout(StdoutLock<'static>);
@@ -87,8 +96,38 @@ pub(crate) fn sync_stdout() -> Result<(), Failure> {
 /// [`Failure::Messages`], except for a closed pipe.
 pub(crate) fn say(line: impl fmt::Display) -> Result<(), Failure> {
     let line = format!("{}\n", Escaped::lines(line.to_string().as_bytes()));
+    if let Some(printer) = MESSAGES.get() {
+        printer.add(line);
+        return Ok(());
+    }
+    write_message(&line)
+}
+
+fn write_message(line: &str) -> Result<(), Failure> {
     let written = stderr().write_all(line.as_bytes());
     unless_closed(written).map(drop).map_err(Failure::Messages)
+}
+
+/// Keeps all later messages from holding up a long-running command. If no thread can be started,
+/// they are still written directly.
+pub(crate) fn say_in_background() {
+    let started = Printer::start(MESSAGES_MAX, |line, dropped| {
+        if dropped > 0 {
+            let dropped = count(dropped, "message");
+            write_message(&format!("ringwal: dropped {dropped}: standard error was blocked\n"))?;
+        }
+        write_message(line)
+    });
+    if let Ok(printer) = started {
+        MESSAGES.get_or_init(|| printer);
+    }
+}
+
+/// Waits briefly for the messages that are not written yet. Call this before the process ends.
+pub(crate) fn flush_messages() {
+    if let Some(printer) = MESSAGES.get() {
+        let _unsaid = printer.flush(LAST_LINES_WAIT);
+    }
 }
 
 /// Like [`say`], but ignores write errors. For warnings, and when the command is failing anyway.

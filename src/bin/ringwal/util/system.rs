@@ -28,6 +28,10 @@ pub(crate) use unix::{
 pub(crate) mod errno {
     /// The process has no free descriptor.
     pub(crate) const NO_DESCRIPTOR: Option<i32> = Some(libc::EMFILE);
+    /// The system has no free descriptor.
+    pub(crate) const NO_SYSTEM_DESCRIPTOR: Option<i32> = Some(libc::ENFILE);
+    /// No thread or process can be started.
+    pub(crate) const NO_THREAD: Option<i32> = Some(libc::EAGAIN);
     /// Symbolic links form a loop.
     pub(crate) const SYMLINK_LOOP: Option<i32> = Some(libc::ELOOP);
 }
@@ -35,6 +39,8 @@ pub(crate) mod errno {
 #[cfg(not(unix))]
 pub(crate) mod errno {
     pub(crate) const NO_DESCRIPTOR: Option<i32> = None;
+    pub(crate) const NO_SYSTEM_DESCRIPTOR: Option<i32> = None;
+    pub(crate) const NO_THREAD: Option<i32> = None;
     pub(crate) const SYMLINK_LOOP: Option<i32> = None;
 }
 

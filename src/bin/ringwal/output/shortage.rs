@@ -1,0 +1,29 @@
+//! Recognizes a lack of threads or descriptors, which a long-running command waits out.
+
+use std::io;
+
+use ringwal::Error;
+
+use crate::output::exit::Failure;
+use crate::util::system::{errno, has_errno};
+
+impl Failure {
+    pub(crate) fn is_shortage(&self) -> bool {
+        match self {
+            Failure::Log(error) => is_shortage(error),
+            Failure::Setup(_, error) | Failure::Raw(_, error) | Failure::Output(error) => {
+                has_shortage_code(error)
+            }
+            _ => false,
+        }
+    }
+}
+
+pub(crate) fn is_shortage(error: &Error) -> bool {
+    matches!(error.root_cause(), Error::Io { source, .. } if has_shortage_code(source))
+}
+
+fn has_shortage_code(error: &io::Error) -> bool {
+    let codes = [errno::NO_DESCRIPTOR, errno::NO_SYSTEM_DESCRIPTOR, errno::NO_THREAD];
+    codes.into_iter().any(|code| has_errno(error, code))
+}
