@@ -59,6 +59,13 @@ pub enum ConsumerError {
         /// That number.
         limit: usize,
     },
+    /// The log is a replica, and the name is that of a consumer of its leader. A new consumer would
+    /// repeat what that one has committed, so it is created only with an explicit
+    /// [`start`](crate::ConsumerOptions::start).
+    OnLeader {
+        /// The consumer.
+        name: String,
+    },
 }
 
 impl fmt::Display for ConsumerError {
@@ -97,6 +104,11 @@ impl fmt::Display for ConsumerError {
             ConsumerError::TooMany { limit } => {
                 write!(f, "the log has {limit} consumers, which is the limit; remove one first")
             }
+            ConsumerError::OnLeader { name } => write!(
+                f,
+                "this log is a replica, and consumer {name} belongs to its leader; run it there, \
+                 or, to read here as well, use another name or create it with an explicit start"
+            ),
         }
     }
 }

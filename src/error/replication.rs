@@ -100,8 +100,8 @@ impl fmt::Display for ReplicationError {
         match self {
             ReplicationError::IsReplica { path } => write!(
                 f,
-                "{} is a replica; open it read-only, or, to replace its leader, stop that leader \
-                 and the follower, and promote it",
+                "{} is a replica, which only its follower may write; use its leader; or, to \
+                 replace that leader, stop it and the follower, and promote the replica",
                 path.display()
             ),
             ReplicationError::NotReplica { path } => write!(
@@ -112,7 +112,8 @@ impl fmt::Display for ReplicationError {
             ),
             ReplicationError::Incomplete { path } => write!(
                 f,
-                "the replica {} is incomplete; let its follower catch up with the leader first",
+                "the replica {} is incomplete; let its follower catch up with the leader first; \
+                 if the leader is lost, use another replica, a backup or the archive",
                 path.display()
             ),
             ReplicationError::LateStart { start_seq, first_seq } => write!(
@@ -127,15 +128,17 @@ impl fmt::Display for ReplicationError {
             ReplicationError::Gap { next_seq, first_seq } => write!(
                 f,
                 "the replica needs record {next_seq} and the one before it, but the leader now \
-                 begins at record {first_seq}; start a new replica in an empty directory, and \
-                 raise the limits of its consumer"
+                 begins at record {first_seq}; start a new replica in an empty directory; to make \
+                 the leader keep more records for it, raise the limits in the shipper's options"
             ),
             ReplicationError::Diverged { seq, last_common: Some(common) } => write!(
                 f,
                 "the replica has diverged from its leader: the last common record is {common}, \
                  and the leader lacks the replica's records {} to {seq}; to follow this leader, \
-                 back the replica up and rewind it to record {common}; or stop the leader, and \
-                 promote the replica to keep them in place of the leader's later records",
+                 back the replica up and rewind it to record {common}; if it has a later \
+                 checkpoint, snapshot or compaction, follow into an empty directory instead; to \
+                 keep its records in place of the leader's later ones, stop the leader, and \
+                 promote the replica",
                 common.next()
             ),
             ReplicationError::Diverged { seq, last_common: None } => write!(
@@ -150,7 +153,8 @@ impl fmt::Display for ReplicationError {
                 "the leader is superseded: the replica knows of a promotion that the leader's \
                  history lacks, and their last common record is {common}; if another log leads \
                  now, follow that one, and stop and demote this leader; if not, back the replica \
-                 up and rewind it to record {common}"
+                 up and rewind it to record {common}; if it has a later checkpoint, snapshot or \
+                 compaction, follow into an empty directory instead"
             ),
             ReplicationError::Superseded { last_common: None } => f.write_str(
                 "this log is superseded: a copy of it knows that a replica was promoted in its \
@@ -158,7 +162,8 @@ impl fmt::Display for ReplicationError {
             ),
             ReplicationError::OtherLog => f.write_str(
                 "the leader serves another log than the one that this replica copies; check the \
-                 leader's directory and the shard",
+                 leader's directory and the shard; to copy that other log, follow into an empty \
+                 directory",
             ),
             ReplicationError::Version { found, supported } => write!(
                 f,

@@ -14,6 +14,7 @@ mod left_out;
 mod limits;
 #[cfg(unix)]
 mod manual;
+mod pair;
 #[cfg(unix)]
 mod permissions;
 #[cfg(unix)]

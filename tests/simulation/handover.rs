@@ -301,7 +301,14 @@ fn no_interruption_and_no_earlier_release_makes_a_cursor_look_vanished() {
     at_each_power_cut(&disk, |disk| drop(next_of(disk, NAME)), opens);
     opens(&disk);
     at_each_power_cut(&disk, |disk| drop(consumers(disk).remove(NAME)), opens);
-    at_each_power_cut(&disk, |disk| drop(builder().demote_sim(disk)), opens);
+    at_each_power_cut(
+        &disk,
+        |disk| drop(builder().demote_sim(disk)),
+        |disk| match next_of(disk, NAME) {
+            Err(Error::Consumer(ConsumerError::OnLeader { .. })) => {}
+            next => assert_eq!(next.unwrap(), 1),
+        },
+    );
 
     // An earlier release that removes or demotes a consumer leaves only the mark.
     let removed = disk.fork();

@@ -26,7 +26,7 @@ pub(super) const UNLIMITED: u64 = u64::MAX;
 #[derive(Clone, Copy, Debug, Default)]
 #[must_use = "options do nothing until a consumer is opened with them"]
 pub struct ConsumerOptions {
-    start: Option<TailFrom>,
+    pub(super) start: Option<TailFrom>,
     lag_bytes_max: Option<u64>,
     idle_nanos_max: Option<u64>,
 }
@@ -43,6 +43,9 @@ impl ConsumerOptions {
     }
 
     /// Where the consumer starts if it is new; at the first retained record by default.
+    ///
+    /// On a replica, this also allows a new consumer to have the name of one of the leader's. The
+    /// two then read independently, so leave it out in a job that must run only on the leader.
     pub fn start(self, from: impl Into<TailFrom>) -> ConsumerOptions {
         ConsumerOptions { start: Some(from.into()), ..self }
     }
@@ -58,10 +61,6 @@ impl ConsumerOptions {
     pub fn idle_max(self, time: Option<Duration>) -> ConsumerOptions {
         let nanos = time.and_then(|time| u64::try_from(time.as_nanos()).ok());
         ConsumerOptions { idle_nanos_max: Some(nanos.unwrap_or(UNLIMITED)), ..self }
-    }
-
-    pub(super) fn start_or_first(&self) -> TailFrom {
-        self.start.unwrap_or(TailFrom::First)
     }
 
     /// Returns `stored`, or the defaults, with the limits that are set.

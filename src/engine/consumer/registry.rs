@@ -15,6 +15,7 @@ use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{Cursor, CursorRole, Trail};
 use crate::io::{StdStorage, Storage};
+use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::Process;
@@ -87,7 +88,8 @@ impl Consumers {
     /// # Errors
     ///
     /// [`Error::Consumer`] if the name is invalid, if the consumer is in use or lost, or if its
-    /// cursor file is damaged or has vanished.
+    /// cursor file is damaged or has vanished. Also if the log is a replica, and only its leader
+    /// has a consumer of this name.
     /// [`Error::Diverged`] if the log was rewound or restored to before the committed position.
     /// [`Error::UnsupportedVersion`] for the cursor file of a newer version. [`Error::NoSpace`],
     /// and the errors of [`Log::tail`] and [`Builder::tail`].
@@ -108,7 +110,9 @@ impl Consumers {
         let mut file = self.0.dir.lock(name, true)?;
         if file.load()?.is_none() {
             let cursor = Cursor { role: CursorRole::Consumer, ..options.applied_to(None) };
-            let placed = self.place(&mut file, cursor, options.start_or_first());
+            let placed = self
+                .start_of_new(name, options)
+                .and_then(|start| self.place(&mut file, cursor, start));
             if let Err(error) = placed {
                 let _removed = file.remove();
                 return Err(error);
@@ -123,6 +127,22 @@ impl Consumers {
             file.write(cursor)?;
         }
         Ok(Consumer::new(name, view, file))
+    }
+
+    /// Where the new consumer `name` starts. The caller has locked the name, so no promotion or
+    /// demotion moves its cursor meanwhile.
+    fn start_of_new(&self, name: &str, options: ConsumerOptions) -> Result<TailFrom> {
+        if let Some(start) = options.start {
+            return Ok(start);
+        }
+        // A job that runs once more on a demoted log must not repeat all its work. Nor may it
+        // continue here, because the new leader delivers the same records. The role is checked too,
+        // because an earlier release leaves the leader's cursors behind when it promotes.
+        let of_leader = CursorDir { kind: ConsumerFile::Leader, ..self.0.dir.clone() };
+        if self.is_replica()? && of_leader.names()?.iter().any(|it| it == name) {
+            return Err(ConsumerError::OnLeader { name: name.to_owned() }.into());
+        }
+        Ok(TailFrom::First)
     }
 
     /// Durably moves a consumer that is not open, forwards or backwards, so that it continues at

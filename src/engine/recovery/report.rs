@@ -206,7 +206,11 @@ impl fmt::Display for Recovery {
             Verdict::Corrupt => "corrupt: acknowledged records are damaged or missing",
             Verdict::Stale => "stale data of a recycled segment at the end",
         };
-        writeln!(f, "verdict:  {verdict} ({})", self.rule)?;
+        if self.verdict == Verdict::Clean {
+            writeln!(f, "verdict:  {verdict}")?;
+        } else {
+            writeln!(f, "verdict:  {verdict} (recovery rule {})", self.rule)?;
+        }
         if let Some(kind) = self.kind {
             writeln!(f, "kind:     {kind}")?;
         }

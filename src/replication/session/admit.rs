@@ -1,8 +1,9 @@
 //! Whether a leader accepts a follower's name and position, and what it replies if not.
 
+use crate::engine::consumer::feed::Feed;
 use crate::engine::read::position::Position;
 use crate::error::{Error, ReplicationError, Result};
-use crate::format::CursorRole;
+use crate::format::{CursorRole, History, State};
 use crate::replication::protocol::{Reply, Standing, violation};
 use crate::replication::session::{Open, Session};
 use crate::seq::Seq;
@@ -18,24 +19,25 @@ impl Session {
     ) -> Result<()> {
         if self.open.is_some() {
             return Ok(());
-        } else if after.is_some_and(|after| after != durable) {
+        }
+        if after.is_some_and(|after| after != durable) {
             return Err(violation("it starts from a position that is not durable"));
-        } else if replica
-            .is_some_and(|it| it.lock_id != 0 && it.lock_id == self.consumers.lock_id())
-        {
+        }
+        if replica.is_some_and(|it| it.lock_id != 0 && it.lock_id == self.consumers.lock_id()) {
             // Both machines tend to use one path, so a wrong host name would report no lag.
             let reason = "the replica is following itself; check the leader's host and directory";
             return Err(ReplicationError::Refused { reason: reason.to_owned() }.into());
         }
-        let consumers = &self.consumers;
+        // Before the comparison, so that a cut during it voids what the follower confirms.
         let valid_at = self.consumers.now()?;
-        let is_own = after.is_some() && self.is_name_known;
-        let history = &replica.map(|it| it.history.clone()).unwrap_or_default();
-        let mut feed = self
-            .require_unused(name, after, is_own)
-            .and_then(|()| consumers.feed_for_follower(name, self.options, after, history))
-            .or_else(|error| consumers.doubt(name, after, &error).and(Err(error)))?;
-        replica.inspect(|it| feed.copy_begins_at(it.first_seq, it.is_complete));
+        let feed = match self.open_feed(name, after, replica) {
+            Ok(feed) => feed,
+            Err(error) => {
+                // The replica may replace a lost one, whose cursor must stop confirming records.
+                self.consumers.doubt(name, after, &error)?;
+                return Err(error);
+            }
+        };
         let acked = feed.position();
         let sent_history = None;
         let sent_cursors = None;
@@ -44,6 +46,21 @@ impl Session {
         // A rewind opens the feed again in the same session.
         self.is_name_known = true;
         Ok(())
+    }
+
+    fn open_feed(
+        &self,
+        name: &str,
+        after: Option<Position>,
+        replica: Option<&Standing>,
+    ) -> Result<Feed> {
+        self.require_unused(name, after, after.is_some() && self.is_name_known)?;
+        let history = replica.map(|it| it.history.clone()).unwrap_or_default();
+        let mut feed = self.consumers.feed_for_follower(name, self.options, after, &history)?;
+        if let Some(replica) = replica {
+            feed.copy_begins_at(replica.first_seq, replica.is_complete);
+        }
+        Ok(feed)
     }
 
     /// Fails if the replica, which ends at `after`, would move a consumer that may be another's.
@@ -56,7 +73,7 @@ impl Session {
         };
         let Some(cursor) = cursor else { return Ok(()) };
         let next_seq = cursor.seq.saturating_add(1);
-        let first_seq = self.consumers.state()?.first_seq;
+        let State { first_seq, shard, .. } = self.consumers.state()?;
         let is_free = match cursor.role {
             // A name can be a follower's on one machine and a consumer's on the other, and a
             // promotion brings the two together. `consumers --set` alone makes an unused cursor.
@@ -70,33 +87,50 @@ impl Session {
                 next_seq <= first_seq
             }
         };
+        if is_free {
+            return Ok(());
+        }
+        // Only the operator knows whether the other replica is lost or merely disconnected. If two
+        // shared a name, a write would count as confirmed although the promoted one lacks it.
+        let advice = if cursor.role == CursorRole::Consumer {
+            "that is not a follower, so choose another name; or, if nothing uses it any more,"
+        } else {
+            "an additional replica needs a name of its own; if this one replaces the replica that \
+             had the name, keep the name:"
+        };
         let here = if is_own { " on this leader" } else { "" };
+        let shard = if shard == 0 { String::new() } else { format!(" --shard {shard}") };
         let reason = format!(
             "this replica has not used the name {name}{here}, and another consumer has it, at \
-             record {}; choose another name, or remove the consumer if nothing uses it any more",
+             record {}; {advice} remove the consumer on the leader, which can keep running \
+             (ringwal consumers LEADER{shard} --remove {name}), and follow again",
             cursor.seq
         );
-        if is_free { Ok(()) } else { Err(ReplicationError::Refused { reason }.into()) }
+        Err(ReplicationError::Refused { reason }.into())
     }
 
     /// The reply for an error of the feed that the follower can act on.
     pub(super) fn explain(&mut self, error: Error) -> Result<Reply> {
         let Error::Replication(cause) = &error else { return Err(error) };
         let reply = match *cause {
+            ReplicationError::Rewound { seq } if self.is_extended => {
+                Reply::Rewound { seq, history: self.consumers.history()? }
+            }
             ReplicationError::Rewound { seq } => {
-                let history = self.is_extended.then(|| self.consumers.history()).transpose()?;
-                Reply::Rewound { seq, history: history.unwrap_or_default() }
+                Reply::Rewound { seq, history: History::default() }
             }
             ReplicationError::Gap { first_seq, .. } => Reply::Gap { first_seq },
             ReplicationError::Diverged { last_common, .. } => Reply::Diverged {
                 first_seq: Seq::new(self.consumers.state()?.first_seq),
-                last_common: last_common.filter(|_| self.is_extended),
+                last_common: if self.is_extended { last_common } else { None },
             },
             ReplicationError::Superseded { last_common: Some(last_common) } => {
                 Reply::Superseded { last_common }
             }
             _ => return Err(error),
         };
-        self.release().map(|()| reply)
+        // The cursor is stored before the reply leaves: invariant 2 of the session.
+        self.release()?;
+        Ok(reply)
     }
 }

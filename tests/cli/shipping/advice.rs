@@ -1,10 +1,12 @@
-//! The commands that `follow` advises work, and remove only what they name.
+//! What the messages of replication advise works, and removes only what it names.
 
 use std::path::Path;
 use std::process::Output;
 
+use ringwal::replication::WalShipper;
 use ringwal::{Batch, Log, Seq};
 
+use super::pair::{Pair, Service};
 use super::{append, assert_says, follow_via, once};
 use crate::command::{assert_exit, new_dir, run, stderr};
 
@@ -68,4 +70,139 @@ fn a_follower_that_is_ahead_of_a_replica_is_told_to_let_it_catch_up() {
     assert!(!stderr(&refused).contains("rewind"), "{refused:?}");
     assert_exit(&once(&lagging, &leader), 0);
     assert_says(&once(&ahead, &lagging), 0, "durable up to 2");
+}
+
+#[test]
+fn a_new_replica_takes_the_name_of_a_lost_one_while_the_leader_runs() {
+    for pair in Pair::of_each_kind() {
+        let service = pair.open(&pair.leader);
+        let shipper = WalShipper::new(service.consumers());
+        let confirmed = || shipper.position("standby").unwrap().unwrap_or(Seq::NONE);
+        let before = confirmed();
+        assert!(before > Seq::NONE);
+        pair.lose_replica();
+        let said = pair.refusal("keep the name");
+        assert_eq!(confirmed(), Seq::NONE, "the lost replica still confirms records");
+        pair.obey(&said, "consumers");
+        assert_eq!(confirmed(), Seq::NONE);
+        pair.follow();
+        assert!(confirmed() >= before);
+        pair.assert_takes_over_with(1);
+    }
+}
+
+#[test]
+fn a_name_that_a_consumer_has_is_free_once_that_is_removed() {
+    for pair in Pair::of_each_kind() {
+        pair.lose_replica();
+        for action in ["--remove", "--set"] {
+            assert_exit(&run(&["consumers", action, "standby"], &pair.leader), 0);
+        }
+        pair.obey(&pair.refusal("not a follower, so choose another name"), "consumers");
+        pair.follow();
+        pair.assert_takes_over_with(1);
+    }
+}
+
+#[test]
+fn a_replica_is_promoted_before_it_is_opened_and_a_leader_demoted_before_it_follows() {
+    for pair in Pair::of_each_kind() {
+        let said = Service::open(pair.kind, &pair.replica).err().unwrap().to_string();
+        assert!(said.contains("promote the replica") && !said.contains("read-only"), "{said}");
+        pair.obey(&stderr(&run(&["recover"], &pair.replica)), "promote");
+        pair.open(&pair.replica).write(2);
+        let pair = pair.swapped();
+        pair.refusal("must be demoted");
+        assert_exit(&run(&["demote"], &pair.replica), 0);
+        pair.follow();
+        pair.assert_takes_over_with(2);
+    }
+}
+
+#[test]
+fn a_demoted_log_does_not_start_a_consumer_anew() {
+    for pair in Pair::of_each_kind() {
+        let job = |dir: &Path| run(&["tail", "--consumer", "mail", "--format", "digest"], dir);
+        let records = |dir: &Path| {
+            let output = job(dir);
+            assert_exit(&output, 0);
+            output.stdout
+        };
+        let all = records(&pair.leader);
+        pair.follow();
+        assert_exit(&run(&["promote"], &pair.replica), 0);
+        assert_says(&run(&["demote"], &pair.leader), 0, "run these consumers on the new leader");
+        let pair = pair.swapped();
+        assert_says(&job(&pair.replica), 2, "belongs to its leader");
+        pair.follow();
+        let refused = job(&pair.replica);
+        assert_says(&refused, 2, "belongs to its leader");
+        assert_says(&run(&["consumers"], &pair.replica), 0, "no consumers");
+        assert!(!all.is_empty() && refused.stdout.is_empty() && records(&pair.leader).is_empty());
+
+        // Setting a limit on both machines does not bring the records back either.
+        assert_exit(&run(&["consumers", "--set", "mail", "--idle-max", "1d"], &pair.replica), 0);
+        assert!(records(&pair.replica).is_empty());
+        pair.obey(&stderr(&run(&["demote"], &pair.replica)), "consumers");
+        pair.obey(&stderr(&refused).replace("SEQ|", ""), "consumers");
+        assert_eq!(records(&pair.replica), all);
+    }
+}
+
+#[test]
+fn after_a_gap_a_new_replica_follows_and_higher_limits_prevent_the_next() {
+    for pair in Pair::of_each_kind() {
+        let stay_away = |limit, value| {
+            let mut follow = follow_via(&pair.replica, &["--once"], &[], &pair.leader);
+            let limits = ["--lag-bytes-max", limit, "--idle-max", limit];
+            assert_exit(&follow.args(limits).output().unwrap(), 0);
+            for _ in 0..3 {
+                pair.open(&pair.leader).write(value).free();
+            }
+        };
+        stay_away("1", 2);
+        let said = pair.refusal("start a new replica");
+        assert!(said.contains("--lag-bytes-max and --idle-max of ringwal ship"), "{said}");
+        pair.lose_replica();
+        stay_away("none", 3);
+        pair.follow();
+        pair.assert_takes_over_with(3);
+    }
+}
+
+#[test]
+fn an_incomplete_replica_catches_up_or_is_replaced_if_it_began_too_late() {
+    for is_late in [false, true] {
+        for pair in Pair::of_each_kind() {
+            let consumers = Log::builder(&pair.leader).consumers();
+            consumers.remove("standby").unwrap();
+            pair.lose_replica();
+            pair.open(&pair.leader).write(2).free();
+            pair.open(&pair.leader).write(3);
+            let mut first_seq = Seq::new(consumers.state().unwrap().first_seq);
+            if is_late {
+                first_seq = first_seq.next();
+            }
+            let identity = consumers.identity().unwrap();
+            Log::builder(&pair.replica).replica().unwrap().create(identity, first_seq).unwrap();
+            assert_says(&run(&["promote"], &pair.replica), 1, "let its follower catch up");
+            if is_late {
+                pair.refusal("start a new replica");
+                pair.start_new_replica();
+            }
+            pair.follow();
+            pair.assert_takes_over_with(3);
+        }
+    }
+}
+
+#[test]
+fn another_log_is_followed_into_an_empty_directory() {
+    for pair in Pair::of_each_kind() {
+        std::fs::remove_dir_all(&pair.leader).unwrap();
+        pair.open(&pair.leader).write(7);
+        pair.refusal("to copy that other log, follow into an empty directory");
+        pair.start_new_replica();
+        pair.assert_takes_over_with(7);
+    }
 }

@@ -30,7 +30,11 @@ fn a_consumer_that_starts_early_on_the_standby_skips_nothing() {
     let said = "the leader's was at record 2, and the replica's at record 3; the leader's is used";
     assert_says(&ok("promote", &standby), 0, said);
     assert_eq!(ok("tail --consumer billing", &standby).stdout, b"two\n");
-    assert_says(&ok("demote", &leader), 0, "billing was at record 2, and moves to the new leader");
+    assert_says(
+        &ok("demote", &leader),
+        0,
+        "billing no longer reads this log; its next record was 2",
+    );
 }
 
 #[test]

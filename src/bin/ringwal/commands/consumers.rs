@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use indicatif::{BinaryBytes, HumanDuration};
 use ringwal::replication::ShardId;
-use ringwal::{ConsumerInfo, ConsumerOptions, Error, Log, TailFrom};
+use ringwal::{ConsumerInfo, ConsumerOptions, Consumers, Error, Log, TailFrom};
 use serde_json::{Value, json};
 
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
@@ -43,7 +43,8 @@ pub(crate) struct ConsumersArgs {
     /// Remove this consumer, so that its records can be freed.
     #[arg(long, value_name = "NAME", conflicts_with = "places")]
     remove: Option<String>,
-    /// The next record of the consumer that is reset or created [default for --set: first]
+    /// The next record of the consumer that is reset or created [default for --set: first, or on a
+    /// replica the next record of the leader's consumer of that name]
     #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start,
           requires = "places")]
     from: Option<TailFrom>,
@@ -67,15 +68,18 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let consumers = Log::builder(&dir).shard(shard).consumers();
-    let from = args.from.unwrap_or(TailFrom::First);
     if let Some(name) = &args.set {
         if args.from.is_some() && consumers.list()?.iter().any(|info| info.name == *name) {
             say(format_args!("ringwal: {name} exists, so --from has no effect; use --reset"))?;
         }
-        let options = ConsumerOptions::new().start(from);
+        let start = match args.from {
+            Some(from) => from,
+            None => default_start(&consumers, name)?,
+        };
+        let options = ConsumerOptions::new().start(start);
         let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
         consumers.open_with(name, args.idle_max.map_or(options, |it| options.idle_max(it.0)))?;
-    } else if let Some(name) = &args.reset {
+    } else if let (Some(name), Some(from)) = (&args.reset, args.from) {
         consumers.reset(name, from)?;
     } else if let Some(name) = &args.remove {
         consumers.remove(name)?;
@@ -97,6 +101,23 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     })?;
     let has_failed = listed.iter().any(|info| info.error.is_some());
     Ok(if has_failed { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
+}
+
+/// Where `--set` creates a consumer. A tool that sets its limits on both machines must not make it
+/// start again at the first record of the replica.
+fn default_start(consumers: &Consumers, name: &str) -> ringwal::Result<TailFrom> {
+    if consumers.is_replica()?
+        && let Some(info) = consumers.list_of_leader()?.iter().find(|info| info.name == name)
+        && let Some(position) = info.committed
+    {
+        match info.error {
+            None => return Ok(position.seq().next().into()),
+            // The leader's consumer is ahead of the replica.
+            Some(Error::Diverged { .. }) => return Ok(TailFrom::END),
+            Some(_) => {}
+        }
+    }
+    Ok(TailFrom::First)
 }
 
 /// Whether the consumer has no limit, although one was just set.

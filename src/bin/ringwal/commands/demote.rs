@@ -8,6 +8,7 @@ use ringwal::replication::ShardId;
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::losses::report_other_shards;
@@ -37,23 +38,29 @@ pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     // The log may be readable only after the recovery that the demotion runs.
-    let before = Log::builder(&dir).shard(shard).consumers().list().unwrap_or_default();
+    let mut before = Log::builder(&dir).shard(shard).consumers().list().unwrap_or_default();
     let mut replica = Log::builder(&dir).shard(shard).demote()?;
     let (last, staying) = (replica.sync()?.seq(), replica.consumers().list()?);
-    for info in before.iter().filter(|info| staying.iter().all(|it| it.name != info.name)) {
+    before.retain(|info| staying.iter().all(|it| it.name != info.name));
+    for info in &before {
         let Some(position) = info.committed else { continue };
         say(format_args!(
-            "ringwal: consumer {} was at record {}, and moves to the new leader; on this replica, \
-             it would start anew",
+            "ringwal: consumer {} no longer reads this log; its next record was {}",
             info.name,
             position.seq().next()
         ))?;
     }
+    if !before.is_empty() {
+        say("ringwal: run these consumers on the new leader; if one was the new leader's own \
+             follower, it is no longer needed")?;
+    }
     for info in staying {
         say(format_args!(
-            "ringwal: consumer {} stays with this replica, and holds its records; if it moves to \
-             the new leader, stop it and remove it here (an archiver does so by itself)",
-            info.name
+            "ringwal: consumer {name} still reads this replica, which keeps records for it; to run \
+             it on the new leader instead, stop it and remove it here (ringwal consumers \
+             DIR{shard} --remove {name}); an archiver does that by itself",
+            name = info.name,
+            shard = shard_option(),
         ))?;
     }
     if shard == ShardId::SINGLE {

@@ -58,7 +58,7 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
             (Some(error), _) => {
                 let error = Failure::from(error.clone());
                 say(format_args!(
-                    "ringwal: {error}; if it is a follower or an archiver, only start it"
+                    "ringwal: {error}; a follower or an archiver needs no reset, so just start it"
                 ))?;
             }
             (None, position) => {

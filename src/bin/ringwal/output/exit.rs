@@ -101,6 +101,7 @@ pub(crate) fn code_of(error: &Error) -> u8 {
         | Error::Consumer(
             ConsumerError::InvalidName { .. }
             | ConsumerError::NotFound { .. }
+            | ConsumerError::OnLeader { .. }
             | ConsumerError::TooMany { .. },
         )
         | Error::Replication(
@@ -153,6 +154,13 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         }
         Error::Replication(ReplicationError::IsReplica { .. }) => {
             write!(f, "{error} (ringwal promote DIR{})", shard_option())
+        }
+        Error::Replication(ReplicationError::Gap { .. }) => {
+            write!(f, "{error} (--lag-bytes-max and --idle-max of ringwal ship)")
+        }
+        Error::Consumer(ConsumerError::OnLeader { name }) => {
+            let shard = shard_option();
+            write!(f, "{error} (ringwal consumers DIR{shard} --set {name} --from SEQ|first)")
         }
         Error::Import { .. } => write!(f, "{error} (--up-to-damage imports the records before it)"),
         Error::RecordTooLarge { .. } => {

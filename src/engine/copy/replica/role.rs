@@ -27,7 +27,8 @@ impl Builder {
     /// it. A replica that has followed a leader is left as it is.
     ///
     /// The log's consumers continue at the new leader. They return to this log, with their newest
-    /// positions, when it is promoted again. A consumer that is open stays.
+    /// positions, when it is promoted again. Until then, opening one here fails with
+    /// [`OnLeader`](crate::ConsumerError::OnLeader). A consumer that is open stays.
     ///
     /// # Errors
     ///

@@ -240,7 +240,7 @@ fn the_report_reads_well() {
     report.elapsed = std::time::Duration::from_millis(12);
     assert_eq!(
         report.to_string().replace('\\', "/"), // as Windows shows a path
-        "verdict:  corrupt: acknowledged records are damaged or missing (R-D2)\n\
+        "verdict:  corrupt: acknowledged records are damaged or missing (recovery rule R-D2)\n\
          records:  3 (1 to 3)\n\
          segments: 1, batches: 1\n\
          bytes:    112, of which padding 0\n\
