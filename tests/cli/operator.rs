@@ -12,6 +12,8 @@ pub(crate) mod machines;
 mod missing;
 #[cfg(unix)]
 mod permissions;
+#[cfg(unix)]
+mod procedures;
 mod records;
 mod salvaging;
 mod statistics;

@@ -1,0 +1,64 @@
+//! The manual's commands to free space, salvage a log and restore a backup work as written.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::{json, raw_log};
+use crate::command::{assert_exit, damage_the_middle, run};
+
+/// Runs the commands of one section with its paths in `root`, and returns their exit codes.
+fn follow(page: &str, heading: &str, root: &Path) -> Vec<i32> {
+    let section = page.split_once(heading).unwrap().1.split("\n## ").next().unwrap();
+    let blocks = section.split("```sh\n").skip(1);
+    let lines = blocks.flat_map(|block| block.split_once("```").unwrap().0.lines());
+    let mut codes = Vec::new();
+    // `sync` would wait for the writes of every other test.
+    for line in lines.filter(|line| *line != "sync") {
+        let line = line.replace("/srv/", "").replace("/backup/", "");
+        assert!(!line.contains('/'), "{line} has a path outside the test's directory");
+        let mut shell = Command::new("sh");
+        shell.args(["-c", &line.replace("ringwal ", "\"$0\" "), env!("CARGO_BIN_EXE_ringwal")]);
+        codes.push(shell.current_dir(root).output().unwrap().status.code().unwrap());
+    }
+    codes
+}
+
+#[test]
+fn the_steps_for_a_full_disk_free_what_a_consumer_held() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("log");
+    // Each open starts a segment.
+    assert_exit(&run(&["append", "--generate", "4710"], &dir), 0);
+    raw_log(&dir, 1);
+    assert_exit(&run(&["checkpoint", "--set", "4710"], &dir), 0);
+    assert_exit(&run(&["consumers", "--set", "audit"], &dir), 0);
+
+    let page = include_str!("../../../docs/retention.md");
+    assert_eq!(follow(page, "## Running out of space", root.path()), [0; 5]);
+    assert_eq!(json(&run(&["verify", "--json"], &dir))["first_seq"], 4711);
+}
+
+#[test]
+fn the_steps_for_a_corrupt_log_leave_one_that_opens() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("log");
+    raw_log(&dir, 9);
+    damage_the_middle(&dir);
+
+    let page = include_str!("../../../docs/recovery.md");
+    assert_eq!(follow(page, "## If the log does not open", root.path()), [1, 1, 1, 1, 0, 0, 0]);
+    assert_exit(&run(&["recover", "--must-exist"], &dir), 0);
+    assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 9);
+}
+
+#[test]
+fn the_steps_for_a_restore_bring_back_the_backup() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("log");
+    let page = include_str!("../../../docs/backup.md");
+    raw_log(&dir, 3);
+    assert_eq!(follow(page, "## Online backup", root.path()), [0]);
+    raw_log(&dir, 2);
+    assert_eq!(follow(page, "## Restoring", root.path()), [0; 3]);
+    assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 3);
+}
