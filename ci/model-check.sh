@@ -14,16 +14,16 @@ run_tests() {
     # Most of the time is spent in the model checker, so dependencies are optimized too.
     CARGO_TARGET_DIR="$target/model" RINGWAL_MODEL=$1 \
         RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
-        cargo test --locked --config 'profile.test.package."*".opt-level=1' --lib handover 2>&1 |
-        tee "$said" || return 1
+        cargo test --locked --config 'profile.test.package."*".opt-level=1' --lib "${@:2}" \
+        handover 2>&1 | tee "$said" || return 1
     grep -qE '^test result: ok\. [1-9]' "$said" || { echo "no test ran" >&2; return 1; }
 }
 
 printf '\n== %s\n' "all schedules of a few threads"
 run_tests loom
 [ "${1:-}" != loom ] || exit 0
-printf '\n== %s\n' "many schedules of a whole log"
-if ! run_tests shuttle; then
+printf '\n== %s\n' "many schedules of a whole log, of the waits for a copy, and of a state machine"
+if ! run_tests shuttle --features machine; then
     newest=$(find "$target/model/debug/deps" -name 'schedule*.txt' -printf '%T@ %p\n' |
         sort -n | tail -1 | cut -d' ' -f2-)
     echo "to repeat it, with the backtrace of each waiting thread:"

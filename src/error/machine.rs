@@ -96,7 +96,7 @@ impl fmt::Display for MachineError {
             MachineError::Unconfirmed { follower } => write!(
                 f,
                 "follower {follower} has not confirmed the last change in time, so a failover may \
-                 undo it; start the follower, or reopen without naming one"
+                 undo it; start the follower, or stop waiting for it with set_follower(None)"
             ),
             MachineError::Nondeterministic { reason } => write!(
                 f,

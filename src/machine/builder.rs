@@ -94,7 +94,7 @@ impl<S: StateMachine> DurableBuilder<S> {
     /// Returns replies and reads only once the follower `name` has every command that they depend
     /// on, so that promoting its replica undoes nothing that a caller has seen. A call that waits
     /// for longer than `timeout` fails with [`MachineError::Unconfirmed`]. Serve the follower with
-    /// [`Durable::shipper`].
+    /// [`Durable::shipper`], and change it later with [`Durable::set_follower`].
     pub fn follower(self, name: &str, timeout: Duration) -> Self {
         let follower = NamedFollower { name: name.to_owned(), timeout };
         DurableBuilder { follower: Some(follower), ..self }
@@ -126,7 +126,9 @@ impl<S: StateMachine> DurableBuilder<S> {
         let record_bytes = CHUNK_BYTES_MIN as u64..=1 << 30;
         between("record_bytes_max", options.record_bytes_max as u64, record_bytes)?;
         between("snapshot_after_bytes", self.snapshots.after_bytes, 1..=u64::MAX)?;
-        self.follower.iter().try_for_each(|follower| check_name(&follower.name))?;
+        if let Some(follower) = &self.follower {
+            check_name(&follower.name)?;
+        }
         let dir = options.dir.clone();
         let mut survey = Survey::default();
         let mut needed_seq = Seq::NONE;
@@ -138,7 +140,9 @@ impl<S: StateMachine> DurableBuilder<S> {
             survey.add(at.seq(), entry);
             Ok(())
         })?;
-        survey.snapshot.iter().for_each(|snapshot| reserve_like(&log, snapshot));
+        if let Some(snapshot) = &survey.snapshot {
+            reserve_like(&log, snapshot);
+        }
         // This prepares the first segment, so that the first command does not wait for it.
         let is_full = matches!(log.block_on(log.reserve(0)), Err(Error::NoSpace { .. }));
         log.check()?;
@@ -164,7 +168,7 @@ impl<S: StateMachine> DurableBuilder<S> {
             log.truncate_after(needed_seq)?;
         }
         let machine = Machine::new(log, state, survey.commands(), growth, has_threads);
-        let mut snapshots = Snapshots::new(machine, survey.snapshot, encoding, self.snapshots);
+        let snapshots = Snapshots::new(machine, survey.snapshot, encoding, self.snapshots);
         if is_made_up {
             snapshots.store_made_up()?;
         } else if is_crash_loop {

@@ -16,14 +16,13 @@ use std::future::poll_fn;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::task::{Poll, Waker};
-use std::thread::{self, ThreadId};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::Result;
-use crate::sync::Process;
-use crate::sync::plain::Mutex;
+use crate::sync::atomic::{AtomicBool, Ordering, fence};
+use crate::sync::thread::{self, ThreadId};
+use crate::sync::{Mutex, Process, now, park_timeout};
 use crate::wakers::run_callback;
 
 /// The time between two checks for stalled futures.
@@ -62,8 +61,12 @@ struct Waiter {
 
 impl Fifo {
     pub(super) fn new(has_threads: bool) -> Fifo {
-        let has_waiters = AtomicBool::new(false);
-        Fifo { has_waiters, list: Arc::default(), has_threads, process: Process::current() }
+        Fifo {
+            has_waiters: AtomicBool::new(false),
+            list: Arc::default(),
+            has_threads,
+            process: Process::current(),
+        }
     }
 
     pub(super) fn has_waiters(&self) -> bool {
@@ -137,7 +140,7 @@ impl Place<'_> {
         if is_first && list.stalled.range(..id).next().is_some() {
             let yields = before.as_ref().map_or(0, |before| before.yields);
             must_yield = yields < YIELDS_TO_OVERTAKE;
-            waiter.yields = yields + u8::from(must_yield);
+            waiter.yields = if must_yield { yields + 1 } else { yields };
         }
         list.waiters.insert(id, waiter);
         self.fifo.has_waiters.store(true, Ordering::Release);
@@ -177,7 +180,7 @@ impl Drop for Place<'_> {
 /// The thread that finds stalled futures. It ends once no future waits behind another.
 fn watch(list: &Mutex<WaitList>) {
     loop {
-        thread::park_timeout(CHECK_INTERVAL);
+        park_timeout(CHECK_INTERVAL);
         let mut list = list.lock();
         if list.waiters.len() < 2 {
             list.is_watched = false;
@@ -211,9 +214,14 @@ fn wake(wakers: impl IntoIterator<Item = Arc<Waker>>) {
 pub(super) fn retry<T>(time: Duration, attempt: impl Fn() -> Option<T>) -> Option<T> {
     let mut start = None;
     loop {
-        let outcome = attempt();
-        if outcome.is_some() || start.get_or_insert_with(Instant::now).elapsed() >= time {
-            return outcome;
+        if let Some(outcome) = attempt() {
+            return Some(outcome);
+        }
+        // The first attempt nearly always succeeds, so the clock is read only after it.
+        let start = *start.get_or_insert_with(now);
+        // In a model, the holder would always leave in time, and no wait list would be tested.
+        if now().duration_since(start) >= time || cfg!(ringwal_model) {
+            return None;
         }
         thread::yield_now();
     }

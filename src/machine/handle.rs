@@ -3,15 +3,16 @@
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use crate::machine::confirm::NamedFollower;
 use crate::machine::snapshot::Snapshots;
 use crate::machine::state::{Caller, Executed, Machine};
 use crate::machine::ticket::CommandCommit;
 use crate::machine::{DurableBuilder, StateMachine};
-use crate::replication::WalShipper;
-use crate::sync::plain::Mutex;
+use crate::replication::{WalShipper, check_name};
+use crate::sync::Mutex;
+use crate::sync::thread::{self, JoinHandle};
 use crate::wakers::may_block;
 use crate::{Backend, BackupReport, Consumers, Error, Log, Metrics, Recovery, Result};
 #[cfg(doc)]
@@ -204,6 +205,7 @@ impl<S: StateMachine> Durable<S> {
         self.log().may_close()?;
         self.machine().require_outside()?;
         let mut thread = self.open.thread.lock();
+        // Commands are refused first, so that the last snapshot covers them all.
         let usable = self.machine().refuse_calls();
         if matches!(usable, Err(Error::Closed)) {
             return Ok(());
@@ -212,6 +214,51 @@ impl<S: StateMachine> Durable<S> {
         let taken = usable.and_then(|()| self.open.snapshots.take());
         let closed = self.log().close();
         taken.and(closed)
+    }
+
+    /// Names, replaces or, with `None`, drops the [follower](DurableBuilder::follower) for all
+    /// handles. The arguments are its name and the timeout, as in the builder. This call does not
+    /// block, and the setting is not stored: after a restart, that of the builder applies.
+    ///
+    /// Calls and tickets that are waiting continue under the new setting. Without a follower, they
+    /// return once their commands are durable here. With one, they wait for it, and their time so
+    /// far counts towards its timeout. A dropped follower is still served, and its consumer still
+    /// holds records.
+    ///
+    /// # When a failover is safe
+    ///
+    /// From this call on, the previous follower may lack commands that callers have seen. The new
+    /// one has them all **once a read or a command that began after this call has succeeded**. From
+    /// then until the next change, promoting its replica undoes nothing that a caller has seen.
+    ///
+    /// The leader cannot see that a follower has lost its disk. So if a new replica takes the name
+    /// of a lost one, let it connect before this call. Otherwise the read may succeed on what the
+    /// lost replica had confirmed.
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use ringwal::machine::{Durable, StateMachine};
+    ///
+    /// /// Once this has succeeded, the service can fail over to `name`.
+    /// fn rely_on<S: StateMachine>(state: &Durable<S>, name: &str) -> ringwal::Result<()> {
+    ///     state.set_follower(Some((name, Duration::from_secs(5))))?;
+    ///     state.read(|_| ())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`ConsumerError::InvalidName`](crate::ConsumerError::InvalidName) if no follower can have
+    /// this name, and [`Error::Forked`]. Neither changes the setting.
+    pub fn set_follower(&self, follower: Option<(&str, Duration)>) -> Result<()> {
+        self.log().require_own_process()?;
+        let mut named = None;
+        if let Some((name, timeout)) = follower {
+            check_name(name)?;
+            named = Some(NamedFollower { name: name.to_owned(), timeout });
+        }
+        self.machine().confirmer.set_follower(named);
+        Ok(())
     }
 
     /// The shipper that serves this log to followers. Call [`WalShipper::serve`] on it, or on a

@@ -14,8 +14,7 @@ use std::task::{Poll, ready};
 use std::time::Duration;
 
 use crate::machine::fifo::{Fifo, retry};
-use crate::sync::CachePadded;
-use crate::sync::plain::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+use crate::sync::{CachePadded, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use crate::wakers::block_on;
 use crate::{MachineError, Result};
 

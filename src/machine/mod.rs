@@ -55,6 +55,11 @@ mod state;
 mod ticket;
 mod verify;
 
+#[cfg(all(test, ringwal_shuttle))]
+mod tests {
+    mod handover;
+}
+
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -8,17 +8,17 @@
 //! Threading: any thread. `progress` is locked before the machine.
 
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread::{self, Thread};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::format::machine::{Body, Encoding, Entry, Snapshot, Unfinished};
 use crate::machine::codec::{Fault, catching, on_large_stack};
 use crate::machine::state::{Caller, Executed, Machine};
 use crate::machine::verify::Verifier;
 use crate::machine::{StateMachine, chunks};
-use crate::sync::plain::Mutex;
+use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::thread::{self, Thread};
+use crate::sync::{Mutex, now, park_timeout};
 use crate::wakers::budget::cooperate;
 use crate::wakers::run_callback;
 use crate::{Error, MachineError, Result, Seq, trace_snapshot_failure};
@@ -127,10 +127,10 @@ impl<S: StateMachine> Snapshots<S> {
             progress.complete.filter(|it| it.covers >= commands && it.version == S::VERSION)
         };
         let kept_from = current(progress).map(|snapshot| snapshot.needed_from);
-        match self.read_segments(kept_from.unwrap_or(self.machine.log.appended_seq().next())) {
-            Err(error) if is_damage(&error) => progress.is_damaged = true,
-            // Whatever else is wrong with the log stops the next step too.
-            _ => {}
+        let read = self.read_segments(kept_from.unwrap_or(self.machine.log.appended_seq().next()));
+        // Whatever else is wrong with the log stops the next step too.
+        if read.as_ref().is_err_and(is_damage) {
+            progress.is_damaged = true;
         }
         // The first turn may only finish a snapshot of an earlier state.
         while current(progress).is_none() || progress.is_made_up || progress.is_damaged {
@@ -255,7 +255,9 @@ impl<S: StateMachine> Snapshots<S> {
 
     fn report(&self, failure: Option<&Error>) {
         let before = std::mem::replace(&mut *self.failure.lock(), failure.cloned().map(Arc::new));
-        if let Some(cause) = failure.filter(|_| before.is_none()) {
+        if before.is_none()
+            && let Some(cause) = failure
+        {
             run_callback(|| trace_snapshot_failure(self.machine.log.dir(), cause));
         }
     }
@@ -275,8 +277,8 @@ impl<S: StateMachine> Snapshots<S> {
             Ok(executed) => executed.grown_bytes >= self.due_bytes.load(Ordering::Relaxed),
             Err(error) => matches!(error, Error::NoSpace { .. }),
         };
-        if is_due {
-            self.thread.get().into_iter().for_each(Thread::unpark);
+        if is_due && let Some(thread) = self.thread.get() {
+            thread.unpark();
         }
         match executed {
             Err(error) if caller != Caller::Thread => {
@@ -292,19 +294,19 @@ impl<S: StateMachine> Snapshots<S> {
     /// that never runs for long, and never calls `close`, still gets its snapshots.
     pub(super) fn run(&self) {
         self.thread.get_or_init(thread::current);
-        let mut not_before = Instant::now();
+        let mut not_before = now();
         loop {
             let is_stopped = self.is_stopped.load(Ordering::Acquire);
-            let started = Instant::now();
+            let started = now();
             if started >= not_before && self.round().is_err() {
-                not_before = Instant::now() + INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
+                not_before = now() + INTERVAL.max(now().duration_since(started) * PAUSE_FACTOR);
             }
             if is_stopped {
                 return;
             }
             // A wait inside the round may have consumed the wake-up.
             if !self.is_stopped.load(Ordering::Acquire) {
-                thread::park_timeout(INTERVAL);
+                park_timeout(INTERVAL);
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::machine::codec::{self, Fault};
 use crate::machine::confirm::{Confirmer, Mark, NamedFollower};
 use crate::machine::fifo::Fifo;
 use crate::machine::lock::StateLock;
-use crate::sync::plain::Mutex;
+use crate::sync::Mutex;
 use crate::wakers::budget::cooperate;
 use crate::wakers::run_callback;
 use crate::{Error, Log, MachineError, RecordRef, Result, Seq};
@@ -100,8 +100,11 @@ pub(super) struct Executed<R> {
 
 impl<S> Applied<S> {
     fn check(&self) -> Result<()> {
+        // `Closed` takes precedence, because it is how a second `close` knows to do nothing.
+        if self.is_closed {
+            return Err(Error::Closed);
+        }
         match &self.failure {
-            _ if self.is_closed => Err(Error::Closed),
             Some(failure) => Err(failure.clone()),
             None => Ok(()),
         }
@@ -127,7 +130,7 @@ impl<S: StateMachine> Machine<S> {
             is_closed: false,
         };
         Machine {
-            confirmer: Arc::new(Confirmer::new(&log, None)),
+            confirmer: Arc::new(Confirmer::new(&log)),
             log,
             applied: StateLock::new(applied, has_threads),
             order: Fifo::new(has_threads),
@@ -137,8 +140,8 @@ impl<S: StateMachine> Machine<S> {
 
     /// The last step of opening. Nothing waits for the follower before it, because the program
     /// cannot serve one yet.
-    pub(super) fn finish_opening(&mut self, follower: Option<NamedFollower>) {
-        self.confirmer = Arc::new(Confirmer::new(&self.log, follower));
+    pub(super) fn finish_opening(&self, follower: Option<NamedFollower>) {
+        self.confirmer.set_follower(follower);
         // The follower may lack what was recovered, so even the first read waits for it.
         self.applied.write().last = Mark::Recovered(self.log.durable_seq());
     }
@@ -183,7 +186,10 @@ impl<S: StateMachine> Machine<S> {
                 let applied = &mut *guard;
                 // A failed machine must report its failure, not whatever else the log refuses.
                 applied.check()?;
-                if let (Some(refusal), Ok(_)) = (&applied.refusal, &permit) {
+                // The log's own error takes precedence over that of a stopped snapshot.
+                if permit.is_ok()
+                    && let Some(refusal) = &applied.refusal
+                {
                     return Err(refusal.clone());
                 }
                 if let Some(state) = Arc::get_mut(&mut applied.state) {
@@ -202,8 +208,13 @@ impl<S: StateMachine> Machine<S> {
                         };
                     applied.commands += 1;
                     set_number(record, applied.commands);
-                    let commit = permit.submit(&*record);
-                    let commit = commit.inspect_err(|it| applied.failure = Some(it.clone()))?;
+                    let commit = match permit.submit(&*record) {
+                        Ok(commit) => commit,
+                        Err(error) => {
+                            applied.failure = Some(error.clone());
+                            return Err(error);
+                        }
+                    };
                     applied.growth.add(commit.record_ref());
                     applied.last = Mark::Submitted(commit.clone());
                     let mark = Mark::Submitted(commit);
@@ -256,7 +267,10 @@ impl<S: StateMachine> Machine<S> {
     /// Clones the state, while writers wait. Only one thread may call this at a time.
     pub(super) fn clone_state(&self) -> Result<Cloned<S>> {
         let applied = self.applied.read();
-        applied.failure.clone().map_or(Ok(()), Err)?;
+        if let Some(failure) = &applied.failure {
+            return Err(failure.clone());
+        }
+        // The list exists for as long as the state is shared, so a writer always has a way to wait.
         *self.paused.lock() = Some(Vec::new());
         let shared = Arc::clone(&applied.state);
         let commands = applied.commands;

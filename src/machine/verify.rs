@@ -53,7 +53,11 @@ impl Verifier {
         if machine.commands() > snapshot.covers {
             after_commands = Some(codec.digest(state).map_err(Fault::refused)?);
         }
-        let live = base.map(|_| codec.ordered_digest(state)).transpose().map_err(Fault::refused)?;
+        let live = if base.is_some() {
+            Some(codec.ordered_digest(state).map_err(Fault::refused)?)
+        } else {
+            None
+        };
         drop(clone.take());
 
         let stored = || chunks::read(&machine.log, snapshot);

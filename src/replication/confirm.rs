@@ -13,9 +13,8 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
-use std::thread::Thread;
 use std::time::{Duration, Instant};
 
 use crate::engine::consumer::confirmed::{Confirmed, SyncRequest};
@@ -23,6 +22,8 @@ use crate::engine::consumer::registry::Consumers;
 use crate::error::{Error, Result};
 use crate::replication::protocol::check_name;
 use crate::seq::Seq;
+use crate::sync::thread::{self, Thread};
+use crate::sync::{Mutex, now, park_timeout};
 use crate::wakers::run_callback;
 
 pub(super) use table::PAUSE_MAX;
@@ -49,10 +50,6 @@ struct State {
     was_needed: bool,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn wake(wakers: Vec<Waker>) {
     for waker in wakers {
         run_callback(|| waker.wake());
@@ -63,35 +60,48 @@ impl Confirmations {
     /// What the copy has confirmed: from its session, or else from its cursor. The result may be
     /// too low if it does not reach `wanted`.
     pub(super) fn of(&self, log: &Consumers, name: &str, wanted: Seq) -> Result<Option<Confirmed>> {
-        let connected = lock(&self.state).table.connected(name);
-        connected.map_or_else(|| log.confirmed(name, wanted), |it| Ok(Some(it)))
+        if let Some(confirmed) = self.state.lock().table.connected(name) {
+            return Ok(Some(confirmed));
+        }
+        log.confirmed(name, wanted)
     }
 
     /// Records an acknowledgement of a connected copy, and ends the waits that it covers.
     pub(super) fn acknowledge(&self, log: &Consumers, name: &str, confirmed: Confirmed) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.table.set_connected(name, Some(confirmed));
         let wakers = state.table.settle(log, name, confirmed);
         drop(state);
+        // The log must expect these appenders before the first of them can append again.
         log.expect_appends(wakers.len());
         wake(wakers);
     }
 
     pub(super) fn disconnect(&self, name: &str) {
-        lock(&self.state).table.set_connected(name, None);
+        self.state.lock().table.set_connected(name, None);
+    }
+
+    /// Wakes the waits for `name` without ending them.
+    #[cfg(feature = "machine")]
+    pub(super) fn wake_all(&self, name: &str) {
+        let wakers = self.state.lock().table.take_wakers(name);
+        wake(wakers);
     }
 
     /// The lowest record that a caller is waiting for.
     pub(super) fn first_awaited(&self, name: &str) -> Option<Seq> {
-        lock(&self.state).table.first_awaited(name)
+        self.state.lock().table.first_awaited(name)
     }
 
     /// Invariant 3. A record that is not appended yet is left to a later poll, because a request
     /// cannot be withdrawn.
     fn request_proof(&self, log: &Consumers, name: &str) {
         log.request_proof(|appended| {
-            let table = &lock(&self.state).table;
-            table.last_awaited(name, appended).filter(|_| table.connected(name).is_none())
+            let table = &self.state.lock().table;
+            if table.connected(name).is_some() {
+                return None;
+            }
+            table.last_awaited(name, appended)
         });
     }
 
@@ -99,12 +109,15 @@ impl Confirmations {
     fn poll(&self, log: &Consumers, name: &str) -> Vec<Waker> {
         let Some(first) = self.first_awaited(name) else { return Vec::new() };
         self.request_proof(log, name);
+        // This may read files, so it comes before the lock.
         let found = self.of(log, name, first).and_then(|it| Ok((it, log.now()?)));
-        let table = &mut lock(&self.state).table;
+        let table = &mut self.state.lock().table;
         match found {
             Ok((confirmed, now)) => {
                 let mut wakers = table.fail_cut(log, name, now);
-                wakers.extend(confirmed.into_iter().flat_map(|it| table.settle(log, name, it)));
+                if let Some(confirmed) = confirmed {
+                    wakers.extend(table.settle(log, name, confirmed));
+                }
                 wakers
             }
             Err(error) => table.fail_all(name, &error),
@@ -114,25 +127,30 @@ impl Confirmations {
     /// The polling thread. It ends after a pause in which nobody has waited.
     fn watch(&self) {
         loop {
-            let log = lock(&self.log);
-            let names = lock(&self.state).table.names();
+            let log = self.log.lock();
+            let names = self.state.lock().table.names();
             let mut wakers = Vec::new();
             if let Some(log) = &*log {
-                wakers.extend(names.iter().flat_map(|name| self.poll(log, name)));
+                for name in &names {
+                    wakers.extend(self.poll(log, name));
+                }
             }
             drop(log);
-            wakers.append(&mut lock(&self.state).table.expire(Instant::now()));
+            wakers.append(&mut self.state.lock().table.expire(now()));
             wake(wakers);
 
-            let mut state = lock(&self.state);
-            if state.watched == 0 && !std::mem::take(&mut state.was_needed) {
-                state.thread = None;
-                return;
+            let mut state = self.state.lock();
+            if state.watched == 0 {
+                if !state.was_needed {
+                    state.thread = None;
+                    return;
+                }
+                state.was_needed = false;
             }
             let pause = state.table.pause();
             state.pause = pause;
             drop(state);
-            std::thread::park_timeout(pause);
+            park_timeout(pause);
         }
     }
 }
@@ -161,13 +179,16 @@ impl<'a> Wait<'a> {
         // An event log returns 0 for a duplicate. Its original is among the records so far.
         let seq = if seq == Seq::NONE { log.appended_seq()? } else { seq };
         let _sync = log.request_sync(seq)?;
-        let mut state = lock(&all.state);
+        let mut state = all.state.lock();
         let key = state.table.insert(name, seq, since, deadline);
-        let wakers = state.table.connected(name).map(|it| state.table.settle(log, name, it));
-        drop(state);
-        match wakers {
-            Some(wakers) => wake(wakers),
-            None => all.request_proof(log, name),
+        // The wait is inserted and settled under one lock, so it misses no acknowledgement.
+        if let Some(confirmed) = state.table.connected(name) {
+            let wakers = state.table.settle(log, name, confirmed);
+            drop(state);
+            wake(wakers);
+        } else {
+            drop(state);
+            all.request_proof(log, name);
         }
         Ok(Wait { all, log, name, key, is_watched: false, _sync })
     }
@@ -176,7 +197,7 @@ impl<'a> Wait<'a> {
     pub(super) fn outcome(&self, waker: &Waker) -> Poll<Result<()>> {
         // Cloning and dropping a waker run user code, so both happen outside the lock.
         let mut waker = Some(waker.clone());
-        lock(&self.all.state).table.outcome(self.key, &mut waker)
+        self.all.state.lock().table.outcome(self.key, &mut waker)
     }
 
     /// Polls on the caller's thread.
@@ -186,16 +207,19 @@ impl<'a> Wait<'a> {
 
     /// Has the polling thread look after this wait: invariant 2.
     pub(super) fn watch(&mut self) -> Result<()> {
-        if std::mem::replace(&mut self.is_watched, true) {
+        if self.is_watched {
             return Ok(());
         }
-        let mut state = lock(&self.all.state);
+        self.is_watched = true;
+        let mut state = self.all.state.lock();
         state.watched += 1;
         state.was_needed = true;
         if state.watched == 1 || state.thread.is_none() {
+            // `log` is locked before `state`. This wait is counted already, so no other wait takes
+            // the handle away again.
             drop(state);
-            lock(&self.all.log).get_or_insert_with(|| self.log.clone());
-            state = lock(&self.all.state);
+            self.all.log.lock().get_or_insert_with(|| self.log.clone());
+            state = self.all.state.lock();
         }
         let pause = state.table.pause();
         match &state.thread {
@@ -203,7 +227,7 @@ impl<'a> Wait<'a> {
             Some(_) => return Ok(()),
             None => {
                 let all = Arc::clone(self.all);
-                let thread = std::thread::Builder::new();
+                let thread = thread::Builder::new();
                 let spawned = thread.name("ringwal-confirm".to_owned()).spawn(move || all.watch());
                 let failed = |error| Error::io("start a thread", "ringwal-confirm", error);
                 state.thread = Some(spawned.map_err(failed)?.thread().clone());
@@ -220,14 +244,19 @@ impl Drop for Wait<'_> {
         if self.log.require_own_process().is_err() {
             return;
         }
-        let mut state = lock(&self.all.state);
+        let mut state = self.all.state.lock();
         let _wait = state.table.remove(self.name, self.key);
-        state.watched -= usize::from(self.is_watched);
+        if self.is_watched {
+            state.watched -= 1;
+        }
         let was_last = self.is_watched && state.watched == 0;
         drop(state);
         if was_last {
-            let mut log = lock(&self.all.log);
-            log.take_if(|_| lock(&self.all.state).watched == 0);
+            let mut log = self.all.log.lock();
+            // Another wait may have begun while neither lock was held.
+            if self.all.state.lock().watched == 0 {
+                *log = None;
+            }
         }
     }
 }

@@ -13,6 +13,8 @@ mod real {
     #[cfg(not(target_os = "linux"))]
     pub(crate) use super::plain::Condvar;
     pub(crate) use super::plain::{Mutex, MutexGuard};
+    #[cfg(feature = "machine")]
+    pub(crate) use super::plain::{RwLock, RwLockReadGuard, RwLockWriteGuard};
     pub(crate) use crossbeam_channel as channel;
     pub(crate) use std::sync::atomic;
     pub(crate) use std::thread;

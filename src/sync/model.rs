@@ -13,6 +13,9 @@ pub(crate) use shuttle::{
     thread,
 };
 
+#[cfg(feature = "machine")]
+pub(crate) use sync::{RwLockReadGuard, RwLockWriteGuard};
+
 use std::cell::Cell;
 use std::sync::{OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -88,6 +91,33 @@ impl<T> Mutex<T> {
     }
 }
 
+/// Models [`plain::RwLock`](super::plain::RwLock). No model panics under this lock.
+#[cfg(feature = "machine")]
+pub(crate) struct RwLock<T>(sync::RwLock<T>);
+
+#[cfg(feature = "machine")]
+impl<T> RwLock<T> {
+    pub(crate) fn new(value: T) -> RwLock<T> {
+        RwLock(sync::RwLock::new(value))
+    }
+
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, T> {
+        self.0.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn write(&self) -> RwLockWriteGuard<'_, T> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn try_read(&self) -> Option<RwLockReadGuard<'_, T>> {
+        self.0.try_read().ok()
+    }
+
+    pub(crate) fn try_write(&self) -> Option<RwLockWriteGuard<'_, T>> {
+        self.0.try_write().ok()
+    }
+}
+
 /// Models [`plain::Condvar`](super::plain::Condvar).
 #[derive(Debug, Default)]
 pub(crate) struct Condvar(sync::Condvar);
@@ -116,7 +146,12 @@ pub(crate) fn doze(timeout: Duration) {
 
 /// Models [`std::thread::park_timeout`], which may end at any moment.
 pub(crate) fn park_timeout(timeout: Duration) {
-    doze(timeout);
+    // What is left of `Duration::MAX` stands for no timeout.
+    if timeout > Duration::MAX / 2 {
+        thread::park();
+    } else {
+        doze(timeout);
+    }
 }
 
 /// Whether a possible event happens.

@@ -89,7 +89,7 @@ impl<T> RwLock<T> {
     }
 
     /// `None` if another thread holds the lock.
-    #[cfg(feature = "machine")]
+    #[cfg(all(feature = "machine", not(ringwal_model)))]
     pub(crate) fn try_write(&self) -> Option<RwLockWriteGuard<'_, T>> {
         match self.0.try_write() {
             Ok(guard) => Some(guard),

@@ -100,7 +100,8 @@ impl Consumers {
 
     /// Whether the log is on a simulated disk, which only its owner's thread may use.
     pub(crate) fn is_simulated(&self) -> bool {
-        cfg!(unix) && self.0.dir.storage.dir_file().is_none()
+        // Under a model checker, such a log has threads.
+        cfg!(unix) && !cfg!(ringwal_model) && self.0.dir.storage.dir_file().is_none()
     }
 
     /// What the cursor `name` confirms; `None` if there is no such consumer. A cursor before

@@ -12,7 +12,7 @@
 #[cfg(ringwal_loom)]
 mod loom;
 #[cfg(ringwal_shuttle)]
-mod shuttle;
+pub(crate) mod shuttle;
 
 #[cfg(ringwal_loom)]
 pub(crate) use self::loom::all_schedules;
@@ -27,7 +27,7 @@ use crate::io::{CommitFile, Completion, FileId, IoQueue, Op, SimDisk, SimQueue, 
 use crate::sync::{Condvar, Mutex, doze, thread};
 
 /// Opens a log with a ring thread on a simulated disk.
-fn open(builder: Builder, disk: &SimDisk) -> Result<Log> {
+pub(crate) fn open(builder: Builder, disk: &SimDisk) -> Result<Log> {
     let on = disk.clone();
     builder.open_on(Arc::new(disk.clone()), &mut |_| Ok(()), move |_, options, _| {
         let (inner, backend) = SimQueue::new(&on, options);

@@ -22,6 +22,7 @@ mod encode;
 mod fault;
 mod outline;
 mod output;
+#[cfg(not(ringwal_model))]
 #[cfg(test)]
 mod tests;
 mod tokens;

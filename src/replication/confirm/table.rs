@@ -17,6 +17,7 @@ use crate::engine::consumer::confirmed::{Confirmed, Moment};
 use crate::engine::consumer::registry::Consumers;
 use crate::error::{Error, Result};
 use crate::seq::Seq;
+use crate::sync::now;
 
 /// The bounds of the pause between two polls.
 const PAUSE_MIN: Duration = Duration::from_micros(250);
@@ -85,7 +86,7 @@ impl Entry {
         // trip, and a copy that is down is soon polled at the lowest rate.
         match self.connected {
             Some(_) => PAUSE_MAX,
-            None => (self.active_at.elapsed() / 16).clamp(PAUSE_MIN, PAUSE_MAX),
+            None => (now().duration_since(self.active_at) / 16).clamp(PAUSE_MIN, PAUSE_MAX),
         }
     }
 }
@@ -93,9 +94,12 @@ impl Entry {
 impl Table {
     fn entry(&mut self, name: &str) -> &mut Entry {
         if !self.copies.contains_key(name) {
-            let undecided = BTreeSet::new();
-            let active_at = Instant::now();
-            let entry = Entry { connected: None, undecided, checked: None, active_at };
+            let entry = Entry {
+                connected: None,
+                undecided: BTreeSet::new(),
+                checked: None,
+                active_at: now(),
+            };
             self.copies.insert(name.to_owned(), entry);
         }
         self.copies.get_mut(name).expect("the entry was just inserted")
@@ -146,11 +150,15 @@ impl Table {
         deadline: Option<Instant>,
     ) -> usize {
         let key = self.waits.insert(Waiting { seq, since, deadline, waker: None, outcome: None });
-        self.deadlines.extend(deadline.map(|deadline| (deadline, key)));
+        if let Some(deadline) = deadline {
+            self.deadlines.insert((deadline, key));
+        }
         let entry = self.entry(name);
         entry.undecided.insert((seq, key));
         // A poll may have dealt with a cut between `since` and now.
-        entry.checked = entry.checked.filter(|&checked| checked == since);
+        if entry.checked != Some(since) {
+            entry.checked = None;
+        }
         key
     }
 
@@ -170,10 +178,18 @@ impl Table {
     /// The outcome of a wait. Until it has one, `waker` is exchanged for the one that it had.
     pub(super) fn outcome(&mut self, key: usize, waker: &mut Option<Waker>) -> Poll<Result<()>> {
         let wait = &mut self.waits[key];
-        if wait.outcome.is_none() {
-            std::mem::swap(&mut wait.waker, waker);
+        if let Some(outcome) = &wait.outcome {
+            return Poll::Ready(outcome.clone());
         }
-        wait.outcome.clone().map_or(Poll::Pending, Poll::Ready)
+        std::mem::swap(&mut wait.waker, waker);
+        Poll::Pending
+    }
+
+    /// The wakers of all undecided waits. Each wait leaves a new one when it looks for its outcome.
+    #[cfg(feature = "machine")]
+    pub(super) fn take_wakers(&mut self, name: &str) -> Vec<Waker> {
+        let Some(entry) = self.copies.get(name) else { return Vec::new() };
+        entry.undecided.iter().filter_map(|&(_, key)| self.waits[key].waker.take()).collect()
     }
 
     /// Ends the waits that `confirmed` decides: invariant 1.
@@ -181,21 +197,25 @@ impl Table {
         let mut cuts = Cuts { log, known: Vec::new() };
         self.decide(name, it.last_seq.max(it.start_seq.prev()), |wait| {
             cuts.require_record(wait)?;
-            match wait.seq {
-                seq if !cuts.has_kept(seq, it.at)? => Ok(false),
-                seq if seq < it.start_seq && seq > Seq::NONE => {
-                    Err(Error::Truncated { seq, first_seq: it.start_seq })
-                }
-                _ => Ok(true),
+            // An acknowledgement from before a cut says nothing about the record that now has this
+            // number, not even that the copy started after it. So this test comes first.
+            if !cuts.has_kept(wait.seq, it.at)? {
+                return Ok(false);
             }
+            if wait.seq < it.start_seq && wait.seq > Seq::NONE {
+                return Err(Error::Truncated { seq: wait.seq, first_seq: it.start_seq });
+            }
+            Ok(true)
         })
     }
 
     /// Fails the waits whose records a cut up to `now` has removed.
     pub(super) fn fail_cut(&mut self, log: &Consumers, name: &str, now: Moment) -> Vec<Waker> {
-        if self.copies.get_mut(name).is_none_or(|it| it.checked.replace(now) == Some(now)) {
+        let Some(entry) = self.copies.get_mut(name) else { return Vec::new() };
+        if entry.checked == Some(now) {
             return Vec::new();
         }
+        entry.checked = Some(now);
         let mut cuts = Cuts { log, known: Vec::new() };
         self.decide(name, LAST, |wait| cuts.require_record(wait).map(|()| false))
     }
@@ -209,7 +229,9 @@ impl Table {
         let mut wakers = Vec::new();
         // A task that has no waker yet may have looked at the time just before its deadline.
         let expired = self.deadlines.extract_if(..=(now, usize::MAX), |&(_, key)| {
-            self.waits[key].waker.take().map(|waker| wakers.push(waker)).is_some()
+            let Some(waker) = self.waits[key].waker.take() else { return false };
+            wakers.push(waker);
+            true
         });
         expired.for_each(drop);
         wakers
@@ -227,12 +249,16 @@ impl Table {
         let Some(entry) = self.copies.get_mut(name) else { return wakers };
         let ended = entry.undecided.extract_if(..=(end, usize::MAX), |&(_, key)| {
             let wait = &mut self.waits[key];
-            wait.outcome = is_confirmed(wait).map(|it| it.then_some(())).transpose();
-            wakers.extend(wait.waker.take_if(|_| wait.outcome.is_some()));
-            wait.outcome.is_some()
+            wait.outcome = match is_confirmed(wait) {
+                Ok(false) => return false,
+                Ok(true) => Some(Ok(())),
+                Err(error) => Some(Err(error)),
+            };
+            wakers.extend(wait.waker.take());
+            true
         });
         if ended.count() > 0 && entry.connected.is_none() {
-            entry.active_at = Instant::now();
+            entry.active_at = now();
             self.forget_if_unused(name);
         }
         wakers

@@ -1,3 +1,6 @@
+#[cfg(ringwal_shuttle)]
+mod handover;
+
 use std::collections::HashMap;
 use std::sync::mpsc;
 use std::task::Wake;
@@ -93,7 +96,7 @@ fn an_acknowledgement_wakes_only_its_own_waits_and_reads_state_once() {
     assert_eq!(all.first_awaited(NAME), Some(Seq::new(13)));
     drop(waits);
     all.disconnect(NAME);
-    assert!(lock(&all.state).table.names().is_empty());
+    assert!(all.state.lock().table.names().is_empty());
 }
 
 #[test]
@@ -109,7 +112,7 @@ fn the_polling_thread_ends_the_waits_for_cut_records_and_those_past_their_deadli
     let (kept, cut) = (begin(2, None), begin(3, None));
     // The thread sees this deadline before the wait has a waker.
     let late = Wait::begin(&all, &consumers, NAME, Seq::FIRST, Some(Instant::now())).unwrap();
-    assert!(lock(&all.state).table.expire(Instant::now()).is_empty());
+    assert!(all.state.lock().table.expire(Instant::now()).is_empty());
     assert!(late.outcome(&Arc::new(Numbered(1, sender.clone())).into()).is_pending());
     assert_eq!(woken.recv_timeout(LONG), Ok(1));
     log.truncate_after(Seq::new(2)).unwrap();

@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::engine::consumer::confirmed::{Confirmed, Moment};
 #[cfg(doc)]
@@ -13,7 +13,7 @@ use crate::error::{Error, ReplicationError};
 use crate::replication::confirm::{PAUSE_MAX, Wait};
 use crate::replication::shipper::WalShipper;
 use crate::seq::Seq;
-use crate::sync::{park_timeout, thread};
+use crate::sync::{now, park_timeout, thread};
 use crate::wakers::budget::cooperate;
 use crate::wakers::{may_block, waker_of};
 
@@ -86,26 +86,41 @@ impl WalShipper {
     /// follower has disconnected. [`ConsumerError::InvalidName`](crate::ConsumerError::InvalidName)
     /// if no follower can have this name. Otherwise as [`position`](Self::position).
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
+        self.wait_unless(name, seq, timeout, &|| false)
+    }
+
+    /// Like [`wait_for`](Self::wait_for), but also returns false once `is_cancelled`. Whoever makes
+    /// that true must call `wake_waits` afterwards.
+    pub(crate) fn wait_unless(
+        &self,
+        name: &str,
+        seq: Seq,
+        timeout: Duration,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Result<bool> {
         may_block()?;
-        let started = Instant::now();
+        let started = now();
         let waker = waker_of(thread::current());
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
         // `None` until the first poll, which is this thread's: the copy may have the record now.
         let mut is_watched = None;
         loop {
-            let left = timeout.saturating_sub(started.elapsed());
+            let left = timeout.saturating_sub(now().duration_since(started));
             if (is_watched != Some(true) || left.is_zero()) && wait.outcome(&waker).is_pending() {
                 wait.poll();
             }
-            match wait.outcome(&waker) {
-                Poll::Ready(outcome) => return outcome.map(|()| true),
-                Poll::Pending if left.is_zero() => return Ok(false),
-                Poll::Pending => {}
+            if let Poll::Ready(outcome) = wait.outcome(&waker) {
+                return outcome.map(|()| true);
+            }
+            // The waker is in place before this test, so a later cancellation finds it.
+            if left.is_zero() || is_cancelled() {
+                return Ok(false);
+            }
+            if is_watched.is_none() {
+                is_watched = Some(!self.consumers.is_simulated() && wait.watch().is_ok());
             }
             // Without a polling thread, this one keeps polling for itself.
-            let watch = || !self.consumers.is_simulated() && wait.watch().is_ok();
-            let pause = if *is_watched.get_or_insert_with(watch) { left } else { PAUSE_MAX };
-            park_timeout(pause.min(left));
+            park_timeout(if is_watched == Some(true) { left } else { left.min(PAUSE_MAX) });
         }
     }
 
@@ -127,36 +142,45 @@ impl WalShipper {
     ///
     /// As [`wait_for`](Self::wait_for).
     pub async fn wait_for_async(&self, name: &str, seq: Seq) -> Result<()> {
-        self.wait_until(name, seq, None).await.map(drop)
+        self.wait_unless_async(name, seq, Duration::MAX, || false).await.map(drop)
     }
 
-    /// Like [`wait_for_async`](Self::wait_for_async), but returns false after `timeout`.
-    pub(crate) async fn wait_until(
+    /// The async form of [`wait_unless`](Self::wait_unless).
+    pub(crate) async fn wait_unless_async(
         &self,
         name: &str,
         seq: Seq,
-        timeout: Option<Duration>,
+        timeout: Duration,
+        is_cancelled: impl Fn() -> bool,
     ) -> Result<bool> {
-        let deadline = timeout.and_then(|timeout| Instant::now().checked_add(timeout));
+        let deadline = now().checked_add(timeout);
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, deadline)?;
         cooperate().await;
         poll_fn(|context| {
             self.consumers.require_own_process()?;
             let is_simulated = self.consumers.is_simulated();
-            let is_late = deadline.is_some_and(|deadline| deadline <= Instant::now());
+            let is_late = deadline.is_some_and(|deadline| deadline <= now());
             if is_simulated || is_late {
                 wait.poll();
             }
-            match wait.outcome(context.waker()) {
-                Poll::Ready(outcome) => Poll::Ready(outcome.map(|()| true)),
-                Poll::Pending if is_late => Poll::Ready(Ok(false)),
-                Poll::Pending if is_simulated => Poll::Pending,
-                Poll::Pending => {
-                    wait.watch()?;
-                    Poll::Pending
-                }
+            if let Poll::Ready(outcome) = wait.outcome(context.waker()) {
+                return Poll::Ready(outcome.map(|()| true));
             }
+            // The waker is in place before this test, so a later cancellation finds it.
+            if is_late || is_cancelled() {
+                return Poll::Ready(Ok(false));
+            }
+            if !is_simulated {
+                wait.watch()?;
+            }
+            Poll::Pending
         })
         .await
+    }
+
+    /// Has each wait for `name` test whether it is cancelled.
+    #[cfg(feature = "machine")]
+    pub(crate) fn wake_waits(&self, name: &str) {
+        self.confirmations.wake_all(name);
     }
 }

@@ -1,6 +1,7 @@
 //! State machines with a follower.
 
 use std::ops::ControlFlow;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use ringwal::replication::{Follower, InProcessTransport, WalShipper};
@@ -46,8 +47,68 @@ fn no_reply_and_no_read_shows_what_the_follower_lacks() {
     // The error's other advice.
     assert_eq!(machine_error(diary.submit(&"two".to_owned()).unwrap().wait()), unconfirmed);
     assert_eq!(machine_error(block_on(diary.submit(&String::new()).unwrap())), unconfirmed);
-    diary.close().unwrap();
-    assert_eq!(reopened::<Diary>(diary.dir()).lines, ["one", "two"]);
+    diary.set_follower(None).unwrap();
+    assert_eq!(state(&diary).lines, ["one", "two"]);
+}
+
+#[test]
+fn waiting_calls_continue_when_their_follower_is_dropped_or_replaced() {
+    for next in [None, Some(("next", Duration::MAX)), Some((NAME, Duration::ZERO))] {
+        let parent = tempfile::tempdir().unwrap();
+        let [leader, replica] = ["leader", "replica"].map(|name| parent.path().join(name));
+        let sum = Durable::<Sum>::builder(leader).follower(NAME, Duration::MAX).open().unwrap();
+        let shipper = sum.shipper();
+        let mut own_wait = Box::pin(shipper.wait_for_async(NAME, ringwal::Seq::FIRST));
+        let context = &mut Context::from_waker(Waker::noop());
+        assert!(own_wait.as_mut().poll(context).is_pending());
+        thread::scope(|scope| {
+            let callers = [
+                scope.spawn(|| sum.read(|_| ())),
+                scope.spawn(|| block_on(sum.read_async(|_| ()))),
+                scope.spawn(|| sum.execute(&vec![1])),
+                scope.spawn(|| block_on(sum.execute_async(&vec![1]))),
+                scope.spawn(|| sum.submit(&vec![1])?.wait()),
+            ];
+            support::poll_until(|| sum.metrics().records == 2 + 3);
+            sum.set_follower(next).unwrap();
+            if let Some(("next", _)) = next {
+                assert!(!callers.iter().any(|caller| caller.is_finished()));
+                let mut follower = Follower::open(&replica, "next").unwrap();
+                support::poll_until(|| {
+                    catch_up(sum.shipper(), &mut follower).unwrap();
+                    callers.iter().all(|caller| caller.is_finished())
+                });
+                follower.promote().unwrap();
+                assert_eq!(reopened::<Sum>(&replica), Sum(3));
+            }
+            for outcome in callers.map(|caller| caller.join().unwrap()) {
+                match next {
+                    Some((NAME, _)) => assert_fails(outcome, "standby has not confirmed"),
+                    _ => outcome.unwrap(),
+                }
+            }
+        });
+        // The program's own wait is for that follower, whichever is named.
+        assert!(own_wait.as_mut().poll(context).is_pending());
+    }
+}
+
+#[test]
+fn a_read_after_a_change_succeeds_only_once_the_new_follower_has_every_command() {
+    let parent = tempfile::tempdir().unwrap();
+    let diary = Durable::<Diary>::open(parent.path().join("leader")).unwrap();
+    write(&diary, "alone");
+    for name in ["first", "second"] {
+        diary.set_follower(Some((name, Duration::ZERO))).unwrap();
+        let refused = diary.set_follower(Some(("no/name", Duration::ZERO)));
+        assert!(matches!(refused, Err(Error::Consumer(_))), "{refused:?}");
+        assert_fails(diary.read(|_| ()), name);
+
+        let replica = parent.path().join(name);
+        let mut follower = Follower::open(&replica, name).unwrap();
+        catch_up(diary.shipper(), &mut follower).unwrap();
+        assert_eq!(state(&diary), promoted(follower, &replica));
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@
 mod acts;
 
 use crate::sync::plain::Mutex;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,33 +32,42 @@ const STACK_BYTES: usize = 1 << 20;
 
 #[test]
 fn a_log_keeps_its_word_under_every_schedule() {
+    sample_schedules("log", || Run::new().run());
+}
+
+/// Runs `run` under many schedules, or under the one to replay if that belongs to `name`.
+pub(crate) fn sample_schedules(name: &str, run: fn()) {
+    // Next to the test binary.
+    let dir = std::env::current_exe().unwrap().with_file_name(name);
+    std::fs::create_dir_all(&dir).unwrap();
     if let Ok(schedule) = std::env::var("RINGWAL_SHUTTLE_REPLAY") {
-        return check(ReplayScheduler::new_from_file(schedule).unwrap());
+        if Path::new(&schedule).with_file_name("").ends_with(name) {
+            check(ReplayScheduler::new_from_file(schedule).unwrap(), &dir, run);
+        }
+        return;
     }
     let iterations = std::env::var("RINGWAL_SHUTTLE_ITERATIONS").map(|n| n.parse().unwrap());
     let iterations = iterations.unwrap_or(ITERATIONS);
-    check(RandomScheduler::new(iterations / 2));
-    check(PctScheduler::new(PREEMPTIONS, iterations.div_ceil(2)));
+    check(RandomScheduler::new(iterations / 2), &dir, run);
+    check(PctScheduler::new(PREEMPTIONS, iterations.div_ceil(2)), &dir, run);
 }
 
 /// Shuttle fails a run that deadlocks or does not end, and writes its schedule to a file.
-fn check(scheduler: impl Scheduler + 'static) {
+fn check(scheduler: impl Scheduler + 'static, dir: &Path, run: fn()) {
     let mut config = Config::new();
     config.stack_size = STACK_BYTES;
     config.max_steps = MaxSteps::FailAfter(STEPS_MAX);
-    // Next to the test binary.
-    let dir = std::env::current_exe().unwrap().with_file_name("");
-    config.failure_persistence = FailurePersistence::File(Some(dir));
+    config.failure_persistence = FailurePersistence::File(Some(dir.to_owned()));
     config.silence_warnings = true;
-    Runner::new(scheduler, config).run(|| Run::new().run());
+    Runner::new(scheduler, config).run(run);
 }
 
-fn roll(bound: u64) -> u64 {
+pub(crate) fn roll(bound: u64) -> u64 {
     shuttle::rand::thread_rng().gen_range(0..bound)
 }
 
 /// True once in `times`.
-fn rarely(times: u64) -> bool {
+pub(crate) fn rarely(times: u64) -> bool {
     roll(times) == 0
 }
 
