@@ -337,6 +337,13 @@ impl Error {
         source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno))
     }
 
+    /// Whether the root cause is that the process or the system has too many open files.
+    pub(crate) fn lacks_descriptors(&self) -> bool {
+        let Error::Io { source, .. } = self.root_cause() else { return false };
+        source.kind() != io::ErrorKind::OutOfMemory
+            && source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno))
+    }
+
     /// Converts a full-disk error from the creation of `path` to [`Error::NoSpace`].
     pub(crate) fn or_no_space(self, path: PathBuf, bytes: u64) -> Error {
         use io::ErrorKind::{FileTooLarge, QuotaExceeded, StorageFull};

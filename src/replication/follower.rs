@@ -4,19 +4,19 @@
 //! 2. It removes records only when the histories prove a `truncate_after`. A leader from before
 //!    histories cannot prove one.
 //! 3. Nothing on disk changes before a whole, valid update has arrived.
-//! 4. While it lags, it syncs rarely. Once it has caught up, it syncs and acknowledges each update,
-//!    or all that have arrived during its last sync.
-//! 5. Without a stream, a follower that lags asks for the next update before it writes this one.
+//! 4. It confirms an update within about a second, and at once if it has caught up; see [`phase`].
 //!
 //! Threading: one owner.
 
+mod cursors;
 mod link;
+mod phase;
 mod reconcile;
 mod retention;
 
 use std::ops::ControlFlow;
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::engine::Log;
 use crate::engine::consumer::feed::Update;
@@ -28,7 +28,9 @@ use crate::error::ConsumerError;
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::History;
 use crate::replication::follower::link::Link;
+use crate::replication::follower::phase::{Event, Next, Phase};
 use crate::replication::follower::retention::Retention;
+use crate::replication::patience::ended;
 use crate::replication::protocol::{
     News, Reply, Request, TIMEOUT_DEFAULT, WAIT_AFTER_BATCHES, WAIT_MAX, check_name, violation,
 };
@@ -38,6 +40,8 @@ use crate::wakers::may_block;
 
 /// A lagging follower syncs after this many bytes.
 const UNSYNCED_BYTES_MAX: usize = 64 << 20;
+/// It also syncs after this time, which leaves half a second for the sync and the way back.
+const UNSYNCED_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Keeps a replica of a log that a [`WalShipper`](crate::replication::WalShipper) serves. The
 /// [module](crate::replication) has an example.
@@ -49,6 +53,8 @@ pub struct Follower {
     replica: Replica,
     name: String,
     timeout: Duration,
+    /// The replica has no position while a lack of descriptors keeps it from opening again.
+    last_position: Option<Position>,
 }
 
 /// How far a [`Follower`] has come.
@@ -92,7 +98,12 @@ impl Follower {
     /// [`ConsumerError::InvalidName`].
     pub fn new(replica: Replica, name: &str) -> Result<Follower> {
         check_name(name)?;
-        Ok(Follower { replica, name: name.to_owned(), timeout: TIMEOUT_DEFAULT })
+        Ok(Follower {
+            replica,
+            name: name.to_owned(),
+            timeout: TIMEOUT_DEFAULT,
+            last_position: None,
+        })
     }
 
     /// The longest time to send or receive one message; 30 seconds by default. An idle leader gets
@@ -104,7 +115,7 @@ impl Follower {
 
     /// The position of the replica's last durable record; `None` until the replica is created.
     pub fn position(&self) -> Option<Position> {
-        self.replica.position()
+        self.replica.position().or(self.last_position)
     }
 
     /// The replica.
@@ -113,7 +124,9 @@ impl Follower {
     }
 
     /// Returns the replica, for example to [`rewind`](Replica::rewind) it after a divergence.
-    pub fn into_replica(self) -> Replica {
+    pub fn into_replica(mut self) -> Replica {
+        // If this fails, the replica's next call reports why.
+        let _reopened = self.replica.reopen_after_shortage();
         self.replica
     }
 
@@ -123,16 +136,22 @@ impl Follower {
     /// # Errors
     ///
     /// As [`Replica::promote`].
-    pub fn promote(self) -> Result<Seq> {
+    pub fn promote(mut self) -> Result<Seq> {
+        self.replica.reopen_after_shortage()?;
         self.replica.promote()
     }
 
     /// Follows the leader until `on_progress` returns `Break`. It is called after each update, or
     /// after several that arrive together, and about once a second while the leader is idle.
     ///
+    /// An update is confirmed within about a second after all of it has arrived, also while the
+    /// replica catches up. If the transport carries only one update at a time, the confirmation
+    /// travels with the next request, and so may wait for one more update.
+    ///
     /// # Errors
     ///
-    /// After [`ReplicationError::Connection`], call this again with a new transport. After
+    /// After [`ReplicationError::Connection`], call this again with a new transport. That error
+    /// also stands for a damaged message after the greeting, and for a lack of descriptors. After
     /// [`Error::NoSpace`], open the follower again first. The other errors need an operator:
     /// [`ReplicationError::Diverged`], [`ReplicationError::Gap`], [`ReplicationError::Superseded`],
     /// [`ReplicationError::LateStart`], [`ReplicationError::OtherLog`],
@@ -162,7 +181,22 @@ impl Follower {
     ) -> Result<Progress> {
         self.replica.require_own_process()?;
         may_block()?;
-        let written = self.position().map(|_| self.replica.sync()).transpose()?;
+        match self.run_session(transport, on_progress) {
+            Err(error) if error.lacks_descriptors() => Err(ended(error.root_cause().to_string())),
+            result => result,
+        }
+    }
+
+    fn run_session(
+        &mut self,
+        transport: &mut dyn Transport,
+        on_progress: Option<OnProgress<'_>>,
+    ) -> Result<Progress> {
+        self.last_position = self.position();
+        self.replica.reopen_after_shortage()?;
+        self.last_position = None;
+        // The first request confirms all that the replica has, so the sync comes before it.
+        let written = if self.position().is_some() { Some(self.replica.sync()?) } else { None };
         let mut link = Link::new(transport, self.timeout);
         let is_known = written.is_some() && self.replica.is_named(&self.name)?;
         let hello = Request::Hello { name: self.name.clone(), is_known };
@@ -178,7 +212,7 @@ impl Follower {
         let is_foreign = Session::is_foreign(replica, leader, origin)?;
         let is_other_log = leader.shard != replica.shard()
             || is_foreign && !written.is_some_and(|it| it.is_identified());
-        let new_name = (!is_known).then_some(self.name.as_str());
+        let new_name = if is_known { None } else { Some(self.name.as_str()) };
         let mut session = Session {
             link,
             replica,
@@ -190,18 +224,25 @@ impl Follower {
             is_adopted: false,
             unstored: None,
             written,
-            unsynced: 0,
+            unsynced_bytes: 0,
+            deadline: None,
+            latest: Latest::default(),
+            goal: Seq::new(u64::MAX),
             retention: Retention::default(),
         };
-        let result = match is_other_log {
-            true => Err(ReplicationError::OtherLog.into()),
-            false => session.run(on_progress),
+        let result = if is_other_log {
+            Err(ReplicationError::OtherLog.into())
+        } else {
+            session.run(on_progress)
         };
-        let result = result.inspect_err(|error| session.take_leave(error));
+        if let Err(error) = &result {
+            session.take_leave(error);
+        }
         // Also after an error, so that the next session continues after what has arrived.
         let finished = session.retention.finish(session.replica);
-        let published = finished.and(self.position().map_or(Ok(()), |_| self.replica.publish()));
-        match (result, published) {
+        let published = if self.position().is_some() { self.replica.publish() } else { Ok(()) };
+        // A fault of the replica outranks a lost connection, because connecting again may not help.
+        match (result, finished.and(published)) {
             (Ok(_) | Err(Error::Replication(ReplicationError::Connection { .. })), Err(error)) => {
                 Err(error)
             }
@@ -231,68 +272,145 @@ struct Session<'a> {
     unstored: Option<History>,
     /// The last record that was received; `None` until the replica is created.
     written: Option<Position>,
-    unsynced: usize,
+    unsynced_bytes: usize,
+    /// When the unsynced updates must be synced, if there are any.
+    deadline: Option<Instant>,
+    latest: Latest,
+    /// The record at which `catch_up` ends: the lowest end that the leader has reported.
+    goal: Seq,
     retention: Retention,
 }
 
+/// What the last update said about the leader.
+#[derive(Default)]
+struct Latest {
+    end_seq: Seq,
+    written_seq: Seq,
+    is_idle: bool,
+}
+
 impl Session<'_> {
-    /// Without `on_progress`, this ends once the replica has caught up.
+    /// Takes the step of each [`Phase`]. Without `on_progress`, it ends once it has caught up.
     fn run(&mut self, mut on_progress: Option<OnProgress<'_>>) -> Result<Progress> {
-        let mut goal = Seq::new(u64::MAX);
-        let mut is_stopping = false;
-        let mut has_caught_up = false;
         self.resume()?;
-        let update = loop {
-            let (start, update, news) = match self.link.receive()? {
-                Reply::Update { start, update, news, .. } => (start, update, news),
-                reply => {
-                    self.retention.finish(self.replica)?;
-                    self.reconcile(reply)?;
-                    self.resume()?;
-                    continue;
+        let mut phase = Phase::Confirmed;
+        loop {
+            let event = match phase {
+                Phase::Confirmed => {
+                    assert_eq!(self.unsynced_bytes, 0, "a follower rests with unconfirmed records");
+                    self.receive(phase)?
                 }
+                Phase::Lagging => match self.deadline {
+                    Some(deadline) if self.link.is_silent_until(deadline) => Event::Deadline,
+                    _ => self.receive(phase)?,
+                },
+                Phase::Gathering | Phase::Draining => self.receive(phase)?,
+                Phase::Written => {
+                    let event = self.report(&mut on_progress);
+                    if event == Event::Continue {
+                        self.link.make_room(self.durable(), self.replica.is_complete())?;
+                    }
+                    event
+                }
+                Phase::Prefetched => self.report(&mut on_progress),
+                Phase::Due => {
+                    self.sync()?;
+                    // The caller's answer decides which message carries the confirmation.
+                    let event = self.report(&mut on_progress);
+                    if event == Event::Continue {
+                        self.confirm()?;
+                    }
+                    event
+                }
+                Phase::Closing => return self.close(),
             };
-            let last = self.accept(start, &update)?;
-            let is_idle = update.batches.is_none();
-            let is_behind = !is_idle && last < update.end_seq && !is_stopping;
-            let is_fetching = is_behind && !self.link.is_streaming;
-            let sent = if is_fetching { self.fetch(Duration::ZERO) } else { Ok(()) };
-            self.write(&update, news, start.prev()).and(sent)?;
-            goal = goal.min(update.end_seq);
-            has_caught_up |= !is_behind;
-            if self.link.has_more_in_group() {
-                continue;
-            }
-            if std::mem::take(&mut has_caught_up) || self.unsynced >= UNSYNCED_BYTES_MAX {
-                self.sync()?;
-            }
-            is_stopping = is_stopping
-                || match &mut on_progress {
-                    Some(on_progress) => on_progress(self.progress(&update)).is_break(),
-                    None => is_idle || last >= goal && self.replica.is_complete(),
-                };
-            match (is_fetching, is_stopping) {
-                (true, _) => {}
-                (false, true) => break update,
-                (false, false) if self.link.is_streaming => {
-                    self.link.acknowledge(self.durable(), self.replica.is_complete())?
-                }
-                (false, false) => {
-                    self.fetch(if is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES })?
-                }
-            }
-        };
-        self.sync()?;
-        self.retention.finish(self.replica)?;
-        match self.link.close(self.durable(), self.replica.is_complete())? {
-            Reply::Closed => Ok(self.progress(&update)),
-            _ => Err(unexpected()),
+            phase = phase.after(event);
         }
     }
 
+    /// Waits for the leader's next message, and applies it.
+    fn receive(&mut self, phase: Phase) -> Result<Event> {
+        let waiting_since = Instant::now();
+        let reply = self.link.receive()?;
+        let Reply::Update { start, update, news, .. } = reply else {
+            // A waiting retention point refers to the records as they are before a rewind.
+            self.retention.finish(self.replica)?;
+            self.reconcile(reply)?;
+            self.sync()?;
+            self.resume()?;
+            return Ok(Event::Rewound);
+        };
+        let last = self.accept(start, &update)?;
+        let Update { end_seq, written_seq, .. } = update;
+        self.latest = Latest { end_seq, written_seq, is_idle: update.batches.is_none() };
+        self.goal = self.goal.min(end_seq);
+        let event = self.classify(&update, last, waiting_since);
+        // The request goes first, so that the leader reads while the replica writes. The update is
+        // written even if the request fails, so that each connection makes progress.
+        let mut requested = Ok(());
+        if phase.after(event) == Phase::Prefetched {
+            requested = self.fetch(Duration::ZERO);
+        }
+        self.write(&update, news, start.prev())?;
+        requested?;
+        Ok(event)
+    }
+
+    /// Counts an update that ends at `last` as unsynced, and decides whether its sync can wait.
+    fn classify(&mut self, update: &Update, last: Seq, waiting_since: Instant) -> Event {
+        let next = self.link.next();
+        let Some(batches) = &update.batches else { return Event::Urgent(next) };
+        self.unsynced_bytes += batches.as_bytes().len();
+        if last >= update.end_seq || self.unsynced_bytes >= UNSYNCED_BYTES_MAX {
+            return Event::Urgent(next);
+        }
+        let now = Instant::now();
+        let since = match next {
+            Next::Arrived | Next::Streamed => now,
+            // The next transfer will take about as long, and nothing can be sent during it (F4).
+            Next::OnRequest if self.replica.has_clock() => waiting_since,
+            Next::OnRequest => return Event::Backlog(next),
+        };
+        let deadline = *self.deadline.get_or_insert(since + UNSYNCED_TIME_MAX);
+        if now < deadline { Event::Backlog(next) } else { Event::Urgent(next) }
+    }
+
+    /// Reports the progress, and returns whether to continue.
+    fn report(&self, on_progress: &mut Option<OnProgress<'_>>) -> Event {
+        let is_done = match on_progress {
+            Some(on_progress) => on_progress(self.progress()).is_break(),
+            None => {
+                let has_goal = self.written.is_some_and(|written| written.seq >= self.goal);
+                self.latest.is_idle || has_goal && self.replica.is_complete()
+            }
+        };
+        if is_done { Event::Stop } else { Event::Continue }
+    }
+
     fn sync(&mut self) -> Result<()> {
-        self.unsynced = 0;
-        self.replica.sync().map(drop)
+        self.replica.sync()?;
+        self.unsynced_bytes = 0;
+        self.deadline = None;
+        Ok(())
+    }
+
+    /// Sends the durable position. Without a stream, the request for the next update carries it.
+    fn confirm(&mut self) -> Result<()> {
+        if self.link.next() == Next::OnRequest {
+            self.fetch(if self.latest.is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES })
+        } else {
+            self.link.acknowledge(self.durable(), self.replica.is_complete())
+        }
+    }
+
+    fn close(&mut self) -> Result<Progress> {
+        // Everything is stored first, so that the leader sees a clean end only after a success.
+        self.sync()?;
+        self.retention.finish(self.replica)?;
+        match self.link.close(self.durable(), self.replica.is_complete())? {
+            Reply::Closed => Ok(self.progress()),
+            _ => Err(unexpected()),
+        }
     }
 
     /// Ends the session after `error`, so that the leader does not report a lost connection when
@@ -305,21 +423,26 @@ impl Session<'_> {
                 Connection { .. } | Protocol { .. } | Refused { .. } | Version { .. }
             )
         );
-        if !is_broken && (!self.link.is_waiting || self.link.receive().is_ok()) {
-            let close = Request::Close { durable: self.durable() };
-            let _closed = self.link.call(if self.is_extended { &Request::Abort } else { &close });
+        if is_broken {
+            return;
         }
+        // The two ends alternate, so an open request needs its reply first.
+        if self.link.is_waiting() && self.link.receive().is_err() {
+            return;
+        }
+        let close = Request::Close { durable: self.durable() };
+        let _closed = self.link.call(if self.is_extended { &Request::Abort } else { &close });
     }
 
     fn durable(&self) -> Position {
         self.replica.position().unwrap_or(Position::unidentified(Seq::NONE))
     }
 
-    fn progress(&self, update: &Update) -> Progress {
+    fn progress(&self) -> Progress {
         Progress {
             durable_seq: self.durable().seq,
-            leader_seq: update.end_seq,
-            leader_written_seq: update.written_seq,
+            leader_seq: self.latest.end_seq,
+            leader_written_seq: self.latest.written_seq,
             is_complete: self.replica.is_complete(),
         }
     }
@@ -343,23 +466,32 @@ impl Session<'_> {
             None => self.replica.create_as(self.leader, start, self.is_private)?,
         }
         self.is_adopted = true;
-        let before = self.written.unwrap_or(self.durable());
-        Ok(self.written.insert(update.batches.as_ref().map_or(before, |it| it.last())).seq)
+        let last = match &update.batches {
+            Some(batches) => batches.last(),
+            None => self.written.unwrap_or(self.durable()),
+        };
+        self.written = Some(last);
+        Ok(last.seq)
     }
 
     /// Applies an update to a replica that ends at `last`, without a sync of its batches.
     fn write(&mut self, update: &Update, news: Option<News>, last: Seq) -> Result<()> {
         let News { history, cursors } = news.unwrap_or_default();
+        // The history goes before the batches, because it must contain every record of the replica.
         if let Some(history) = history.or(self.unstored.take()) {
             self.replica.adopt_history(&history, last)?;
-            self.unstored = Some(history).filter(|it| !self.replica.has_stored(it));
+            if !self.replica.has_stored(&history) {
+                self.unstored = Some(history);
+            }
         }
         self.replica.expect_cursors();
+        // Retention goes before the name and the batches, because it may free the space for them.
         let point = self.retention.defer(self.replica, cursors, update.point.as_ref(), last)?;
-        self.new_name.take().map_or(Ok(()), |name| self.replica.set_name(name))?;
+        if let Some(name) = self.new_name.take() {
+            self.replica.set_name(name)?;
+        }
         if let Some(batches) = &update.batches {
             self.replica.append(batches)?;
-            self.unsynced += batches.as_bytes().len();
         }
         match point {
             Some(point) => {

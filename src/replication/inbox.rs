@@ -62,8 +62,11 @@ impl Shared {
 
 fn wake_receiver(mut queue: MutexGuard<'_, Queue>) {
     let receiver = queue.receiver.take();
+    // The lock is released first, because the receiver takes it as soon as it wakes.
     drop(queue);
-    receiver.into_iter().for_each(Waker::wake);
+    if let Some(receiver) = receiver {
+        receiver.wake();
+    }
 }
 
 impl Inbox {

@@ -18,6 +18,7 @@
 //!    with streamed updates, and the follower acknowledges them as it goes. A stream ends with any
 //!    other message. The leader sends one only in reply to the follower's, or once every update is
 //!    acknowledged, so neither end leaves while a message is on its way to it.
+//! 6. After the greeting, a message that cannot be read ends only the connection; see [`Stage`].
 
 use std::time::Duration;
 
@@ -29,6 +30,7 @@ use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
 use crate::format::{CURSOR_SLOT_BYTES, Cursor, History};
+use crate::replication::patience::ended;
 use crate::segment::name::is_consumer_name;
 use crate::seq::Seq;
 
@@ -75,6 +77,31 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
 /// After this long without a batch, an empty update lets the replica's readers see its last one.
 pub(super) const WAIT_AFTER_BATCHES: Duration = Duration::from_millis(20);
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+
+/// A follower recognizes this text in the refusal of an earlier release, so it must not change.
+pub(super) const WRONG_CHECKSUM: &str = "a message has a wrong checksum";
+
+/// Whether the peer has shown that it speaks the protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    Greeting,
+    Greeted,
+}
+
+impl Stage {
+    /// The error to report for one that was found before a checksum had vouched for the message.
+    ///
+    /// In place of a greeting, such bytes come from another program, and would come again. Later,
+    /// the link has damaged them. A wrong message with a valid checksum is always the peer's fault.
+    pub(super) fn unreadable(self, error: Error) -> Error {
+        match error {
+            Error::Replication(ReplicationError::Protocol { reason }) if self == Stage::Greeted => {
+                ended(format!("data was damaged on its way ({reason})"))
+            }
+            error => error,
+        }
+    }
+}
 
 #[derive(Debug)]
 pub(super) enum Request {
@@ -225,8 +252,8 @@ impl Request {
         }
     }
 
-    pub(super) fn decode(message: &[u8]) -> Result<(u64, Request)> {
-        let (kind, id, mut fields) = unseal(message, REQUEST_BYTES_MAX)?;
+    pub(super) fn decode(message: &[u8], stage: Stage) -> Result<(u64, Request)> {
+        let (kind, id, mut fields) = unseal(message, REQUEST_BYTES_MAX, stage)?;
         let request = match kind {
             HELLO => Request::Hello { is_known: fields.array()? == [1], name: fields.text() },
             FETCH => {
@@ -251,7 +278,8 @@ impl Request {
             },
             _ => return Err(violation(format!("a message of type {kind} is not a request"))),
         };
-        fields.end().map(|()| (id, request))
+        fields.end()?;
+        Ok((id, request))
     }
 }
 
@@ -291,8 +319,8 @@ impl Reply {
         }
     }
 
-    pub(super) fn decode(message: Vec<u8>) -> Result<(u64, Reply)> {
-        let (kind, id, mut fields) = unseal(&message, REPLY_BYTES_MAX)?;
+    pub(super) fn decode(message: Vec<u8>, stage: Stage) -> Result<(u64, Reply)> {
+        let (kind, id, mut fields) = unseal(&message, REPLY_BYTES_MAX, stage)?;
         let reply = match kind {
             WELCOME => {
                 let identity = LogIdentity::from_bytes(fields.array()?);
@@ -315,7 +343,8 @@ impl Reply {
             CLOSED => Reply::Closed,
             _ => return Err(violation(format!("a message of type {kind} is not a reply"))),
         };
-        fields.end().map(|()| (id, reply))
+        fields.end()?;
+        Ok((id, reply))
     }
 }
 
@@ -350,9 +379,10 @@ fn decode_cursors(mut fields: Fields<'_>) -> Result<Cursors> {
     let mut cursors = Cursors::new();
     while let Some([length]) = fields.more(Fields::array)? {
         // The name becomes part of a file name.
-        let name = str::from_utf8(fields.take(length.into())?).ok();
-        let name = name.filter(|name| is_consumer_name(name) && cursors.len() < CURSORS_MAX);
-        let name = name.ok_or_else(|| violation("an update has invalid or too many consumers"))?;
+        let name = match str::from_utf8(fields.take(length.into())?) {
+            Ok(name) if is_consumer_name(name) && cursors.len() < CURSORS_MAX => name,
+            _ => return Err(violation("an update has invalid or too many consumers")),
+        };
         cursors.insert(name.to_owned(), Cursor::decode(fields.take(CURSOR_SLOT_BYTES)?).ok());
     }
     Ok(cursors)
@@ -368,8 +398,10 @@ fn decode_update(mut message: Vec<u8>, kind: u8) -> Result<Reply> {
     let starts_segment = fields.array()? != [0];
     let length = u32::from_le_bytes(fields.array()?);
     let bad_point = || violation("an update has an invalid retention point");
-    let point = Some(fields.take(length as usize)?).filter(|bytes| !bytes.is_empty());
-    let point = point.map(|it| RetentionPoint::from_bytes(it).ok_or_else(bad_point)).transpose()?;
+    let point = match fields.take(length as usize)? {
+        [] => None,
+        bytes => Some(RetentionPoint::from_bytes(bytes).ok_or_else(bad_point)?),
+    };
     let mut written_seq = end_seq;
     let mut news = None;
     if kind != UPDATE {
@@ -379,23 +411,22 @@ fn decode_update(mut message: Vec<u8>, kind: u8) -> Result<Reply> {
     }
     let batches_at = message.len() - fields.0.len();
     message.drain(..batches_at);
-    let batches = (!message.is_empty()).then(|| Batches::decode(message, starts_segment));
-    let batches =
-        batches.transpose().map_err(|error| violation(format!("a batch is invalid: {error}")))?;
+    let bad_batch = |error| violation(format!("a batch is invalid: {error}"));
+    let batches = if message.is_empty() {
+        None
+    } else {
+        Some(Batches::decode(message, starts_segment).map_err(bad_batch)?)
+    };
     let last = batches.as_ref().map_or(start.prev(), |it| it.last().seq);
     let is_consistent = start >= Seq::FIRST
         && batches.as_ref().is_none_or(|it| it.first_seq() == start)
         && point.as_ref().is_none_or(|it| it.valid_from <= last)
         && (last..=written_seq).contains(&end_seq);
-    match is_consistent {
-        true => Ok(Reply::Update {
-            start,
-            update: Update { batches, point, end_seq, written_seq },
-            news,
-            is_streamed: kind == STREAMED_UPDATE,
-        }),
-        false => Err(violation("the sequence numbers of an update contradict each other")),
+    if !is_consistent {
+        return Err(violation("the sequence numbers of an update contradict each other"));
     }
+    let update = Update { batches, point, end_seq, written_seq };
+    Ok(Reply::Update { start, update, news, is_streamed: kind == STREAMED_UPDATE })
 }
 
 fn optional(position: Option<Position>) -> Vec<u8> {
@@ -406,17 +437,21 @@ fn seal(kind: u8, id: u64, fields: &[&[u8]]) -> Vec<u8> {
     let mut message = Vec::with_capacity(16 + fields.iter().map(|it| it.len()).sum::<usize>());
     message.extend([VERSION, kind]);
     message.extend(id.to_le_bytes());
-    fields.iter().for_each(|field| message.extend_from_slice(field));
+    for field in fields {
+        message.extend_from_slice(field);
+    }
     message.extend(crc::append(0, &message).to_le_bytes());
     message
 }
 
 /// Checks a message, and returns its type, its id and its fields.
-fn unseal(message: &[u8], bytes_max: usize) -> Result<(u8, u64, Fields<'_>)> {
-    check_size(message.len(), bytes_max)?;
-    let checked = message.split_last_chunk::<CRC_BYTES>();
-    let checked = checked.filter(|(body, crc)| crc::append(0, body).to_le_bytes() == **crc);
-    let mut fields = Fields(checked.ok_or_else(|| violation("a message has a wrong checksum"))?.0);
+fn unseal(message: &[u8], bytes_max: usize, stage: Stage) -> Result<(u8, u64, Fields<'_>)> {
+    check_size(message.len(), bytes_max).map_err(|error| stage.unreadable(error))?;
+    // The checksum comes first, so that damage is not taken for another version or type.
+    let mut fields = match message.split_last_chunk::<CRC_BYTES>() {
+        Some((body, crc)) if crc::append(0, body).to_le_bytes() == *crc => Fields(body),
+        _ => return Err(stage.unreadable(violation(WRONG_CHECKSUM))),
+    };
     match fields.array()? {
         [VERSION, kind] => Ok((kind, u64::from_le_bytes(fields.array()?), fields)),
         [found, _] => Err(ReplicationError::Version { found, supported: VERSION }.into()),
@@ -424,10 +459,10 @@ fn unseal(message: &[u8], bytes_max: usize) -> Result<(u8, u64, Fields<'_>)> {
 }
 
 pub(super) fn check_size(bytes: usize, bytes_max: usize) -> Result<()> {
-    match bytes <= bytes_max {
-        true => Ok(()),
-        false => Err(violation(format!("a message has {bytes} bytes; the limit is {bytes_max}"))),
+    if bytes > bytes_max {
+        return Err(violation(format!("a message has {bytes} bytes; the limit is {bytes_max}")));
     }
+    Ok(())
 }
 
 /// The fields of a message that have not been read yet.
@@ -451,18 +486,21 @@ impl<'a> Fields<'a> {
 
     fn position(&mut self) -> Result<Position> {
         let bytes = self.array()?;
-        Fields(&bytes).seq().map(|_| Position::from_bytes(bytes))
+        Fields(&bytes).seq()?;
+        Ok(Position::from_bytes(bytes))
     }
 
     /// The next field, unless the message ends here.
     fn more<T>(&mut self, read: impl FnOnce(&mut Self) -> Result<T>) -> Result<Option<T>> {
-        (!self.0.is_empty()).then(|| read(self)).transpose()
+        if self.0.is_empty() { Ok(None) } else { read(self).map(Some) }
     }
 
     /// A part of an update; `None` if it is unchanged.
     fn part(&mut self) -> Result<Option<Fields<'a>>> {
-        let length = u32::from_le_bytes(self.array()?).checked_sub(1);
-        length.map(|length| self.take(length as usize).map(Fields)).transpose()
+        match u32::from_le_bytes(self.array()?) {
+            0 => Ok(None),
+            number => Ok(Some(Fields(self.take(number as usize - 1)?))),
+        }
     }
 
     /// The rest of the message as a history, which may be empty.

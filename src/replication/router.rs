@@ -41,7 +41,8 @@ impl ShardRouter {
     ///
     /// [`Error::Option`] if `count` is 0.
     pub fn new(count: u16) -> Result<ShardRouter> {
-        between("shard_count", count.into(), 1..=u16::MAX.into()).map(|()| ShardRouter { count })
+        between("shard_count", count.into(), 1..=u16::MAX.into())?;
+        Ok(ShardRouter { count })
     }
 
     /// The number of shards.
@@ -76,12 +77,14 @@ impl ShardRouter {
         let text = format!("of-{:05}", self.count);
         let wanted: [u8; LABEL_BYTES] = std::array::from_fn(|at| text.as_bytes()[at]);
         if let Some(path) = first_shard(dir)
-            && let Some(found) = stored_count(&path)?.filter(|&found| found != self.count)
+            && let Some(found) = stored_count(&path)?
+            && found != self.count
         {
             return Err(ReplicationError::ShardCount { path, found, wanted: self.count }.into());
         }
         self.require_all(dir, wanted)?;
         self.require_all(&dir.join(EVENTS_DIR), wanted)?;
+        // Shard 0 is opened alone, so that an `open` that omits the label creates no others.
         let mut shards = vec![open(ShardId::SINGLE, wanted)?];
         if let Some(path) = first_shard(dir) {
             let found = Log::builder(&path).consumers().identity()?.label;
@@ -134,7 +137,7 @@ fn stored_count(dir: &Path) -> Result<Option<u16>> {
     let state = log.state()?;
     if state.label == NO_LABEL {
         let is_used = state.first_seq > 1 || log.position(Seq::FIRST)?.is_some();
-        return Ok(is_used.then_some(1));
+        return Ok(if is_used { Some(1) } else { None });
     }
     Ok(str::from_utf8(&state.label).ok().and_then(|it| it.strip_prefix("of-")?.parse().ok()))
 }

@@ -23,7 +23,9 @@ use crate::engine::for_readers::last_frames::KeepFrames;
 use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
 use crate::replication::confirm::Confirmations;
-use crate::replication::protocol::{EXTENDED_ID, News, Reply, Request, STREAM_ID, violation};
+use crate::replication::protocol::{
+    EXTENDED_ID, News, Reply, Request, STREAM_ID, Stage, violation,
+};
 use crate::seq::Seq;
 
 /// What a session does after a request.
@@ -116,9 +118,13 @@ impl Session {
         }
     }
 
+    pub(super) fn stage(&self) -> Stage {
+        if self.name.is_some() { Stage::Greeted } else { Stage::Greeting }
+    }
+
     /// Handles one message, and waits at most `wait_max` for a batch.
     pub(super) fn step(&mut self, message: &[u8], wait_max: Duration) -> Step {
-        let reply = match Request::decode(message) {
+        let reply = match Request::decode(message, self.stage()) {
             Ok((id, _)) if id <= self.last_id => return Step::Ignore,
             Ok((id, request)) => {
                 self.last_id = id;
@@ -130,7 +136,10 @@ impl Session {
                 Err(error)
             }
         };
-        reply.transpose().map_or(Step::Stream, |reply| self.step_for(reply))
+        match reply.transpose() {
+            Some(reply) => self.step_for(reply),
+            None => Step::Stream,
+        }
     }
 
     fn step_for(&mut self, reply: Result<Reply>) -> Step {
@@ -178,14 +187,16 @@ impl Session {
             (Request::Fetch { after, durable, wait, replica }, Some(name)) => {
                 let opened = self.open(&name, after, durable, replica.as_ref());
                 let opened = opened.and_then(|()| self.continue_after(&name, after, durable));
-                let can_stream = self.is_duplex && self.is_extended && self.last_id >= STREAM_ID;
-                self.stream.is_running = can_stream && opened.is_ok();
-                if self.stream.is_running {
+                // A stream begins only after the log has accepted the follower's position.
+                if let Err(error) = opened {
+                    return self.explain(error).map(Some);
+                }
+                if self.is_duplex && self.is_extended && self.last_id >= STREAM_ID {
+                    self.stream.is_running = true;
                     self.stream.frames = self.open.as_ref().and_then(|it| it.feed.keep_frames());
                     return Ok(None);
                 }
-                let fetched = opened.and_then(|()| self.next_update(wait.min(wait_max)));
-                fetched.or_else(|error| self.explain(error))
+                self.next_update(wait.min(wait_max)).or_else(|error| self.explain(error))
             }
             (Request::Probe { seq }, _) => self.consumers.position(seq).map(Reply::Probed),
             (Request::Close { durable }, Some(name)) => {
@@ -205,15 +216,17 @@ impl Session {
     ) -> Result<()> {
         let Some(after) = after else { return Ok(()) };
         self.acknowledge(name, durable, true)?;
-        match self.open.as_ref().ok_or(Error::Closed)?.feed.position().seq == after.seq {
-            true => Ok(()),
-            false => Err(violation("it asked for records out of order")),
+        let open = self.open.as_ref().ok_or(Error::Closed)?;
+        if open.feed.position().seq != after.seq {
+            return Err(violation("it asked for records out of order"));
         }
+        Ok(())
     }
 
     fn next_update(&mut self, wait: Duration) -> Result<Reply> {
         let (open, name) = self.open.as_mut().zip(self.name.as_ref()).ok_or(Error::Closed)?;
         let start = open.feed.position().seq.next();
+        // The moment is taken before the read, so that a cut during the read counts as later.
         let now = self.consumers.now()?;
         let update = open.feed.next(wait)?;
         open.valid_at = now;
@@ -222,6 +235,7 @@ impl Session {
         if open.sent_history.replace(history.revision()) != Some(history.revision()) {
             news.history = Some(history.clone());
         }
+        // The cursors are read after the retention point: invariant 4.
         let is_due = std::mem::take(&mut self.are_cursors_due) || open.sent_cursors.is_none();
         if self.is_extended && (is_due || update.point.is_some()) {
             let cursors = Some(self.consumers.cursors_for(name)?);
@@ -230,7 +244,7 @@ impl Session {
                 open.sent_cursors = cursors;
             }
         }
-        let news = self.is_extended.then_some(news);
+        let news = if self.is_extended { Some(news) } else { None };
         let is_streamed = self.stream.is_running;
         Ok(Reply::Update { start, update, news, is_streamed })
     }
@@ -255,7 +269,8 @@ impl Session {
     /// Stores the last acknowledgement in the cursor.
     pub(super) fn commit(&mut self) -> Result<()> {
         self.is_uncommitted = false;
-        self.open.as_mut().map_or(Ok(()), |open| open.feed.commit_as(open.acked, open.is_complete))
+        let Some(open) = &mut self.open else { return Ok(()) };
+        open.feed.commit_as(open.acked, open.is_complete)
     }
 
     /// Commits, and closes the feed.

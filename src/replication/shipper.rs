@@ -64,7 +64,8 @@ impl WalShipper {
     ///
     /// # Errors
     ///
-    /// [`ReplicationError::Connection`] if the follower disappears or is silent for the timeout.
+    /// [`ReplicationError::Connection`] if the follower disappears or is silent for the timeout,
+    /// or if a message is damaged after the greeting.
     /// [`ReplicationError::Protocol`], [`ReplicationError::Version`].
     /// [`ReplicationError::Refused`] for a new replica with the name of another
     /// consumer. [`Error::Closed`] once the log is closed and all its
@@ -74,6 +75,7 @@ impl WalShipper {
         may_block()?;
         let mut session = self.session();
         let served = serve::run(&mut session, &mut transport, self.timeout);
+        // The last acknowledgement is stored even after an error, which is then the one to report.
         let released = session.release();
         served.and(released)
     }
@@ -113,7 +115,8 @@ impl SimSession {
     ///
     /// [`Error::Io`].
     pub fn commit(&mut self) -> Result<()> {
-        self.0.iter_mut().for_each(|session| session.are_cursors_due = true);
-        self.0.as_mut().map_or(Ok(()), Session::commit)
+        let Some(session) = &mut self.0 else { return Ok(()) };
+        session.are_cursors_due = true;
+        session.commit()
     }
 }

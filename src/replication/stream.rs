@@ -68,8 +68,11 @@ pub struct StreamTransport {
 #[derive(Debug)]
 enum Command {
     Send(Vec<u8>),
-    /// Receives a message, and those that are sure to follow it.
-    Receive(usize),
+    /// Receives a message, and on a duplex stream also those that are sure to follow it.
+    Receive {
+        bytes_max: usize,
+        is_duplex: bool,
+    },
 }
 
 impl StreamTransport {
@@ -85,13 +88,12 @@ impl StreamTransport {
         let (results, written) = crossbeam_channel::unbounded();
         let reads = start_worker(stream, inbox.inlet(), results)?;
         let writes = reads.clone();
-        let half = None;
         Ok(StreamTransport {
             reads,
             writes,
             inbox,
             written,
-            half,
+            half: None,
             bytes_max: None,
             is_reading: false,
         })
@@ -121,9 +123,12 @@ impl StreamTransport {
     }
 
     fn start_reading(&mut self) {
-        if let Some(bytes_max) = self.bytes_max.filter(|_| !self.is_reading) {
+        if !self.is_reading
+            && let Some(bytes_max) = self.bytes_max
+        {
+            let is_duplex = self.half.is_some();
             // If the worker has ended, the inbox says so.
-            let _ordered = self.reads.send(Command::Receive(bytes_max));
+            let _ordered = self.reads.send(Command::Receive { bytes_max, is_duplex });
             self.is_reading = true;
         }
     }
@@ -146,16 +151,12 @@ impl Transport for StreamTransport {
         if self.is_reading && self.half.is_none() {
             return Err(violation("two messages were sent without receiving one in between"));
         }
-        self.writes.send(Command::Send(message)).map_err(|_| closed())?;
-        // The answer arrives while the caller works.
-        self.start_reading();
+        self.begin_send(message, timeout)?;
         let mut patience = Patience::new(timeout);
-        loop {
-            match self.written.recv_timeout(patience.next_wait()) {
-                Err(RecvTimeoutError::Timeout) => patience.spend()?,
-                written => return written.map_err(|_| closed())?,
-            }
+        while !self.wait_sent(patience.next_wait())? {
+            patience.spend()?;
         }
+        Ok(())
     }
 
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
@@ -163,13 +164,14 @@ impl Transport for StreamTransport {
         self.bytes_max = Some(bytes_max);
         self.start_reading();
         let message = self.inbox.take(timeout)?;
-        self.is_reading = is_followed(&message);
-        check_size(message.len(), bytes_max).map(|()| message)
+        self.is_reading = self.half.is_some() && is_followed(&message);
+        check_size(message.len(), bytes_max)?;
+        Ok(message)
     }
 
     fn duplex(&mut self) -> Option<&mut dyn Duplex> {
         self.inbox.require_own_process().ok()?;
-        self.half.is_some().then_some(self)
+        if self.half.is_some() { Some(self) } else { None }
     }
 }
 
@@ -181,6 +183,22 @@ impl Duplex for StreamTransport {
     fn send_buffered(&mut self, message: Vec<u8>) -> Result<()> {
         self.start_reading();
         write_frame(self.half.as_mut().expect("a duplex stream has two halves"), &message)
+    }
+
+    fn begin_send(&mut self, message: Vec<u8>, _: Duration) -> Result<()> {
+        self.writes.send(Command::Send(message)).map_err(|_| closed())?;
+        // The answer arrives while the caller works.
+        self.start_reading();
+        Ok(())
+    }
+
+    fn wait_sent(&mut self, wait: Duration) -> Result<bool> {
+        match self.written.recv_timeout(wait) {
+            Ok(Ok(())) => Ok(true),
+            Ok(Err(error)) => Err(error),
+            Err(RecvTimeoutError::Timeout) => Ok(false),
+            Err(RecvTimeoutError::Disconnected) => Err(closed()),
+        }
     }
 }
 
@@ -195,9 +213,14 @@ fn start_worker(
             let is_usable = match command {
                 Command::Send(message) => {
                     let result = write_frame(&mut stream, &message);
-                    result.is_ok() & written.send(result).is_ok()
+                    let is_written = result.is_ok();
+                    // The caller gets the error before the worker ends.
+                    let is_reported = written.send(result).is_ok();
+                    is_written && is_reported
                 }
-                Command::Receive(bytes_max) => read_frames(&mut stream, bytes_max, &inlet),
+                Command::Receive { bytes_max, is_duplex } => {
+                    read_frames(&mut stream, bytes_max, is_duplex, &inlet)
+                }
             };
             if !is_usable {
                 break;
@@ -210,11 +233,12 @@ fn start_worker(
 }
 
 /// Runs [`Command::Receive`]. Returns false once the connection has ended.
-fn read_frames(stream: &mut impl Read, bytes_max: usize, inlet: &Inlet) -> bool {
+fn read_frames(stream: &mut impl Read, bytes_max: usize, is_duplex: bool, inlet: &Inlet) -> bool {
     loop {
         let message = read_frame(stream, bytes_max);
         let is_read = message.is_ok();
-        let has_next = message.as_deref().is_ok_and(is_followed);
+        // The type may be damaged. A worker that also writes must stay free to send the refusal.
+        let has_next = is_duplex && message.as_deref().is_ok_and(is_followed);
         let is_delivered = inlet.deliver(message, Duration::MAX).is_ok();
         if !is_delivered || !has_next {
             return is_read && is_delivered;

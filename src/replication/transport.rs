@@ -70,10 +70,22 @@ pub trait Duplex {
     /// Sends a message on this thread, and so without a timeout. With it, the peer must have at
     /// most [`BUFFERED_BYTES`] left to read.
     fn send_buffered(&mut self, message: Vec<u8>) -> Result<()>;
+
+    /// Begins to send a message. Until [`wait_sent`](Self::wait_sent) returns true, the caller may
+    /// receive, but not send.
+    fn begin_send(&mut self, message: Vec<u8>, timeout: Duration) -> Result<()>;
+
+    /// Waits up to `wait` for that message to be sent, and returns whether it is.
+    fn wait_sent(&mut self, wait: Duration) -> Result<bool>;
 }
 
 /// Every pipe and socket accepts this many bytes, and their framing, while nobody reads them.
 const BUFFERED_BYTES: u64 = 3 << 10;
+
+/// Whether a message can be sent without blocking, if the peer may not have read `unread` bytes.
+pub(super) fn fits_buffer(unread: u64, message: &[u8]) -> bool {
+    unread + message.len() as u64 <= BUFFERED_BYTES
+}
 
 /// Sends a message on a duplex connection, of which the peer may not have read `unread` bytes.
 pub(super) fn send_after(
@@ -85,9 +97,7 @@ pub(super) fn send_after(
     // A write that cannot block needs no timeout. That saves waking the thread that writes, which
     // takes a third as long as the sync of a fast disk.
     match transport.duplex() {
-        Some(duplex) if unread + message.len() as u64 <= BUFFERED_BYTES => {
-            duplex.send_buffered(message)
-        }
+        Some(duplex) if fits_buffer(unread, &message) => duplex.send_buffered(message),
         _ => transport.send(message, timeout),
     }
 }
@@ -121,7 +131,8 @@ impl Transport for InProcessTransport {
     fn receive(&mut self, bytes_max: usize, timeout: Duration) -> Result<Vec<u8>> {
         self.incoming.require_own_process()?;
         let message = self.incoming.take(timeout)?;
-        check_size(message.len(), bytes_max).map(|()| message)
+        check_size(message.len(), bytes_max)?;
+        Ok(message)
     }
 
     fn duplex(&mut self) -> Option<&mut dyn Duplex> {
@@ -137,5 +148,14 @@ impl Duplex for InProcessTransport {
 
     fn send_buffered(&mut self, message: Vec<u8>) -> Result<()> {
         self.send(message, Duration::ZERO)
+    }
+
+    fn begin_send(&mut self, message: Vec<u8>, timeout: Duration) -> Result<()> {
+        // This waits only for the peer to take a message, which it does after each that it sends.
+        self.send(message, timeout)
+    }
+
+    fn wait_sent(&mut self, _: Duration) -> Result<bool> {
+        Ok(true)
     }
 }

@@ -1,5 +1,8 @@
 //! Log shipping on real files: every kind of log, bad peers, and the shard router.
 
+mod links;
+#[cfg(feature = "sim")]
+mod resources;
 mod streaming;
 
 use std::io::{self, Cursor};

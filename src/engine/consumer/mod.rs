@@ -41,4 +41,4 @@ pub(crate) mod hold;
 pub(crate) mod options;
 pub(crate) mod registry;
 pub(crate) mod unlimited;
-mod view;
+pub(crate) mod view;

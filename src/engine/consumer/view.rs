@@ -105,7 +105,7 @@ pub(super) fn kept_seq(cursor: &Cursor, state: &State) -> Seq {
 }
 
 /// The bytes of the log after record `seq`. Inside a segment, this assumes records of equal size.
-pub(super) fn bytes_after(seq: Seq, spans: &[Span]) -> u64 {
+pub(crate) fn bytes_after(seq: Seq, spans: &[Span]) -> u64 {
     let part = |span: &Span| {
         let records = span.last_seq.next().get().saturating_sub(span.first_seq.get());
         let after = span.last_seq.get().saturating_sub(seq.get()).min(records);

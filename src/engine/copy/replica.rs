@@ -21,6 +21,7 @@
 
 #[cfg(unix)]
 mod access;
+mod following;
 mod role;
 mod writer;
 

@@ -1,14 +1,27 @@
 //! [`Link`]: the follower's end of a connection. It matches replies with requests.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::engine::read::position::Position;
 use crate::error::{ReplicationError, Result};
+use crate::replication::follower::phase::Next;
 use crate::replication::patience::{Patience, ended};
 use crate::replication::protocol::{
-    EXTENDED_ID, REPLY_BYTES_MAX, Reply, Request, STREAM_ID, WAIT_MAX, violation,
+    EXTENDED_ID, REPLY_BYTES_MAX, Reply, Request, STREAM_ID, Stage, WAIT_MAX, WRONG_CHECKSUM,
+    violation,
 };
 use crate::replication::transport::{Transport, send_after};
+use crate::sync::park_timeout;
+
+/// What the leader sends next.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Nothing,
+    Reply,
+    Stream,
+    /// The updates that are on their way, and then the reply to the request that ends the stream.
+    EndOfStream,
+}
 
 pub(super) struct Link<'a> {
     transport: &'a mut dyn Transport,
@@ -16,10 +29,8 @@ pub(super) struct Link<'a> {
     /// The id of the last request, and of the last one that the leader is known to have read.
     id: u64,
     read_id: u64,
-    /// Whether a request has yet to be answered.
-    pub(super) is_waiting: bool,
-    /// Whether the last reply was a streamed update.
-    pub(super) is_streaming: bool,
+    stage: Stage,
+    expected: Expected,
     streamed_bytes: u64,
     /// The messages that had arrived with the first update of the group, and are still unread.
     left_in_group: usize,
@@ -32,8 +43,8 @@ impl<'a> Link<'a> {
             timeout,
             id: EXTENDED_ID - 1,
             read_id: 0,
-            is_waiting: false,
-            is_streaming: false,
+            stage: Stage::Greeting,
+            expected: Expected::Nothing,
             streamed_bytes: 0,
             left_in_group: 0,
         }
@@ -48,7 +59,10 @@ impl<'a> Link<'a> {
 
     pub(super) fn send(&mut self, request: &Request) -> Result<()> {
         self.id += 1;
-        self.is_waiting = true;
+        self.expected = match self.expected {
+            Expected::Nothing | Expected::Reply => Expected::Reply,
+            Expected::Stream | Expected::EndOfStream => Expected::EndOfStream,
+        };
         self.transport.send(request.encode(self.id), self.timeout)
     }
 
@@ -57,30 +71,36 @@ impl<'a> Link<'a> {
         let timeout = self.timeout.saturating_add(WAIT_MAX);
         let mut patience = Patience::new(timeout);
         loop {
-            let message = self.transport.receive(REPLY_BYTES_MAX, patience.left)?;
+            let message = self.transport.receive(REPLY_BYTES_MAX, patience.left);
+            let message = message.map_err(|error| self.stage.unreadable(error))?;
             let bytes = message.len() as u64;
-            match Reply::decode(message)? {
+            match Reply::decode(message, self.stage)? {
                 // A refusal ends the session, and has a guessed id if the request was unreadable.
                 (_, Reply::Refused { is_retryable: true, text }) => {
                     return Err(ended(format!("the leader is not ready: {text}")));
                 }
                 (_, Reply::Refused { text: reason, .. }) => {
+                    // Up to 0.1.2, a leader calls a damaged request final. Only its text shows it.
+                    if self.stage == Stage::Greeted && reason.contains(WRONG_CHECKSUM) {
+                        return Err(ended("a message was damaged on its way to the leader"));
+                    }
                     return Err(ReplicationError::Refused { reason }.into());
                 }
                 // These were on their way when the follower ended the stream.
-                (_, Reply::Update { update, .. }) if self.is_streaming && self.is_waiting => {
+                (_, Reply::Update { update, .. }) if self.expected == Expected::EndOfStream => {
                     match update.batches {
                         Some(_) => patience = Patience::new(timeout),
                         None => patience.spend()?,
                     }
                 }
                 (id, reply @ Reply::Update { is_streamed: true, .. }) => {
-                    return self.count_streamed(id, bytes).map(|()| reply);
+                    self.count_streamed(id, bytes)?;
+                    return Ok(reply);
                 }
                 (id, _) if id != self.id => patience.spend()?,
                 (_, reply) => {
-                    self.is_waiting = false;
-                    self.is_streaming = false;
+                    self.stage = Stage::Greeted;
+                    self.expected = Expected::Nothing;
                     self.left_in_group = 0;
                     return Ok(reply);
                 }
@@ -90,29 +110,75 @@ impl<'a> Link<'a> {
 
     fn count_streamed(&mut self, id: u64, bytes: u64) -> Result<()> {
         let is_offered = (STREAM_ID..=self.id).contains(&id);
-        let duplex = self.transport.duplex().filter(|_| is_offered);
-        let duplex = duplex.ok_or_else(|| violation("it began a stream that nobody asked for"))?;
+        let duplex = match self.transport.duplex() {
+            Some(duplex) if is_offered => duplex,
+            _ => return Err(violation("it began a stream that nobody asked for")),
+        };
         // Later arrivals form the next group, so that a busy leader cannot put off the sync.
-        self.left_in_group = self.left_in_group.checked_sub(1).unwrap_or_else(|| duplex.arrived());
+        if self.left_in_group == 0 {
+            self.left_in_group = duplex.arrived();
+        } else {
+            self.left_in_group -= 1;
+        }
         self.read_id = id;
-        self.is_waiting = false;
-        self.is_streaming = true;
+        self.expected = Expected::Stream;
         self.streamed_bytes += bytes;
         Ok(())
     }
 
     pub(super) fn call(&mut self, request: &Request) -> Result<Reply> {
-        self.send(request).and_then(|()| self.receive())
+        self.send(request)?;
+        self.receive()
     }
 
-    /// Whether the next update can share the sync of the last one.
-    pub(super) fn has_more_in_group(&self) -> bool {
-        self.left_in_group > 0
+    /// Whether a request has yet to be answered.
+    pub(super) fn is_waiting(&self) -> bool {
+        matches!(self.expected, Expected::Reply | Expected::EndOfStream)
+    }
+
+    /// How the follower gets the update after the one that it has just received.
+    pub(super) fn next(&self) -> Next {
+        match self.expected {
+            Expected::Stream if self.left_in_group > 0 => Next::Arrived,
+            Expected::Stream => Next::Streamed,
+            _ => Next::OnRequest,
+        }
+    }
+
+    /// Waits for the next message of a stream, and returns true if none has come by `deadline`.
+    /// Without a stream, it returns false at once.
+    pub(super) fn is_silent_until(&mut self, deadline: Instant) -> bool {
+        if self.expected != Expected::Stream {
+            return false;
+        }
+        while self.transport.duplex().is_some_and(|duplex| duplex.arrived() == 0) {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return true;
+            }
+            park_timeout(left);
+        }
+        false
+    }
+
+    /// Lets the leader send more, although some updates are not durable yet.
+    pub(super) fn make_room(&mut self, durable: Position, is_complete: bool) -> Result<()> {
+        // Each acknowledgement must cover more bytes than the last. One is held back, so that the
+        // follower can confirm these updates even if no other arrives.
+        self.acknowledge_bytes(self.streamed_bytes - 1, durable, is_complete)
     }
 
     /// Acknowledges all streamed updates so far.
     pub(super) fn acknowledge(&mut self, durable: Position, is_complete: bool) -> Result<()> {
-        let bytes = self.streamed_bytes;
+        self.acknowledge_bytes(self.streamed_bytes, durable, is_complete)
+    }
+
+    fn acknowledge_bytes(
+        &mut self,
+        bytes: u64,
+        durable: Position,
+        is_complete: bool,
+    ) -> Result<()> {
         let request = Request::Acknowledge { durable, is_complete, bytes, is_last: false };
         let request = request.encode(self.id + 1);
         let unread = (self.id - self.read_id) * request.len() as u64;
@@ -123,9 +189,10 @@ impl<'a> Link<'a> {
     /// Ends the session with a last acknowledgement.
     pub(super) fn close(&mut self, durable: Position, is_complete: bool) -> Result<Reply> {
         let bytes = self.streamed_bytes;
-        self.call(&match self.is_streaming {
-            true => Request::Acknowledge { durable, is_complete, bytes, is_last: true },
-            false => Request::Close { durable },
-        })
+        if self.expected == Expected::Stream {
+            self.call(&Request::Acknowledge { durable, is_complete, bytes, is_last: true })
+        } else {
+            self.call(&Request::Close { durable })
+        }
     }
 }

@@ -12,10 +12,12 @@ use crate::engine::consumer::handover::Cursors;
 use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::RetentionPoint;
 use crate::error::{Error, Result};
+use crate::replication::follower::cursors::CursorFilter;
 use crate::seq::Seq;
 
 #[derive(Debug, Default)]
 pub(super) struct Retention {
+    filter: CursorFilter,
     /// The thread, and the point that waits for it.
     running: Option<(JoinHandle<Result<()>>, Option<RetentionPoint>)>,
     /// The newest of each that has arrived since the thread started.
@@ -38,9 +40,12 @@ impl Retention {
         if self.running.as_ref().is_some_and(|(thread, _)| thread.is_finished()) {
             self.join(replica)?;
         }
-        self.cursors = cursors.or(self.cursors.take());
+        if let Some(selected) = self.filter.select(replica, cursors, point) {
+            self.cursors = Some(selected);
+        }
         // A full disk ends the session, and the first update of the next one has the point again.
-        let may_defer = std::mem::replace(&mut self.has_begun, true) && replica.is_complete();
+        let may_defer = self.has_begun && replica.is_complete();
+        self.has_begun = true;
         if self.running.is_some() {
             self.point = point.cloned().or(self.point.take());
             return Ok(None);
@@ -52,26 +57,42 @@ impl Retention {
         }
         // On a full disk, only a retention point frees space, so it must not wait for anything that
         // needs space: the batches, the name, or the cursor of a new consumer.
-        let early = point.filter(|it| it.valid_from <= last && replica.is_complete());
-        self.point = early.cloned().or(self.point.take());
-        self.finish(replica).map(|()| point)
+        if replica.is_complete() && point.is_some_and(|point| point.valid_from <= last) {
+            self.point = point.cloned();
+        }
+        self.store_now(replica)?;
+        Ok(point)
     }
 
     /// Starts to store the cursors, if there are any and a thread can do it.
     fn start(&self, replica: &Replica) -> Option<JoinHandle<Result<()>>> {
         let cursors = self.cursors.clone()?;
-        let consumers = Some(replica.consumers()).filter(|it| !it.is_simulated())?;
+        let consumers = replica.consumers();
+        if consumers.is_simulated() {
+            return None;
+        }
         let thread = thread::Builder::new().name("ringwal-cursors".to_owned());
         thread.spawn(move || consumers.store_leader_cursors(&cursors)).ok()
     }
 
     /// Stores and applies everything that has arrived.
     pub(super) fn finish(&mut self, replica: &mut Replica) -> Result<()> {
+        if let Some(newest) = self.filter.rest() {
+            self.cursors = Some(newest);
+        }
+        self.store_now(replica)
+    }
+
+    fn store_now(&mut self, replica: &mut Replica) -> Result<()> {
+        // After a failure the point is dropped, so that no later call applies it without cursors.
         let joined = self.join(replica);
         let cursors = self.cursors.take();
         let point = self.point.take();
         joined?;
-        let stored = cursors.map_or(Ok(()), |it| replica.consumers().store_leader_cursors(&it));
+        let stored = match cursors {
+            Some(cursors) => replica.consumers().store_leader_cursors(&cursors),
+            None => Ok(()),
+        };
         apply(replica, stored, point)
     }
 

@@ -30,7 +30,9 @@ impl Session {
         let in_flight = self.bytes_in_flight();
         // The last acknowledgements must arrive first. They confirm the last records of a log that
         // was closed, and move the cursor that proves a cut (invariant 2).
-        if let Some(error) = self.stream.failure.take_if(|_| in_flight == 0) {
+        if in_flight == 0
+            && let Some(error) = self.stream.failure.take()
+        {
             let reply = self.explain(error);
             return Some(self.step_for(reply));
         }
@@ -44,8 +46,13 @@ impl Session {
         if !feed.wait(deadline.min(idle_at), has_request) && Instant::now() < idle_at {
             return None;
         }
-        let update = self.next_update(Duration::ZERO);
-        let update = update.map_err(|error| self.stream.failure = Some(error)).ok()?;
+        let update = match self.next_update(Duration::ZERO) {
+            Ok(update) => update,
+            Err(error) => {
+                self.stream.failure = Some(error);
+                return None;
+            }
+        };
         let step = self.step_for(Ok(update));
         if let Step::Reply { bytes, .. } = &step {
             self.stream.sent_bytes += bytes.len() as u64;

@@ -6,12 +6,16 @@ use crate::error::Result;
 use crate::replication::patience::Patience;
 use crate::replication::protocol::{REQUEST_BYTES_MAX, WAIT_AFTER_BATCHES, WAIT_MAX};
 use crate::replication::session::{Session, Step};
-use crate::replication::transport::{Transport, send_after};
+use crate::replication::transport::{Duplex, Transport, fits_buffer};
 
 /// While batches flow, the cursor is synced at least this often.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// The other consumers' cursors are sent at most this often, unless a retention point needs them.
 const CURSORS_INTERVAL: Duration = Duration::from_millis(500);
+/// While a slow link takes an update, acknowledgements are read this often.
+const SENDING_INTERVAL: Duration = Duration::from_millis(50);
+/// A reply of this size may take a slow link seconds.
+const LARGE_REPLY_BYTES: usize = 1 << 20;
 
 struct Server<'a> {
     session: &'a mut Session,
@@ -33,14 +37,19 @@ pub(super) fn run(
     let mut server = Server { session, transport, timeout, commit_at, cursors_at };
     let mut patience = Patience::new(timeout);
     loop {
-        let step = match server.session.is_streaming() {
-            true => server.stream()?,
-            false => server.answer(&patience)?,
+        let step = if server.session.is_streaming() {
+            server.stream()?
+        } else {
+            server.answer(&patience)?
         };
         match step {
             Step::Ignore => patience.spend()?,
             Step::Stream => {}
             Step::Reply { bytes, is_idle } => {
+                // A wait in another process sees only the cursor, which must not be that late.
+                if bytes.len() >= LARGE_REPLY_BYTES {
+                    server.run_timers(false)?;
+                }
                 server.transport.send(bytes, timeout)?;
                 server.run_timers(is_idle)?;
                 patience = Patience::new(timeout);
@@ -55,7 +64,8 @@ pub(super) fn run(
 
 impl Server<'_> {
     fn answer(&mut self, patience: &Patience) -> Result<Step> {
-        let request = self.transport.receive(REQUEST_BYTES_MAX, patience.left)?;
+        let request = self.transport.receive(REQUEST_BYTES_MAX, patience.left);
+        let request = request.map_err(|error| self.session.stage().unreadable(error))?;
         Ok(self.session.step(&request, WAIT_MAX))
     }
 
@@ -65,6 +75,7 @@ impl Server<'_> {
         let mut idle_at = Instant::now();
         loop {
             let duplex = &*self.transport.duplex().expect("only a duplex transport streams");
+            // Acknowledgements go before updates, because writers are waiting for them.
             if duplex.arrived() > 0 {
                 match self.answer(&patience)? {
                     Step::Ignore => patience.spend()?,
@@ -80,9 +91,11 @@ impl Server<'_> {
             let in_flight = self.session.bytes_in_flight();
             let is_idle = match self.session.push(idle_at, deadline, &|| duplex.arrived() > 0) {
                 Some(Step::Reply { bytes, is_idle }) if self.session.is_streaming() => {
-                    // The link's buffers are full, so this takes as long as the follower waits.
-                    let timeout = self.timeout.saturating_add(WAIT_MAX);
-                    send_after(self.transport, in_flight, bytes, timeout)?;
+                    if fits_buffer(in_flight, &bytes) {
+                        self.duplex().send_buffered(bytes)?;
+                    } else if let Some(end) = self.send_and_listen(bytes, &mut patience)? {
+                        return Ok(end);
+                    }
                     idle_at = Instant::now() + if is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES };
                     is_idle
                 }
@@ -98,7 +111,38 @@ impl Server<'_> {
         }
     }
 
-    /// Called after an update is sent, so that the cursor's sync overlaps the follower's.
+    fn duplex(&mut self) -> &mut dyn Duplex {
+        self.transport.duplex().expect("only a duplex transport streams")
+    }
+
+    /// Sends an update, and takes the acknowledgements of earlier ones meanwhile. Returns the step
+    /// that ends the stream, if one of those messages does.
+    fn send_and_listen(
+        &mut self,
+        update: Vec<u8>,
+        patience: &mut Patience,
+    ) -> Result<Option<Step>> {
+        // The link's buffers may be full, and then this takes as long as the follower waits.
+        let timeout = self.timeout.saturating_add(WAIT_MAX);
+        let mut sending = Patience::new(timeout);
+        let mut end = None;
+        self.duplex().begin_send(update, timeout)?;
+        // Even the last reply must wait, because it cannot overtake a part of this update.
+        while !self.duplex().wait_sent(sending.next_wait().min(SENDING_INTERVAL))? {
+            sending.spend()?;
+            while end.is_none() && self.duplex().arrived() > 0 {
+                match self.answer(patience)? {
+                    Step::Ignore => patience.spend()?,
+                    Step::Stream => *patience = Patience::new(self.timeout),
+                    step => end = Some(step),
+                }
+            }
+            self.run_timers(false)?;
+        }
+        Ok(end)
+    }
+
+    /// Best called after an update is sent, so that the cursor's sync overlaps the follower's.
     fn run_timers(&mut self, is_idle: bool) -> Result<()> {
         let now = Instant::now();
         if now >= self.cursors_at {
@@ -109,9 +153,10 @@ impl Server<'_> {
             self.session.commit()?;
             // A shipper in another process cannot know whether anybody waits for the cursor. So it
             // commits as often as it can without taking more than a tenth of the disk's time.
-            let pause = match self.session.needs_prompt_commits() {
-                true => COMMIT_INTERVAL.min(9 * now.elapsed()),
-                false => COMMIT_INTERVAL,
+            let pause = if self.session.needs_prompt_commits() {
+                COMMIT_INTERVAL.min(9 * now.elapsed())
+            } else {
+                COMMIT_INTERVAL
             };
             self.commit_at = Instant::now() + pause;
         }

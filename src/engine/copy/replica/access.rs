@@ -53,6 +53,10 @@ fn change(
     let opened = crate::open_file(options.read(true).custom_flags(libc::O_DIRECTORY | flags), dir);
     match opened.and_then(|file| apply(&file, file.metadata()?).map(|()| file)) {
         Ok(file) => file.sync_all().map_err(|error| Error::io("sync directory", dir, error)),
-        Err(_skipped) => Ok(()),
+        Err(error) => {
+            // A shortage passes, and must not leave a private log open to everybody.
+            let error = Error::io("open", dir, error);
+            if error.lacks_descriptors() { Err(error) } else { Ok(()) }
+        }
     }
 }

@@ -1,0 +1,39 @@
+//! What a follower that runs for a long time needs from its [`Replica`], besides the writes.
+
+use super::Replica;
+use crate::engine::read::tail::Span;
+use crate::error::Result;
+
+impl Replica {
+    /// False on a simulated disk, where nothing may depend on the time.
+    pub(crate) fn has_clock(&self) -> bool {
+        self.is_on_disk
+    }
+
+    /// The segments, oldest first.
+    pub(crate) fn segments(&self) -> &[Span] {
+        match &self.open {
+            Some(open) => &open.writer.segments,
+            None => &[],
+        }
+    }
+
+    /// If a change has failed for lack of descriptors, opens the replica again without releasing
+    /// its lock. Unsynced batches may be gone, so the caller must continue from the new position.
+    pub(crate) fn reopen_after_shortage(&mut self) -> Result<()> {
+        self.require_own_process()?;
+        if !self.failure.as_ref().is_some_and(|failure| failure.lacks_descriptors()) {
+            return Ok(());
+        }
+        self.guarded(|replica| {
+            // The shortage may have stopped its creation, which then starts over.
+            if replica.open.is_some() || replica.exists()? {
+                replica.lock()?;
+                replica.load(replica.options.skip)?;
+            }
+            Ok(())
+        })?;
+        self.failure = None;
+        Ok(())
+    }
+}
