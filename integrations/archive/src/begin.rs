@@ -31,7 +31,6 @@ use ringwal::{ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 use crate::entry::{self, Begun, Header, Reason};
 use crate::error::{Error, Result};
 use crate::store::{Archive, LOG};
-use crate::turn::is_related;
 
 /// The most attempts to write a begin entry while another archiver keeps writing.
 pub(crate) const ATTEMPTS_MAX: usize = 200;
@@ -99,6 +98,13 @@ pub(crate) fn is_same_log(
     has_same_id
         || newest_shared(own, archived).is_some()
             && refusal_of_handover(own, archived, last_seq).is_none()
+}
+
+/// Whether `log` and the log with `id` and the history `theirs` descend from one origin. A restore
+/// has a new id and keeps its origin, and a replica keeps the id with which it began.
+pub(crate) fn is_related(log: &Consumers, id: [u8; 16], theirs: &History) -> Result<bool> {
+    let mut own = log.history()?.origin().into_iter().chain([log.identity()?.id]);
+    Ok(own.any(|own| own == id || Some(own) == theirs.origin()))
 }
 
 /// Whether the timeline of `head` can become whole. Without a retention point, it must have all of

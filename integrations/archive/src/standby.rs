@@ -6,11 +6,11 @@ use ringwal::replication::{Batches, Comparison, Epoch, EpochReason, Replica};
 use ringwal::{Position, ReplicationError, Seq};
 use tokio::time::Instant;
 
+use crate::begin::is_related;
 use crate::entry::{self, Header};
 use crate::error::{Error, Result, require_process};
 use crate::history::History;
 use crate::store::Archive;
-use crate::turn::is_related;
 
 /// A standby that finds no next entry lists the archive this often, to notice a missing entry.
 const LIST_EVERY: Duration = Duration::from_mins(1);

@@ -6,13 +6,13 @@ use std::time::Duration;
 use ringwal::replication::{Comparison, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
-use crate::begin::{is_same_log, refusal_of_handover};
+use crate::begin::{is_related, is_same_log, refusal_of_handover};
 use crate::clock::skew;
 use crate::download::Dated;
 use crate::entry::{Begun, Header, Reason};
 use crate::error::{Error, Result};
 use crate::store::Archive;
-use crate::turn::{is_bystander, is_related};
+use crate::turn::is_bystander;
 
 /// The state of an archive; see [`Archive::status`].
 #[derive(Clone, Debug)]

@@ -7,10 +7,10 @@
 //! 3. A waiting archiver has no consumer. The leader's holds the records, and a promotion hands it
 //!    over.
 
-use ringwal::replication::{EpochReason, History};
+use ringwal::replication::EpochReason;
 use ringwal::{ConsumerError, Consumers};
 
-use crate::begin::Source;
+use crate::begin::{Source, is_related};
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::store::Archive;
@@ -30,13 +30,6 @@ pub(crate) enum Next {
     Start,
     /// It starts again when its log is promoted. The archive ends with this entry.
     Wait(Box<Header>),
-}
-
-/// Whether `log` and the log with `id` and the history `theirs` descend from one origin. A restore
-/// has a new id and keeps its origin, and a replica keeps the id with which it began.
-pub(crate) fn is_related(log: &Consumers, id: [u8; 16], theirs: &History) -> Result<bool> {
-    let mut own = log.history()?.origin().into_iter().chain([log.identity()?.id]);
-    Ok(own.any(|own| own == id || Some(own) == theirs.origin()))
 }
 
 /// Whether `log` is a replica whose consumer `name` does not serve an archive. `is_by_leader` says
