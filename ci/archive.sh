@@ -2,6 +2,7 @@
 # The lints and tests of the archive, with a real S3 server. One test kills a writer and an archiver
 # ten times and then restores the log; `ci/archive.sh 200` kills them 200 times.
 # With --seaweedfs or --azurite, only the tests of the command run, against that server.
+# The tests of the README's procedures use the `ringwal` command that ci/test.sh has built.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 server=

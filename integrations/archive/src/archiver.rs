@@ -32,7 +32,7 @@ const LAG_BYTES_DEFAULT: u64 = 16 << 30;
 const INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// The thread reads the log and checks for a stop at least this often.
 const POLL: Duration = Duration::from_millis(100);
-/// How often a waiting archiver lists the directory of its replica.
+/// How often a waiting archiver checks whether its replica was promoted.
 const ROLE_POLL: Duration = Duration::from_millis(500);
 /// The pauses between attempts double from the first value to the second.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
@@ -212,13 +212,9 @@ impl ArchiverBuilder {
         let no_thread = |error| ringwal::Error::io("start a thread", "ringwal-archive", error);
         let shared = Arc::new(Shared::new(self.source.consumers.clone()));
         let ended = Ended(Arc::clone(&shared));
-        let run = move || {
-            let mut runtime = tokio::runtime::Builder::new_multi_thread();
-            // Packing may occupy one worker, while the other drives the connections of uploads.
-            match runtime.worker_threads(2).max_blocking_threads(4).enable_all().build() {
-                Ok(runtime) => runtime.block_on(self.run(&ended.0)),
-                Err(error) => ended.0.end(no_thread(error).into()),
-            }
+        let run = move || match crate::runtime::start() {
+            Ok(runtime) => runtime.block_on(self.run(&ended.0)),
+            Err(error) => ended.0.end(no_thread(error).into()),
         };
         let thread = std::thread::Builder::new().name("ringwal-archive".to_owned()).spawn(run);
         let thread = Some(thread.map_err(no_thread)?);
@@ -294,7 +290,9 @@ impl ArchiverBuilder {
             let mut writer = self.start_writer().await?;
             writer.notices.extend(self.risks()?);
             if !std::mem::replace(is_watching, true) {
-                watch_other_files(self.archive.clone(), self.source.consumers.clone());
+                let progress = shared.progress.subscribe();
+                let entries = move || progress.borrow().status.entries;
+                watch_other_files(self.archive.clone(), self.source.consumers.clone(), entries);
             }
             // `Uploads` repeats requests itself, so that the status shows each failure.
             writer.archive = writer.archive.retry_for(Duration::ZERO);

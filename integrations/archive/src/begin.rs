@@ -28,6 +28,7 @@ use bytes::Bytes;
 use ringwal::replication::{Comparison, EpochReason, Feed, History, RetentionPoint};
 use ringwal::{ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 
+use crate::download::DOWNLOADS_MAX;
 use crate::entry::{self, Begun, Header, Reason};
 use crate::error::{Error, Result};
 use crate::store::{Archive, LOG};
@@ -355,11 +356,13 @@ impl Archive {
     /// What the newest begin entry of an archiver says, as of `entry`.
     pub(crate) async fn begun(&self, entry: &Header) -> Result<Begun> {
         let mut number = entry.newest_begin();
+        let mut downloads = 1;
         while let Some(bytes) = self.download(number).await? {
             match entry::decode_begin(number, &bytes) {
                 // A fence is written without the log.
                 Ok((fence, _)) if fence.is_fence() => number = fence.previous_begin,
                 Ok((_, begun)) => return Ok(begun),
+                Err(Error::Damaged { .. }) if downloads < DOWNLOADS_MAX => downloads += 1,
                 Err(Error::Damaged { .. }) => break,
                 Err(error) => return Err(error),
             }

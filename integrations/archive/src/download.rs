@@ -30,6 +30,9 @@ const PACK_AHEAD_BYTES: u64 = 24 << 20;
 const SPARE_BYTES: u64 = 4 * entry::ENTRY_BYTES as u64;
 const OBJECT_BYTES_MAX: u64 = (HEADER_BYTES_MAX + BODY_BYTES_MAX) as u64;
 
+/// Bytes can be damaged on their way, so an object counts as damaged only after this many downloads.
+pub(crate) const DOWNLOADS_MAX: u32 = 2;
+
 /// A header, and when the store received its entry, by the store's own clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Dated {
@@ -116,16 +119,19 @@ impl Archive {
     ) -> Result<T> {
         let mut damage = None;
         for folder in folders {
-            let Some(mut part) = self.get_in(folder, number, bytes.min(START_BYTES)).await? else {
-                continue;
-            };
-            if part.size() <= OBJECT_BYTES_MAX {
-                let Some(filled) = self.fill(part, bytes).await? else { continue };
-                part = filled;
-            }
-            match check(part) {
-                Err(error @ Error::Damaged { .. }) => damage = damage.or(Some(error)),
-                checked => return checked,
+            for _ in 0..DOWNLOADS_MAX {
+                let Some(mut part) = self.get_in(folder, number, bytes.min(START_BYTES)).await?
+                else {
+                    break;
+                };
+                if part.size() <= OBJECT_BYTES_MAX {
+                    let Some(filled) = self.fill(part, bytes).await? else { break };
+                    part = filled;
+                }
+                match check(part) {
+                    Err(error @ Error::Damaged { .. }) => damage = damage.or(Some(error)),
+                    checked => return checked,
+                }
             }
         }
         Err(damage.unwrap_or(missing(number)))

@@ -3,13 +3,16 @@
 use std::fmt;
 use std::io::ErrorKind;
 
-use ringwal::Seq;
+use ringwal::{ReplicationError, Seq};
 
 use crate::cause::{RAISE_FILES, classify, without_secrets};
 use crate::pack;
 
 const RAISE_MEMORY: &str =
     "raise the process's limit to 256 MiB plus three times the largest record";
+const RAISE_THREADS: &str = "raise the limit on processes and threads, as with `ulimit -u`";
+/// A rewind would download less, but a replica refuses one to before its checkpoint or snapshot.
+const NEW_REPLICA: &str = "move the replica aside, and follow the archive into an empty directory";
 
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -73,7 +76,7 @@ impl Error {
 
     /// Whether the request itself was invalid. Nothing was changed.
     pub fn is_request(&self) -> bool {
-        use ringwal::{ConsumerError, Error as Log, ReplicationError};
+        use ringwal::{ConsumerError, Error as Log};
         matches!(
             self,
             Error::Unconditional
@@ -95,7 +98,7 @@ impl Error {
     }
 
     /// Whether the cause can go away while an archiver runs: any failure of the store, or a
-    /// shortage of memory, disk space or descriptors.
+    /// shortage of memory, disk space, descriptors or threads.
     pub(crate) fn may_pass(&self) -> bool {
         match self {
             Error::Store { .. } | Error::Memory { .. } => true,
@@ -156,8 +159,9 @@ impl fmt::Display for Error {
                 f,
                 "the archive ends at record {seq}, and the log lacks its records after {}; \
                  start once with --take-over to continue from the log on a new timeline, or move \
-                 the log aside, as it may have newer records, and restore it from the archive",
-                last_common.map_or("an unknown point".into(), |it| format!("record {it}"))
+                 the log aside, as it may have newer records, restore it from the archive, and \
+                 take over with the restored log",
+                record_or_unknown(*last_common)
             ),
             Error::NotArchived { seq } => write!(
                 f,
@@ -180,19 +184,55 @@ impl fmt::Display for Error {
     }
 }
 
-/// The next step if the log has run out of memory or descriptors.
+/// The next step if the log has run out of memory, descriptors or threads.
 fn advice_for_shortage(error: &ringwal::Error) -> Option<&'static str> {
-    let ringwal::Error::Io { source, .. } = error else { return None };
+    let ringwal::Error::Io { source, .. } = error.root_cause() else { return None };
     match source.raw_os_error() {
         // `ErrorKind` has no names for ENFILE and EMFILE.
         Some(23 | 24) if cfg!(unix) => Some(RAISE_FILES),
-        _ => (source.kind() == ErrorKind::OutOfMemory).then_some(RAISE_MEMORY),
+        _ if source.kind() == ErrorKind::OutOfMemory => Some(RAISE_MEMORY),
+        // A thread that cannot start fails with EAGAIN.
+        _ if source.kind() == ErrorKind::WouldBlock => Some(RAISE_THREADS),
+        _ => None,
     }
 }
 
 fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Result {
-    write!(f, "{error}")?;
-    advice_for_shortage(error).map_or(Ok(()), |advice| write!(f, "; {advice}"))
+    use ReplicationError::{Diverged, Gap, Superseded};
+    // The log's own texts for a replica assume a leader and a consumer, and an archive has neither.
+    match error {
+        ringwal::Error::Replication(Diverged { seq, last_common }) => write!(
+            f,
+            "the replica has diverged from the archive: it ends at record {seq}, and the newest \
+             timeline lacks its records after {}; {NEW_REPLICA}; or, to continue from the \
+             replica's records, stop the leader, promote the replica, and archive it once with \
+             --take-over",
+            record_or_unknown(*last_common)
+        ),
+        ringwal::Error::Replication(Superseded { last_common }) => write!(
+            f,
+            "the archive's leader is superseded: the replica knows of a promotion that the archive \
+             lacks, and they agree up to {}; run the archiver on the new leader, and follow again; \
+             or, to go back to the old leader, {NEW_REPLICA}",
+            record_or_unknown(*last_common)
+        ),
+        ringwal::Error::Replication(Gap { next_seq, first_seq }) => write!(
+            f,
+            "the replica needs record {next_seq} and the one before it, but after a gap or a prune \
+             the archive continues at record {first_seq}; {NEW_REPLICA}"
+        ),
+        _ => match advice_for_shortage(error) {
+            Some(advice) => write!(f, "{error}; {advice}"),
+            None => write!(f, "{error}"),
+        },
+    }
+}
+
+fn record_or_unknown(seq: Option<Seq>) -> String {
+    match seq {
+        Some(seq) => format!("record {seq}"),
+        None => "an unknown point".to_owned(),
+    }
 }
 
 fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt::Result {
@@ -200,11 +240,13 @@ fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt
     let before = entry.saturating_sub(1);
     write!(f, "entry {entry} (object log/{entry:020}, or once packed ")?;
     write!(f, "pack/{pack:020} or in large/) {problem}; ")?;
-    f.write_str("put the object back from a copy, or ")?;
+    f.write_str("put the object back from a copy, or archive the log to a new prefix")?;
+    // Most restores need only some entries, and would lose records with this option.
     if before > 0 {
-        write!(f, "restore the records before it with --last-entry {before}, and ")?;
+        write!(f, "; if a restore fails on this entry, --last-entry {before} selects ")?;
+        f.write_str("what the archive still has before it")?;
     }
-    f.write_str("archive the log to a new prefix")
+    Ok(())
 }
 
 impl From<ringwal::Error> for Error {

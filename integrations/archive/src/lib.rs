@@ -28,6 +28,7 @@ mod packer;
 mod prune;
 mod request;
 mod restore;
+mod runtime;
 mod standby;
 mod status;
 mod store;

@@ -178,7 +178,8 @@ impl Archive {
 
     /// Calls `notices` with what an operator should know although no call has failed: retries, wrong
     /// clocks, lost objects that cost no record, failed packing, and files in the log's directory
-    /// that an archiver does not upload. It may run on any thread.
+    /// that an archiver does not upload. It may run on any thread. The request that causes a notice
+    /// waits for the call, so pass the text to a logger or a channel that never blocks.
     #[must_use]
     pub fn on_notice(self, notices: impl Fn(&str) + Send + Sync + 'static) -> Archive {
         Archive { notices: Arc::new(notices), ..self }

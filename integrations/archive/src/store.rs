@@ -83,7 +83,13 @@ impl Archive {
                 break found;
             }
         };
-        let is_same = found.bytes.iter().eq(bytes.iter().flatten().take(HEADER_BYTES_MAX));
+        let is_own = |start: &[u8]| start.iter().eq(bytes.iter().flatten().take(HEADER_BYTES_MAX));
+        let mut is_same = is_own(&found.bytes);
+        if !is_same {
+            // A damaged reply must not make an archiver believe that another has replaced it.
+            let again = self.get(path.clone(), HEADER_BYTES_MAX as u64).await?;
+            is_same = again.is_some_and(|again| is_own(&again.bytes));
+        }
         if is_same {
             self.sync_name(&found).await?;
         }

@@ -43,6 +43,8 @@ pub(super) struct State {
     /// Whether every delete fails with `refusal`.
     pub(super) forbids_deletes: bool,
     pub(super) refusal: &'static str,
+    /// The value of `requests` at which a download arrives with a wrong byte.
+    pub(super) damaged_reply: u64,
     /// A download breaks off after this many bytes.
     pub(super) reply_bytes_max: Option<usize>,
     /// The number of entries for which a pack stands.
@@ -84,6 +86,7 @@ impl Faulty {
             failure: "injected",
             forbids_deletes: false,
             refusal: "status code: 403 Forbidden",
+            damaged_reply: 0,
             reply_bytes_max: None,
             pack_entries: crate::pack::ENTRIES,
             ahead_secs: 0,
@@ -224,6 +227,17 @@ impl ObjectStore for Faulty {
         let ahead_secs = self.state().ahead_secs_of.get(path).copied().unwrap_or(0);
         found.meta.last_modified += Duration::from_secs(ahead_secs.max(0).unsigned_abs());
         found.meta.last_modified -= Duration::from_secs(ahead_secs.min(0).unsigned_abs());
+        let requests = self.state().requests;
+        if self.state().damaged_reply == requests
+            && let GetResultPayload::Stream(chunks) = found.payload
+        {
+            let damaged = chunks.map_ok(|bytes| {
+                let mut damaged = bytes.to_vec();
+                damaged[0] ^= 1;
+                damaged.into()
+            });
+            found.payload = GetResultPayload::Stream(damaged.boxed());
+        }
         let Some(max) = self.state().reply_bytes_max else { return Ok(found) };
         if let GetResultPayload::Stream(chunks) = found.payload {
             let cut = chunks.map_ok(move |bytes| {

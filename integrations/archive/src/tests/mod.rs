@@ -5,6 +5,7 @@ mod clocks;
 mod failovers;
 mod faulty;
 mod format;
+mod long_running;
 mod losses;
 mod outages;
 mod packing;

@@ -125,18 +125,24 @@ async fn a_store_that_ignores_ranges_serves_every_operation() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn an_archiver_outlasts_a_lack_of_descriptors_in_its_log() {
+async fn an_archiver_outlasts_a_lack_of_descriptors_or_threads_in_its_log() {
     let (store, disk) = (super::faulty::Faulty::new(0), SimDisk::new(1));
     let log = Log::builder("sim").open_sim(&disk).unwrap();
     let seq = log.append("one").unwrap();
     log.close().unwrap();
     let consumers = Log::builder("sim").consumers_sim(&disk);
     let archiver = store.archive().archiver(consumers).start().await.unwrap();
-    disk.fail_from(0, ringwal::SimFault::Errno(24));
-    support::poll_until(|| archiver.status().failure.is_some());
-    assert!(archiver.status().failure.unwrap().to_string().contains("ulimit -n"));
-    disk.heal();
-    support::poll_until(|| archiver.status().failure.is_none());
+    let mut shortages = vec![(24, "ulimit -n")];
+    if cfg!(target_os = "linux") {
+        shortages.push((11, "ulimit -u"));
+    }
+    for (errno, advice) in shortages {
+        disk.fail_from(0, ringwal::SimFault::Errno(errno));
+        support::poll_until(|| archiver.status().failure.is_some());
+        assert!(archiver.status().failure.unwrap().to_string().contains(advice));
+        disk.heal();
+        support::poll_until(|| archiver.status().failure.is_none());
+    }
     assert_eq!(archiver.close().await.unwrap().archived_seq, seq);
 }
 

@@ -239,6 +239,7 @@ async fn an_archiver_gives_notice_of_a_file_that_appears_later() {
     let archiver = archive.archiver(log.consumers()).start().await.unwrap();
     assert!(notices.try_recv().is_err());
     fs::write(dir.path().join("a\nb"), "").unwrap();
+    log.checkpoint(log.append("one").unwrap(), "a\nb").unwrap();
     let notice = notices.recv_timeout(Duration::from_mins(10)).unwrap();
     assert!(notice.starts_with("left out") && notice.ends_with(r#"a\nb""#), "{notice}");
     archiver.close().await.unwrap();

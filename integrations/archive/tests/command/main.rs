@@ -1,17 +1,25 @@
 //! The `ringwal-archive` command, as a process with an empty environment.
 
+#[cfg(unix)]
+mod advice;
 mod api;
 mod bad_input;
 mod copies;
+#[cfg(target_os = "linux")]
+mod daemons;
 mod fixture;
 mod interface;
 mod kill;
 mod local;
 mod package;
+#[cfg(unix)]
+mod procedures;
 mod replicas;
 mod replies;
 mod s3;
 mod server;
+#[cfg(unix)]
+mod service;
 #[cfg(unix)]
 mod signals;
 #[cfg(target_os = "linux")]

@@ -5,23 +5,23 @@ use std::ops::RangeInclusive;
 
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::replication::{Follower, WalShipper};
-use ringwal::{Builder, Log, Seq};
+use ringwal::{Builder, ConsumerOptions, Log, Seq, TailFrom};
 use support::wire::Wire;
 
 use crate::fixture::{Fixture, Running, records};
 
 impl Fixture {
-    fn log(&self, name: &str) -> Builder {
+    pub fn log(&self, name: &str) -> Builder {
         Log::builder(self.path(name))
     }
 
-    fn follow(&self, leader: &str, replica: &str) {
+    pub fn follow(&self, leader: &str, replica: &str) {
         let mut session = WalShipper::new(self.log(leader).consumers()).session_sim();
         let mut follower = Follower::new(self.log(replica).replica().unwrap(), replica).unwrap();
         follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
     }
 
-    fn promote(&self, name: &str) {
+    pub fn promote(&self, name: &str) {
         self.log(name).replica().unwrap().promote().unwrap();
     }
 
@@ -32,7 +32,7 @@ impl Fixture {
         self.follow(new, old);
     }
 
-    fn archiver(&self, name: &str) -> Running {
+    pub fn archiver(&self, name: &str) -> Running {
         let line = format!("run {name} URL --interval 0 --json");
         let mut archiver = Running::start(&mut self.command(&line));
         archiver.wait_for("started");
@@ -62,7 +62,8 @@ fn the_archiver_of_a_demoted_log_or_a_cascade_leaves_the_leaders_running() {
     it.follow("db2", "log");
     it.follow("log", "db3");
     // A consumer that was only provisioned gives a replica no claim.
-    drop(it.log("db3").consumer("archive").unwrap());
+    let options = ConsumerOptions::new().start(TailFrom::First);
+    drop(it.log("db3").consumers().open_with("archive", options).unwrap());
     let entries = it.entries();
     for replica in ["log", "db3"] {
         assert!(it.exits(0, &format!("run {replica} URL --once")).1.contains("is a replica"));

@@ -11,8 +11,11 @@ mod exit;
 mod maintain;
 mod metrics;
 mod output;
+mod printer;
 mod restore;
 mod run;
+#[path = "../../runtime.rs"]
+mod runtime;
 mod signals;
 mod status;
 mod store;
@@ -45,13 +48,15 @@ fn main() -> ExitCode {
         }
         Err(help) => output::print(help.to_string().trim_end()),
     };
-    match result {
+    let code = match result.and(output::flush_results()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::say(&failure.message);
             ExitCode::from(failure.code)
         }
-    }
+    };
+    output::flush_messages();
+    code
 }
 
 /// Fails now if a command could run out of descriptors halfway.
@@ -76,9 +81,8 @@ fn execute(args: &Args) -> Result<(), Failure> {
     drop(std::hint::black_box(probe));
     #[cfg(unix)]
     require_descriptors()?;
-    let mut runtime = tokio::runtime::Builder::new_multi_thread();
-    let runtime = runtime.worker_threads(2).max_blocking_threads(4).enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::failed(format!("no runtime: {error}")))?;
+    let runtime =
+        runtime::start().map_err(|error| Failure::failed(format!("no runtime: {error}")))?;
     let result = runtime.block_on(async {
         let mut signals = Signals::new()?;
         match &args.command {

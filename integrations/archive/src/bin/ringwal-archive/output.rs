@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use crate::credentials;
 use crate::exit::Failure;
+use crate::printer::Printer;
 use crate::text::escape::Escaped;
 
 /// The largest integer that every JSON reader represents exactly.
@@ -21,6 +22,37 @@ static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
     credentials::secrets(&credentials::environment(), args)
 });
+
+static STDOUT: LazyLock<Printer> = LazyLock::new(Printer::default);
+static STDERR: LazyLock<Printer> = LazyLock::new(Printer::default);
+
+/// From now on, printing neither waits nor fails.
+pub(crate) fn print_in_background() -> Result<(), Failure> {
+    let failed = |error| ringwal::Error::io("start a thread", "ringwal-archive", error);
+    STDERR.start(write_stderr).map_err(failed)?;
+    // An event that standard output refuses is still worth showing.
+    let write = |line: &str| write_stdout(line).inspect_err(|_| STDERR.add(line.to_owned()));
+    STDOUT.start(write).map_err(failed)?;
+    Ok(())
+}
+
+/// Waits briefly for standard output. Fails if it has refused the last line.
+pub(crate) fn flush_results() -> Result<(), Failure> {
+    STDOUT.flush().map_err(stdout_failed)
+}
+
+/// Waits briefly for standard error.
+pub(crate) fn flush_messages() {
+    let _ = STDERR.flush();
+}
+
+/// Like [`flush_results`], but waits for as long as the reader takes.
+pub(crate) async fn deliver_results() -> Result<(), Failure> {
+    while STDOUT.is_busy() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    flush_results()
+}
 
 fn redact(text: &str) -> String {
     SECRETS.iter().fold(text.to_owned(), |text, secret| text.replace(secret, "[redacted]"))
@@ -38,7 +70,17 @@ pub(crate) fn say(message: &str) {
 
 /// Writes lines to standard error. An archiver must outlive its terminal, so errors are ignored.
 pub(crate) fn say_plain(text: &str) {
-    let _ = writeln!(io::stderr(), "{}", Escaped::lines(redact(text).as_bytes()));
+    let text = Escaped::lines(redact(text).as_bytes()).to_string();
+    if STDERR.is_started() {
+        STDERR.add(text);
+    } else {
+        let _ = write_stderr(&text);
+    }
+}
+
+fn write_stderr(text: &str) -> io::Result<()> {
+    // One write, because the other thread may write to the same pipe.
+    io::stderr().write_all(format!("{text}\n").as_bytes())
 }
 
 /// Writes lines to standard output.
@@ -52,13 +94,24 @@ pub(crate) fn report(is_json: bool, json: Value, text: &str) -> Result<(), Failu
 }
 
 fn write_out(text: &str) -> Result<(), Failure> {
-    match writeln!(io::stdout(), "{}", Escaped::lines(text.as_bytes())) {
-        // A reader that leaves early does not change the exit code.
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            Err(Failure::failed(format!("standard output: {error}")))
-        }
-        _ => Ok(()),
+    let text = Escaped::lines(text.as_bytes()).to_string();
+    if STDOUT.is_started() {
+        STDOUT.add(text);
+        return Ok(());
     }
+    write_stdout(&text).map_err(stdout_failed)
+}
+
+fn write_stdout(text: &str) -> io::Result<()> {
+    match io::stdout().write_all(format!("{text}\n").as_bytes()) {
+        // A reader that leaves early does not change the exit code.
+        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        written => written,
+    }
+}
+
+fn stdout_failed(error: io::Error) -> Failure {
+    Failure::failed(format!("standard output: {error}"))
 }
 
 /// Redacts strings, and turns integers that some readers would round into strings.

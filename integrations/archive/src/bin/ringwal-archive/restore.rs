@@ -4,7 +4,6 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use ringwal::ReplicationError::{Diverged, Superseded};
 use ringwal::{Kind, Log, Seq};
 use ringwal_archive::{Error, Target};
 use serde_json::json;
@@ -18,10 +17,11 @@ use crate::text::time;
 
 /// How often a standby asks for new entries.
 const POLL: Duration = Duration::from_secs(1);
-/// How long a standby waits for disk space before it tries again.
-const FULL_PAUSE: Duration = Duration::from_secs(10);
-const REWIND_ADVICE: &str = "the standby may have the only copy of its last records; keep them with \
-                             `ringwal backup` before `ringwal follow DIR --rewind-to SEQ`";
+/// After a failure, that pause doubles up to this length.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How often in a row a standby tries again after damage or a refusal. A reply that was damaged on
+/// its way can look like either.
+const RETRIES_MAX: u32 = 2;
 
 pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Failure> {
     let archive = store::open(&options.url, args)?;
@@ -79,7 +79,7 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         one_line(options.dir.display()),
     );
     if !options.dry_run {
-        output::say("an archive has no consumers, so each starts anew at the first record");
+        output::say("the restored log has no consumers; each starts anew when it is opened");
     }
     output::report(args.json, json, &text)
 }
@@ -103,6 +103,7 @@ pub(crate) async fn follow(
     options: &RestoreArgs,
     signals: &mut Signals,
 ) -> Result<(), Failure> {
+    output::print_in_background()?;
     let archive = store::open(&options.url, args)?;
     let identity = signals.cancel(archive.status()).await?.identity;
     let is_events = identity.kind == Some(Kind::Events);
@@ -112,6 +113,8 @@ pub(crate) async fn follow(
     }
     let mut standby = None;
     let mut shown = None;
+    let mut pause = POLL;
+    let mut retries = 0;
     let following = async {
         loop {
             // A replica accepts nothing after a failed write, so it is kept only after a success.
@@ -122,31 +125,52 @@ pub(crate) async fn follow(
                 it.catch_up().await.inspect(|_| standby = Some(it))
             };
             match caught_up.await {
-                Err(Error::Log(full @ ringwal::Error::NoSpace { .. })) => {
-                    output::say(&format!("{full}; the next try is in {FULL_PAUSE:?}"));
-                    tokio::time::sleep(FULL_PAUSE).await;
-                }
                 Ok(seq) => {
+                    pause = POLL;
+                    retries = 0;
                     if shown.replace(seq) != Some(seq) {
                         let json = json!({ "event": "caught_up", "last_seq": seq.get() });
                         output::report(args.json, json, &format!("caught up to record {seq}"))?;
                     }
                 }
                 Err(error) => {
-                    if let Error::Log(ringwal::Error::Replication(
-                        Diverged { .. } | Superseded { .. },
-                    )) = error
-                    {
-                        output::say(REWIND_ADVICE);
+                    if may_be_damaged_reply(&error) && retries < RETRIES_MAX {
+                        retries += 1;
+                    } else if !is_shortage(&error) {
+                        return Err(error.into());
                     }
-                    return Err(error.into());
+                    pause = (pause * 2).min(PAUSE_MAX);
+                    output::say(&format!("{error}; the next try is in {pause:?}"));
                 }
             }
-            tokio::time::sleep(POLL).await;
+            tokio::time::sleep(pause).await;
         }
     };
     tokio::select! {
         result = following => result,
         () = signals.next() => Ok(()),
+    }
+}
+
+fn may_be_damaged_reply(error: &Error) -> bool {
+    match error {
+        Error::Damaged { .. } => true,
+        // A transient failure has already been retried for `--retry-for`.
+        Error::Store { .. } => !error.is_transient(),
+        _ => false,
+    }
+}
+
+/// Whether this machine lacks disk space, memory, threads or descriptors.
+fn is_shortage(error: &Error) -> bool {
+    let Error::Log(error) = error else { return matches!(error, Error::Memory { .. }) };
+    match error.root_cause() {
+        ringwal::Error::NoSpace { .. } => true,
+        ringwal::Error::Io { source, .. } => {
+            // `ErrorKind` has no names for ENFILE and EMFILE.
+            let lacks_files = cfg!(unix) && matches!(source.raw_os_error(), Some(23 | 24));
+            lacks_files || matches!(source.kind(), ErrorKind::OutOfMemory | ErrorKind::WouldBlock)
+        }
+        _ => false,
     }
 }

@@ -1,8 +1,9 @@
 //! `run`: keeps an archiver running and reports what happens to it.
 
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
-use indicatif::BinaryBytes;
+use indicatif::{BinaryBytes, ProgressBar};
 use ringwal::ConsumerError::InUse;
 use ringwal::replication::ShardId;
 use ringwal::{ConsumerOptions, Seq};
@@ -30,6 +31,11 @@ const REFUSED_MAX: Duration = Duration::from_secs(5);
 const UNSYNCED_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Result<(), Failure> {
+    // Lines from another thread would run into the progress bar.
+    let has_progress_bar = run.once && std::io::stderr().is_terminal();
+    if !has_progress_bar {
+        output::print_in_background()?;
+    }
     let (archive, archiver, end) = signals.cancel(start(args, run)).await?;
     let mut reporter = Reporter::new(args.json, run);
     let status = archiver.status();
@@ -77,13 +83,20 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     if status.lag_records > 0 {
         text += &format!("; {} not archived yet", count(status.lag_records, "record"));
     }
+    // If both streams go to one file, the result comes after the messages.
+    output::flush_messages();
     output::report(args.json, to_json("closed", &text, &status), &text)?;
+    if is_done {
+        // A script needs the result of `--once`, even if it reads slowly.
+        signals.cancel(output::deliver_results()).await?;
+    }
     match end {
         Some(end) if status.archived_seq < end && status.lag_records > 0 => {
             Err(Failure::failed(format!(
                 "the records after {} are written, but not known to be durable; flush the log and \
-                 run again, or if its writer has crashed, first run `ringwal recover`",
-                status.archived_seq
+                 run again, or if its writer has crashed, first run \
+                 `ringwal recover DIR --shard {}`",
+                status.archived_seq, run.shard
             )))
         }
         _ => Ok(()),
@@ -142,7 +155,8 @@ async fn watch(
 ) -> Result<(), Failure> {
     let first = archiver.status().archived_seq.get();
     let started = Instant::now();
-    let progress = Progress::of("records");
+    let progress =
+        if end.is_some() { Progress::of("records") } else { Progress(ProgressBar::hidden()) };
     let mut reported = started;
     // Since when uploads fail in one way, for a passing reason or not, without a success.
     let mut failing = None::<((bool, u64), Instant)>;
@@ -157,12 +171,18 @@ async fn watch(
             return Err(error.into());
         }
         if let Some(error) = &status.failure {
-            let way = (error.is_transient(), status.entries);
+            // Any other failure that the archiver retries is an outage or a shortage.
+            let is_refusal = matches!(error, Error::Store { .. }) && !error.is_transient();
+            let way = (is_refusal, status.entries);
             let since = failing.filter(|it| it.0 == way).map_or_else(Instant::now, |it| it.1);
             failing = Some((way, since));
-            if since.elapsed() >= retry_for.min(if way.0 { retry_for } else { REFUSED_MAX }) {
+            let limit = if is_refusal { retry_for.min(REFUSED_MAX) } else { retry_for };
+            if since.elapsed() >= limit {
                 return Err(gave_up(error));
             }
+        } else if status.lag_records == 0 {
+            // An idle archiver recovers without an upload.
+            failing = None;
         }
         let Some(end) = end else { continue };
         // A truncation may have removed `end`, and a writer that has crashed never syncs it.
@@ -197,7 +217,7 @@ impl<'a> Reporter<'a> {
         self.notices = status.notices.len();
         match (&status.failure, std::mem::replace(&mut self.is_failing, status.failure.is_some())) {
             (Some(error), false) => self.event("failing", &format!("retrying: {error}"), status),
-            (None, true) => self.event("recovered", "the store works again", status),
+            (None, true) => self.event("recovered", "archiving works again", status),
             _ => {}
         }
         // Without JSON, `main` prints the error.

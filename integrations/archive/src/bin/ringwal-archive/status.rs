@@ -75,7 +75,7 @@ fn problems(
         }
     }
     if status.is_fenced {
-        problems.push("the archive is fenced; `run --take-over` continues it".to_owned());
+        problems.push("the archive is fenced; `run --take-over --once` continues it".to_owned());
     }
     if let Some(newest) = status.timelines.last().filter(|it| it.restorable_from.is_none()) {
         let number = newest.number;
@@ -83,7 +83,8 @@ fn problems(
     }
     let Some(lag) = lag else {
         if status.last.seq() == Seq::NONE {
-            problems.push("no record is archived; use --log to accept an empty log".to_owned());
+            problems
+                .push("no record is archived; if the log is empty, check with --log".to_owned());
         }
         let age = output::age(status.written_nanos);
         if let Some(max) = options.max_lag.filter(|max| age > *max) {
@@ -93,11 +94,17 @@ fn problems(
     };
     problems.extend(lag.problem.clone());
     if needs_archiver && !lag.is_running {
-        problems.push(format!("no archiver runs as consumer {}; start one", options.name));
+        problems.push(format!(
+            "no archiver runs as consumer {}; start one, or pass the --name of the one that runs",
+            options.name
+        ));
     }
     let max = options.max_lag.unwrap_or(MAX_LAG_DEFAULT);
     if lag.age > max {
-        problems.push(format!("a record has waited for {:.1?}; --max-lag is {max:?}", lag.age));
+        problems.push(format!(
+            "a record has waited {:.1?} for its upload; --max-lag is {max:?}",
+            lag.age
+        ));
     }
     problems
 }
@@ -117,6 +124,19 @@ fn log_id(status: &Status) -> String {
     status.identity.id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+fn restorable_range(timeline: &Timeline) -> String {
+    let Some(from) = timeline.restorable_from else { return "cannot be restored".to_owned() };
+    let from = from.max(Seq::FIRST);
+    let last = timeline.last_seq;
+    if last == Seq::NONE {
+        "has no records".to_owned()
+    } else if from == last {
+        format!("can be restored to record {last}")
+    } else {
+        format!("can be restored to any record from {from} to {last}")
+    }
+}
+
 fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
     let first = status.first_entry;
     let last = status.last_entry;
@@ -127,9 +147,7 @@ fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
         format!("archived:  up to record {}", status.last.seq()),
     ];
     lines.extend(status.timelines.iter().map(|it| {
-        let range = it.restorable_from.map_or("not restorable".to_owned(), |from| {
-            format!("restores can end at records {from} to {} at least", it.last_seq)
-        });
+        let range = restorable_range(it);
         let number = it.number;
         let reason = it.reason.name();
         let after = it.after;
