@@ -60,13 +60,15 @@ suite() {
 
 # Prints the suites of a part, in the order in which they run.
 suites_of() {
-    local checker path
+    local checker features path
     case $1 in
         handover)
             for checker in loom shuttle; do
+                features=default
+                [ "$checker" = loom ] || features=machine
                 path=$(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/$checker" RINGWAL_MODEL=$checker \
                     RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
-                    binary --config 'profile.test.package."*".opt-level=1' --lib)
+                    binary --config 'profile.test.package."*".opt-level=1' --lib --features $features)
                 echo "$path"$'\t'handover
             done
             ;;
