@@ -21,6 +21,14 @@ impl ShardId {
     pub const fn get(self) -> u16 {
         self.0
     }
+
+    /// The only shard to which a file with this name can belong. See `segment::name`.
+    pub(crate) fn of_file(name: &str) -> ShardId {
+        match name.strip_prefix('s').and_then(|rest| rest.split_once('-')) {
+            Some((number, _)) => number.parse().map(ShardId).unwrap_or(ShardId::SINGLE),
+            None => ShardId::SINGLE,
+        }
+    }
 }
 
 impl From<u16> for ShardId {

@@ -21,8 +21,8 @@ mod uptime;
 pub(crate) use fork::{PerProcess, ProcessFile, forks, watch_forks};
 #[cfg(target_os = "linux")]
 pub(crate) use linux::{
-    DirEvent, dir_events, drop_cache, next_data, reserve, reserve_past_end, start_writeback,
-    sync_file_system, unwatch_dir, watch_dir,
+    WatchEvent, drop_cache, new_inotify, next_data, reserve, reserve_past_end, start_writeback,
+    sync_file_system, unwatch, watch_dir, watch_events, watch_file,
 };
 #[cfg(all(target_os = "linux", any(ringwal_uring, test)))]
 pub(crate) use linux::{direct_alignment, eventfd, write_durably};

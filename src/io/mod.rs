@@ -44,6 +44,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
+use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 
 pub use crate::buf::{AlignedBuf, BUF_ALIGN};
@@ -52,6 +53,8 @@ pub use emergency::{Cover, EmergencyFiles};
 pub use op::{Blocks, Completion, FileId, FileOp, Op, Strategy};
 #[cfg(feature = "datawal")]
 pub(crate) use portable::FileLock;
+#[cfg(all(test, unix))]
+pub(crate) use portable::LISTED;
 pub use portable::{StdQueue, StdStorage};
 pub use select::open_queue;
 pub(crate) use select::require_set_up;
@@ -159,6 +162,13 @@ pub trait Storage: Send + Sync + fmt::Debug {
     /// The names of all entries, in unspecified order.
     fn list(&self) -> Result<Vec<String>>;
 
+    /// Like [`list`](Self::list), for periodic work. It may leave out the files of other shards,
+    /// and may be some seconds old, so it does not prove that a file exists or is missing.
+    fn list_recent(&self, shard: ShardId) -> Result<Vec<String>> {
+        let _not_filtered = shard;
+        self.list()
+    }
+
     /// Opens a file. If it [is shared](Self::is_shared) when the handle changes or locks it, it is
     /// first replaced with a copy, which needs disk space.
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>>;
@@ -222,9 +232,10 @@ pub trait Storage: Send + Sync + fmt::Debug {
         Ok(())
     }
 
-    /// Watches the directory, for a reader that follows a writer in another process. `None` if the
+    /// Watches a shard, for a reader that follows a writer in another process. `None` if the
     /// system has no change notifications; the reader must then poll.
-    fn watch(&self) -> Option<Box<dyn DirWatch>> {
+    fn watch(&self, shard: ShardId) -> Option<Box<dyn DirWatch>> {
+        let _not_watched = shard;
         None
     }
 
@@ -264,11 +275,14 @@ pub(crate) fn bytes_lost(path: PathBuf, evidence: &str) -> Error {
 #[derive(Debug, Default)]
 pub struct BallastLock(Mutex<()>);
 
-/// Change notifications for a directory. No change after the watch was created is missed.
+/// Change notifications for a shard. No change after the watch was created is missed.
 pub trait DirWatch: Send + Sync + fmt::Debug {
-    /// Blocks until a file whose name satisfies `matters` is written, created, renamed or removed.
-    /// Returns false once the watch has ended.
-    fn wait(&self, matters: &dyn Fn(&str) -> bool) -> bool;
+    /// Chooses the files whose later writes are reported, from any thread. They need not exist.
+    fn set_files(&self, files: Vec<String>);
+
+    /// Blocks until one of those files is written, or any file of the shard is created, renamed or
+    /// removed. It may return early. Returns false once the watch has ended or failed.
+    fn wait(&self) -> bool;
 
     /// Ends the watch, from any thread.
     fn end(&self);

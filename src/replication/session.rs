@@ -236,8 +236,15 @@ impl Session {
             news.history = Some(history.clone());
         }
         // The cursors are read after the retention point: invariant 4.
-        let is_due = std::mem::take(&mut self.are_cursors_due) || open.sent_cursors.is_none();
-        if self.is_extended && (is_due || update.point.is_some()) {
+        let is_polled = std::mem::take(&mut self.are_cursors_due);
+        let is_due = match &open.sent_cursors {
+            // An exact listing reads the names of all shards, so a cheaper look comes first.
+            Some(sent) if update.point.is_none() => {
+                is_polled && self.consumers.recent().cursors_for(name)? != *sent
+            }
+            _ => self.is_extended,
+        };
+        if is_due {
             let cursors = Some(self.consumers.cursors_for(name)?);
             if cursors != open.sent_cursors {
                 news.cursors = cursors.clone();

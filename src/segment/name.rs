@@ -279,10 +279,7 @@ pub(crate) fn is_unfinished_copy(shard: ShardId, name: &str) -> bool {
 
 /// Whether a log of any shard, or the file system, may have created a file with this name.
 pub(crate) fn is_expected(name: &str) -> bool {
-    let shard = match name.strip_prefix('s').and_then(|rest| rest.split_once('-')) {
-        Some((number, _)) => number.parse().map(ShardId).unwrap_or(ShardId::SINGLE),
-        None => ShardId::SINGLE,
-    };
+    let shard = ShardId::of_file(name);
     // NFS and FUSE keep a deleted file under such a name while it is open.
     let is_deleted = [".nfs", ".fuse_hidden"].iter().any(|start| name.starts_with(start));
     name == "lost+found"

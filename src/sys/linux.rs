@@ -168,50 +168,58 @@ pub(crate) fn eventfd() -> std::io::Result<File> {
     unsafe { new_descriptor(create) }
 }
 
-/// A change in a watched directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum DirEvent {
-    /// This entry was written, created, renamed or removed. An empty name means that the
-    /// directory itself was renamed.
-    Entry(String),
-    /// Anything may have changed: the event queue overflowed, or the wait timed out.
-    Unknown,
-    /// The directory was deleted or the watch removed. This is the last event.
-    End,
+/// What an inotify instance reports.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum WatchEvent {
+    /// A watched file was written, or a watched directory was renamed.
+    Changed { watch: i32 },
+    /// An entry of a watched directory was created, renamed or removed.
+    Entry { watch: i32, name: String },
+    /// The queue overflowed, so anything may have changed.
+    Overflow,
 }
 
-/// Watches the entries of `dir`. Returns the descriptor for [`dir_events`] and the id for
-/// [`unwatch_dir`].
-pub(crate) fn watch_dir(dir: &Path) -> std::io::Result<(File, i32)> {
-    const EVENTS: u32 = libc::IN_MODIFY
-        | libc::IN_CREATE
-        | libc::IN_MOVED_TO
-        | libc::IN_DELETE
-        | libc::IN_MOVE_SELF
-        | libc::IN_ONLYDIR;
-    let path = c_path(dir)?;
+/// Creates an inotify instance.
+pub(crate) fn new_inotify() -> std::io::Result<File> {
     // SAFETY: the call takes only numbers.
     let create = || unsafe { libc::inotify_init1(libc::IN_CLOEXEC) };
     // SAFETY: `inotify_init1` returns a new descriptor or fails.
-    let events = unsafe { new_descriptor(create) }?;
-    // SAFETY: the descriptor is open, and `path` is a C string that outlives the call.
-    let watch = unsafe { libc::inotify_add_watch(events.as_raw_fd(), path.as_ptr(), EVENTS) };
-    if watch < 0 { Err(std::io::Error::last_os_error()) } else { Ok((events, watch)) }
+    unsafe { new_descriptor(create) }
 }
 
-/// Ends a watch: a thread in [`dir_events`] gets [`DirEvent::End`].
-pub(crate) fn unwatch_dir(events: &File, watch: i32) {
+/// Watches the names in `dir`. Returns the id of the watch, of which an inode has only one.
+pub(crate) fn watch_dir(events: &File, dir: &Path) -> std::io::Result<i32> {
+    let names = libc::IN_CREATE | libc::IN_MOVED_TO | libc::IN_DELETE;
+    add_watch(events, dir, names | libc::IN_MOVE_SELF | libc::IN_ONLYDIR)
+}
+
+/// Like [`watch_dir`], for the writes of one file.
+pub(crate) fn watch_file(events: &File, file: &Path) -> std::io::Result<i32> {
+    add_watch(events, file, libc::IN_MODIFY)
+}
+
+fn add_watch(events: &File, path: &Path, mask: u32) -> std::io::Result<i32> {
+    let path = c_path(path)?;
+    // Replacing the mask of an existing watch could lose a concurrent event.
+    let mask = mask | libc::IN_MASK_ADD;
+    // SAFETY: the descriptor is open, and `path` is a C string that outlives the call.
+    let watch = unsafe { libc::inotify_add_watch(events.as_raw_fd(), path.as_ptr(), mask) };
+    if watch < 0 { Err(std::io::Error::last_os_error()) } else { Ok(watch) }
+}
+
+/// Ends a watch, which causes a last [`WatchEvent::Changed`].
+pub(crate) fn unwatch(events: &File, watch: i32) {
     // SAFETY: the call takes only numbers, and the descriptor is open.
     let _was_gone = unsafe { libc::inotify_rm_watch(events.as_raw_fd(), watch) };
 }
 
-/// Waits for events for at most `millis` milliseconds. A timeout yields [`DirEvent::Unknown`].
-pub(crate) fn dir_events(mut events: &File, millis: i32) -> std::io::Result<Vec<DirEvent>> {
+/// Waits for events for at most `millis` milliseconds. Only one thread at a time may call this.
+pub(crate) fn watch_events(mut events: &File, millis: i32) -> std::io::Result<Vec<WatchEvent>> {
     const HEAD: usize = size_of::<libc::inotify_event>();
     let mut ready = libc::pollfd { fd: events.as_raw_fd(), events: libc::POLLIN, revents: 0 };
     // SAFETY: the descriptor is open, and the one entry is a local that outlives the call.
     match unsafe { libc::poll(&raw mut ready, 1, millis) } {
-        0 => return Ok(vec![DirEvent::Unknown]),
+        0 => return Ok(Vec::new()),
         1 => {}
         _ => return Err(std::io::Error::last_os_error()),
     }
@@ -225,10 +233,13 @@ pub(crate) fn dir_events(mut events: &File, millis: i32) -> std::io::Result<Vec<
         let event = unsafe { head.as_ptr().cast::<libc::inotify_event>().read_unaligned() };
         let end = (HEAD + event.len as usize).min(rest.len());
         let name = rest[HEAD..end].split(|&byte| byte == 0).next().unwrap_or(&[]);
-        found.push(match event.mask {
-            mask if mask & libc::IN_IGNORED != 0 => DirEvent::End,
-            mask if mask & libc::IN_Q_OVERFLOW != 0 => DirEvent::Unknown,
-            _ => DirEvent::Entry(String::from_utf8_lossy(name).into_owned()),
+        let watch = event.wd;
+        found.push(if event.mask & libc::IN_Q_OVERFLOW != 0 {
+            WatchEvent::Overflow
+        } else if name.is_empty() {
+            WatchEvent::Changed { watch }
+        } else {
+            WatchEvent::Entry { watch, name: String::from_utf8_lossy(name).into_owned() }
         });
         rest = &rest[end..];
     }

@@ -66,13 +66,14 @@ fn files_may_be_larger_than_memory_has_addresses_on_32_bits() {
 #[test]
 fn a_watched_directory_tells_which_entry_changed_until_the_watch_ends() {
     let dir = tempfile::tempdir().unwrap();
-    let (events, watch) = watch_dir(dir.path()).unwrap();
+    let events = new_inotify().unwrap();
+    let watch = watch_dir(&events, dir.path()).unwrap();
     std::fs::write(dir.path().join("one"), "x").unwrap();
-    let found = dir_events(&events, 30_000).unwrap();
-    assert!(!found.is_empty() && found.iter().all(|it| *it == DirEvent::Entry("one".into())));
-    unwatch_dir(&events, watch);
-    assert_eq!(dir_events(&events, 30_000).unwrap(), [DirEvent::End]);
-    assert!(watch_dir(&dir.path().join("absent")).is_err());
+    let found = watch_events(&events, 30_000).unwrap();
+    assert_eq!(found, [WatchEvent::Entry { watch, name: "one".into() }]);
+    unwatch(&events, watch);
+    assert_eq!(watch_events(&events, 30_000).unwrap(), [WatchEvent::Changed { watch }]);
+    assert!(watch_dir(&events, &dir.path().join("absent")).is_err());
 }
 
 #[cfg(target_os = "linux")]

@@ -255,6 +255,8 @@ fn tail_prints_each_record_once_despite_a_lack_of_threads_or_descriptors() {
         drop(command);
         let lines = BufReader::new(records).lines().map(Result::unwrap);
         let mut seqs = lines.filter_map(|line| line.split_once(' ')?.0.parse::<u64>().ok());
+        // The tail cannot have waited for a record yet, so it has no thread for that.
+        host.limit(&tail, "--nproc", "1");
         assert!(seqs.by_ref().take(last as usize).eq(1..=last));
         host.append_five();
         assert!(seqs.by_ref().take(5).eq(last + 1..=last + 5), "{}", host.read("err"));

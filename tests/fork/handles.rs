@@ -141,7 +141,20 @@ pub(crate) fn a_child_that_drops_a_tail_leaves_its_watch() {
     if before == 0 {
         support::skipped!("a_child_that_drops_a_tail_leaves_its_watch: /proc shows no watch");
     }
-    in_a_child(|| tail.take().is_some());
+    let waiting_tail = |dir: &std::path::Path| {
+        let mut tail = Log::builder(dir).tail(TailFrom::First).unwrap();
+        assert!(is_pending(tail.next_async()));
+        tail
+    };
+    let other = tempfile::tempdir().unwrap();
+    let _other_log = Log::open(other.path()).unwrap();
+    let _others = [dir.path(), other.path()].map(waiting_tail);
+    assert!(watches() <= 1, "the tails of a process share one inotify instance");
+    in_a_child(|| {
+        let inherited = watches();
+        let _own = waiting_tail(dir.path());
+        tail.take().is_some() && inherited == 0 && watches() == before
+    });
     assert_eq!(watches(), before);
 }
 

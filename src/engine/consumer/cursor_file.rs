@@ -53,16 +53,23 @@ pub(super) struct CursorDir {
     pub(super) shard: ShardId,
     /// The log's own cursors, or its leader's.
     pub(super) kind: ConsumerFile,
+    /// Whether the names may be some seconds old; see [`Storage::list_recent`].
+    pub(super) may_lag: bool,
 }
 
 impl CursorDir {
     pub(super) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> CursorDir {
-        CursorDir { storage, shard, kind: ConsumerFile::Cursor }
+        CursorDir { storage, shard, kind: ConsumerFile::Cursor, may_lag: false }
+    }
+
+    /// The names of the shard's files, and perhaps of others.
+    pub(super) fn files(&self) -> Result<Vec<String>> {
+        if self.may_lag { self.storage.list_recent(self.shard) } else { self.storage.list() }
     }
 
     /// The names of the consumers, sorted, including those whose cursor has vanished.
     pub(super) fn names(&self) -> Result<Vec<String>> {
-        let files = self.storage.list()?;
+        let files = self.files()?;
         let is_own = self.kind == ConsumerFile::Cursor;
         let parse =
             |kind: ConsumerFile| files.iter().filter_map(move |it| kind.parse(self.shard, it));
@@ -280,7 +287,7 @@ impl CursorFile {
     }
 
     fn create(&mut self, cursor: Cursor) -> Result<()> {
-        let CursorDir { storage, shard, kind } = &self.dir;
+        let CursorDir { storage, shard, kind, .. } = &self.dir;
         let temp = kind.temp_name(*shard, &self.name);
         let name = kind.name(*shard, &self.name);
         self.remove_if_present(&temp)?;

@@ -11,6 +11,24 @@ use crate::kind::Kind;
 use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, replica_name};
 
 impl Consumers {
+    /// A handle for periodic work, whose cost must not grow with the files of other shards. It may
+    /// find a new consumer some seconds late, so it must not decide what is freed.
+    pub(crate) fn recent(&self) -> Consumers {
+        let mut recent = self.clone();
+        recent.0.dir.may_lag = true;
+        recent
+    }
+
+    /// Like [`exist`](Self::exist), for periodic work. It may overlook a new consumer, but never
+    /// counts a removed one.
+    pub(crate) fn are_known_to_exist(&self) -> Result<bool> {
+        if self.0.last_holder().is_some() {
+            return Ok(true);
+        }
+        let Some(name) = self.recent().0.dir.names()?.pop() else { return Ok(false) };
+        Ok(matches!(self.0.dir.cursor(&name), Ok(Some(_))) || self.exist()?)
+    }
+
     /// Whether the log is a [replica](crate::replication::Replica) now, complete or not.
     ///
     /// # Errors

@@ -31,7 +31,8 @@ pub(crate) struct ConsumerGauges {
 impl ConsumerGauges {
     /// Reads the cursors and sets the gauges. Those of a removed consumer become 0.
     pub(crate) fn report(&mut self, log: &Log) {
-        let Ok(listed) = log.consumers().list_checking(|view, name, it| self.check(view, name, it))
+        let consumers = log.consumers().recent();
+        let Ok(listed) = consumers.list_checking(|view, name, it| self.check(view, name, it))
         else {
             return;
         };

@@ -60,14 +60,14 @@ impl Consumers {
     /// The cursors for the follower `name`. A replica passes on its leader's, and those of its own
     /// whose names the leader does not use.
     pub(crate) fn cursors_for(&self, name: &str) -> Result<Cursors> {
-        let CursorDir { storage, shard, .. } = &self.0.dir;
+        let dir = &self.0.dir;
         // In this order, a promotion that renames the files meanwhile hides none of them.
         let mut of_leader = self.of_leader().read_all()?;
         // An earlier release leaves these files behind when it promotes a replica.
-        if !of_leader.is_empty() && !storage.list()?.contains(&replica_name(*shard)) {
+        if !of_leader.is_empty() && !dir.files()?.contains(&replica_name(dir.shard)) {
             of_leader.clear();
         }
-        let all = self.0.dir.read_all()?.into_iter().chain(of_leader);
+        let all = dir.read_all()?.into_iter().chain(of_leader);
         let mut all: Cursors = all.map(|(name, read)| (name, read.ok())).collect();
         // Further up a cascade, the follower's name may be that of a consumer.
         all.retain(|other, it| {

@@ -35,9 +35,22 @@ pub(crate) struct Budget {
 impl Budget {
     /// Measures the log's other files; `None` without a byte limit.
     pub(crate) fn of(options: &LogOptions, storage: &dyn Storage) -> Result<Option<Budget>> {
+        Budget::measure(options, storage, || storage.list())
+    }
+
+    /// Like [`of`](Self::of), but may count a new file some seconds late.
+    pub(super) fn recent(options: &LogOptions, storage: &dyn Storage) -> Result<Option<Budget>> {
+        Budget::measure(options, storage, || storage.list_recent(options.shard))
+    }
+
+    fn measure(
+        options: &LogOptions,
+        storage: &dyn Storage,
+        list: impl FnOnce() -> Result<Vec<String>>,
+    ) -> Result<Option<Budget>> {
         let Some(limit) = options.retention.bytes else { return Ok(None) };
         let mut for_segments = limit;
-        for name in storage.list()?.iter().filter(|it| is_auxiliary(options.shard, it)) {
+        for name in list()?.iter().filter(|it| is_auxiliary(options.shard, it)) {
             // A file that cannot be opened is most likely small, or gone.
             let bytes = storage.open(name, Access::Read).and_then(|file| file.bytes());
             let bytes = bytes.unwrap_or(0).next_multiple_of(BLOCK_BYTES);

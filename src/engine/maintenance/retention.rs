@@ -26,6 +26,8 @@ pub(super) struct Findings {
     ages: Ages,
     /// The last measurement of the log's other files. The upkeep thread discards it once a second.
     pub(super) budget: Option<Budget>,
+    /// Nothing waits for this round, so a recent listing of the directory will do.
+    pub(super) is_routine: bool,
 }
 
 /// What earlier rounds found out about the age of segments.
@@ -81,15 +83,19 @@ impl Log {
     fn retain_in(
         &self,
         file: &mut StateFile,
-        Findings { ages, budget }: &mut Findings,
+        Findings { ages, budget, is_routine }: &mut Findings,
         unmet_bytes: Option<u64>,
     ) -> Result<Retained> {
         let retention = self.options().retention;
         self.check()?;
         let checkpoint = Seq::new(file.current().checkpoint.as_ref().map_or(0, |last| last.seq));
+        let has_consumer = || {
+            let consumers = self.consumers();
+            if *is_routine { consumers.are_known_to_exist() } else { consumers.exist() }
+        };
         // A spool's producer may start before its consumer has been created.
-        let passes_checkpoint = retention.beyond_checkpoint
-            && (!retention.refuse_when_full || self.consumers().exist()?);
+        let passes_checkpoint =
+            retention.beyond_checkpoint && (!retention.refuse_when_full || has_consumer()?);
         let max = if passes_checkpoint { Seq::new(u64::MAX) } else { checkpoint.next() };
         let cuts = file.current().cuts.count();
         if cuts != ages.cuts {
@@ -101,7 +107,8 @@ impl Log {
         };
         // Measuring lists the directory, and each append that a full log refuses has a round.
         if budget.is_none() || !self.is_long() {
-            *budget = Budget::of(self.options(), &*self.inner.storage)?;
+            let measure = if *is_routine { Budget::recent } else { Budget::of };
+            *budget = measure(self.options(), &*self.inner.storage)?;
         }
         let (by_bytes, is_over) =
             budget.map_or((Seq::NONE, false), |it| self.excess_before(it, unmet_bytes));

@@ -36,14 +36,7 @@ impl Log {
         if !retention.has_limit() && !cfg!(feature = "metrics") || cfg!(ringwal_model) {
             return Ok(self);
         }
-        let mut upkeep = Upkeep {
-            log: self.second_handle(),
-            found: Findings::default(),
-            #[cfg(feature = "metrics")]
-            gauges: ConsumerGauges::default(),
-            report_at: Instant::now(),
-            obstacle: None,
-        };
+        let mut upkeep = Upkeep::new(&self);
         let pause = upkeep.round();
         self.check().map_err(|error| error.root_cause().clone())?;
         let is_stopped = Arc::new(AtomicBool::new(false));
@@ -73,6 +66,17 @@ struct Upkeep {
 }
 
 impl Upkeep {
+    fn new(log: &Log) -> Upkeep {
+        Upkeep {
+            log: log.second_handle(),
+            found: Findings::default(),
+            #[cfg(feature = "metrics")]
+            gauges: ConsumerGauges::default(),
+            report_at: Instant::now(),
+            obstacle: None,
+        }
+    }
+
     fn run(&mut self, mut pause: Duration, is_stopped: &AtomicBool) {
         loop {
             // A wait inside the round may have consumed the wake-up, so check both reasons first.
@@ -115,8 +119,11 @@ impl Upkeep {
             let queue = shared.queue();
             (queue.supply.gate.is_closed, committer.is_busy() || !queue.is_empty())
         };
+        // Appends wait for a closed gate, and the open waits for the first round.
+        self.found.is_routine &= !is_closed;
         // An error has poisoned the log, or has changed nothing. The next round tries again.
         let retained = self.log.retain(&mut self.found);
+        self.found.is_routine = true;
         let needs_seal = retained.as_ref().is_ok_and(|it| it.needs_seal);
         if is_closed && !(needs_seal && is_busy) {
             let mut committer = shared.committer();
@@ -136,7 +143,9 @@ impl Upkeep {
     /// Nobody sees the result of a round, so this reports once why the limits may not hold.
     fn trace_obstacle(&mut self, retained: Result<Retained>) {
         let cause = match retained {
-            Ok(it) if it.freed.held_segments > 0 => self.log.consumers().first_unreadable(),
+            Ok(it) if it.freed.held_segments > 0 => {
+                self.log.consumers().recent().first_unreadable()
+            }
             retained => retained.err(),
         };
         let before = std::mem::replace(&mut self.obstacle, cause.map(|it| it.to_string()));
@@ -182,6 +191,37 @@ impl Drop for StopFirst {
 mod tests {
     use super::*;
     use crate::{BackendKind, Retention};
+
+    #[test]
+    #[cfg(unix)]
+    fn idle_shards_and_their_tails_share_one_listing_a_second() {
+        use crate::io::LISTED;
+
+        let dir = tempfile::tempdir().unwrap();
+        let spool = Retention::new().bytes(Retention::BYTES_MIN).beyond_checkpoint(true);
+        let builder = |shard| Log::builder(dir.path()).shard(crate::shard::ShardId(shard));
+        let logs = [0, 1, 2].map(|shard| {
+            let builder = builder(shard).backend(BackendKind::Std);
+            builder.retention(spool.refuse_when_full(true)).open().unwrap()
+        });
+        drop(logs[1].consumer("billing").unwrap());
+        let mut tails = [0, 1, 2].map(|shard| builder(shard).tail(crate::TailFrom::END).unwrap());
+        let mut upkeeps = logs.each_ref().map(Upkeep::new);
+        let mut round = || {
+            for (upkeep, tail) in upkeeps.iter_mut().zip(&mut tails) {
+                upkeep.report_at = Instant::now();
+                upkeep.round();
+                upkeep.log.consumers().recent().cursors_for("standby").unwrap();
+                assert!(tail.next_timeout(Duration::ZERO).unwrap().is_none());
+            }
+        };
+        round();
+        LISTED.set(0);
+        let started = Instant::now();
+        (0..200).for_each(|_| round());
+        // The first spares may still close the gates, which causes a few exact listings.
+        assert!(LISTED.get() <= 30 + started.elapsed().as_secs(), "{}", LISTED.get());
+    }
 
     #[test]
     fn appends_wait_while_retention_cannot_run() {

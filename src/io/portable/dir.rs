@@ -21,6 +21,12 @@ use crate::io::portable::fs::{FileIdentity, identity};
 use crate::sync::Process;
 use crate::sys::{self, ProcessFile};
 
+#[cfg(test)]
+thread_local! {
+    /// How many listings this thread has made.
+    pub(crate) static LISTED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// An open directory, or the path of one that could not be opened.
 #[derive(Debug)]
 pub(crate) struct Dir {
@@ -135,6 +141,8 @@ impl Dir {
     /// All names. One that is not UTF-8 is converted lossily: it belongs to no log, but it shows
     /// that the directory is not empty.
     pub(crate) fn list(&self) -> io::Result<Vec<String>> {
+        #[cfg(test)]
+        LISTED.set(LISTED.get() + 1);
         #[cfg(target_os = "linux")]
         if let Some(open) = self.descriptor()? {
             return sys::at::list(open);

@@ -8,6 +8,8 @@ mod inotify;
 #[cfg(unix)]
 mod kept;
 #[cfg(unix)]
+mod listing;
+#[cfg(unix)]
 mod owner;
 pub(crate) mod queue;
 #[cfg(target_os = "linux")]
@@ -16,6 +18,8 @@ mod storage;
 #[cfg(unix)]
 mod writable;
 
+#[cfg(all(test, unix))]
+pub(crate) use dir::LISTED;
 #[cfg(feature = "datawal")]
 pub(crate) use fs::FileLock;
 pub use queue::StdQueue;

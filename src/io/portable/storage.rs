@@ -12,6 +12,8 @@ use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
+#[cfg(unix)]
+use std::{sync::OnceLock, time::Instant};
 
 use crate::error::{Error, Result};
 #[cfg(target_os = "linux")]
@@ -27,8 +29,12 @@ use crate::io::portable::inotify::Inotify;
 #[cfg(unix)]
 use crate::io::portable::kept::{self, Kept};
 #[cfg(unix)]
+use crate::io::portable::listing::SharedListing;
+#[cfg(unix)]
 use crate::io::portable::writable::{WritableFile, replace_lock_file};
 use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
+#[cfg(unix)]
+use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 #[cfg(unix)]
 use crate::sync::plain::MutexGuard;
@@ -40,6 +46,8 @@ pub struct StdStorage {
     /// The files that must keep their names; see [`Storage::must_keep`].
     #[cfg(unix)]
     kept: Arc<Mutex<Kept>>,
+    #[cfg(unix)]
+    listing: OnceLock<Arc<SharedListing>>,
     /// The oldest lock that is held, which is the log's. The headroom is past its file's end.
     first_lock: Mutex<Weak<FileLock>>,
     copies_on_write: bool,
@@ -58,6 +66,8 @@ impl StdStorage {
             dir,
             #[cfg(unix)]
             kept: Arc::default(),
+            #[cfg(unix)]
+            listing: OnceLock::new(),
             first_lock: Mutex::default(),
         }
     }
@@ -173,6 +183,14 @@ impl Storage for StdStorage {
         self.dir.list().map_err(|source| Error::io("list", self.dir.shown(), source))
     }
 
+    #[cfg(unix)]
+    fn list_recent(&self, shard: ShardId) -> Result<Vec<String>> {
+        self.dir.require_own_process()?;
+        let listing = self.listing.get_or_init(|| SharedListing::of(&self.dir));
+        let names = listing.names(&self.dir, shard, Instant::now());
+        names.map_err(|source| Error::io("list", self.dir.shown(), source))
+    }
+
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
         let file = self.open_file(name, access)?;
         #[cfg(unix)]
@@ -268,7 +286,7 @@ impl Storage for StdStorage {
     }
 
     #[cfg(target_os = "linux")]
-    fn watch(&self) -> Option<Box<dyn DirWatch>> {
+    fn watch(&self, shard: ShardId) -> Option<Box<dyn DirWatch>> {
         // inotify does not report writes by other machines.
         if Filesystem::of(self.dir.file()).is_remote {
             return None;
@@ -278,8 +296,10 @@ impl Storage for StdStorage {
         let own = self.dir.entry(".").ok()?.identity;
         let is_same =
             std::fs::metadata(&path).is_ok_and(|found| super::fs::identity(&found) == own);
-        let watch = is_same.then(|| Inotify::new(&path).ok())??;
-        Some(Box::new(watch))
+        if !is_same {
+            return None;
+        }
+        Some(Box::new(Inotify::new(&self.dir, shard).ok()?))
     }
 
     fn lock(&self, name: &str) -> Result<Box<dyn LockGuard>> {

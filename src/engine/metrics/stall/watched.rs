@@ -17,6 +17,7 @@ use crate::io::{
     Access, BallastLock, CommitFile, Completion, DirWatch, FileId, FileOp, IoQueue, LockGuard, Op,
     Storage, StorageFile, Strategy, Wake,
 };
+use crate::shard::ShardId;
 
 #[derive(Debug)]
 struct Watched<T> {
@@ -79,6 +80,10 @@ impl Storage for Watched<Arc<dyn Storage>> {
         self.inner.list()
     }
 
+    fn list_recent(&self, shard: ShardId) -> Result<Vec<String>> {
+        self.inner.list_recent(shard)
+    }
+
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
         if access == Access::Read {
             return self.inner.open(name, access);
@@ -128,8 +133,8 @@ impl Storage for Watched<Arc<dyn Storage>> {
         self.run("directory sync", |storage| storage.sync_parent())
     }
 
-    fn watch(&self) -> Option<Box<dyn DirWatch>> {
-        self.inner.watch()
+    fn watch(&self, shard: ShardId) -> Option<Box<dyn DirWatch>> {
+        self.inner.watch(shard)
     }
 
     fn lock(&self, name: &str) -> Result<Box<dyn LockGuard>> {

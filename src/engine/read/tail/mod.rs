@@ -48,7 +48,7 @@ use crate::wakers::{may_block, waker_of};
 use proof::Proof;
 pub(crate) use source::Span;
 use source::{Polled, Source, left_in_process};
-use wakeup::{DirWatcher, Sleeper};
+use wakeup::{DirWatcher, POLL_INTERVAL, Sleeper};
 
 /// Reading this many bytes counts as one more async call.
 const BYTES_PER_CALL: usize = 16 << 10;
@@ -249,12 +249,12 @@ impl Tail {
             }
             may_block()?;
             let waker = waker.get_or_insert_with(|| waker_of(thread::current()));
-            if self.sleep(waker)? {
-                continue;
-            }
-            match left {
-                Some(left) => park_timeout(left),
-                None => thread::park(),
+            match (self.sleep(waker), left) {
+                (Ok(true), _) => {}
+                (Ok(false), Some(left)) => park_timeout(left),
+                (Ok(false), None) => thread::park(),
+                // Unlike a task, a thread can poll by itself until the watcher can be started.
+                (Err(_), _) => park_timeout(left.unwrap_or(Duration::MAX).min(POLL_INTERVAL)),
             }
         }
     }
@@ -346,7 +346,7 @@ impl Tail {
     }
 
     /// Registers `waker` for new records. Returns true if the caller must poll again instead of
-    /// waiting.
+    /// waiting. Fails only if no thread can be started to watch the files.
     fn sleep(&mut self, waker: &Waker) -> Result<bool> {
         self.sleeper.sleep(waker);
         if self.sleeper.is_stopped() || self.sleeper.was_notified() {
@@ -360,17 +360,15 @@ impl Tail {
                 let is_cut = left_in_process(shared, &self.reader) < next.prev();
                 Ok(is_there || is_cut || shared.check().is_err())
             }
-            Source::Files { storage, shard, watcher, .. } => {
-                let is_new = watcher.is_none();
-                if is_new {
-                    let sleeper = Arc::clone(&self.sleeper);
-                    *watcher = Some(DirWatcher::start(&**storage, *shard, sleeper)?);
-                }
-                // A new watcher has missed the changes since the last poll, so poll once more.
-                if let Some(watcher) = watcher.as_ref().filter(|_| !is_new) {
-                    watcher.arm();
-                }
-                Ok(is_new)
+            Source::Files { proof, storage, shard, watcher } => {
+                let watcher = match watcher {
+                    Some(watcher) => watcher,
+                    None => {
+                        let sleeper = Arc::clone(&self.sleeper);
+                        watcher.insert(DirWatcher::start(&**storage, *shard, sleeper)?)
+                    }
+                };
+                Ok(!watcher.arm(proof.last_segment()))
             }
         }
     }
@@ -457,6 +455,7 @@ impl Builder {
     ///
     /// On Linux, a waiting tail is woken by inotify and also polls once a second. On other systems,
     /// on network file systems, and when the inotify limit is reached, it polls ten times a second.
+    /// All tails of a process share one inotify instance.
     ///
     /// A rollback of the log ends the tail with an error. It can go unnoticed only if it reuses the
     /// same inodes and, between two polls, the restored log overtakes the old one and truncates the

@@ -123,6 +123,11 @@ impl Proof {
         Seq::new(self.last_batch.map_or(0, |batch| batch.header.last_seq()).max(self.durable))
     }
 
+    /// The first record of the last listed segment, or [`Seq::NONE`].
+    pub(super) fn last_segment(&self) -> Seq {
+        self.segments.last().map_or(Seq::NONE, |last| last.first_seq)
+    }
+
     /// The log's state at the last listing.
     pub(super) fn state(&self) -> &State {
         &self.state
@@ -263,9 +268,20 @@ impl Proof {
     /// Whether `segments` may be outdated. Recovery removes a segment without batches, and another
     /// file may then take its name.
     fn may_have_more_segments(&self) -> bool {
-        let Some(scanner) = self.scanner.as_ref().filter(|it| it.has_begun()) else { return true };
-        let next = segment_filename(self.shard, scanner.expected_seq());
-        self.storage.open(&next, Access::Read).is_ok()
+        let exists = |first_seq| {
+            self.storage.open(&segment_filename(self.shard, first_seq), Access::Read).is_ok()
+        };
+        if let Some(scanner) = self.scanner.as_ref().filter(|it| it.has_begun()) {
+            return exists(scanner.expected_seq());
+        }
+        if self.segments.last().is_some_and(|last| last.last_seq == Seq::NONE) {
+            return true;
+        }
+        // The log is empty or ends at a cut, and may stay so for long. The expected segment is
+        // found at once, and any other by a listing that the shards share.
+        let Ok(names) = self.storage.list_recent(self.shard) else { return true };
+        let last = segments_among(self.shard, names).last().map_or(0, |(first_seq, _)| *first_seq);
+        last != self.last_segment().get() || exists(self.durable.saturating_add(1))
     }
 
     /// Lists the segments. `state` must be read first (F2).

@@ -15,14 +15,15 @@ use std::time::Duration;
 
 use crate::error::{Error, Result};
 use crate::io::{DirWatch, Storage};
-use crate::segment::name::is_spare;
+use crate::segment::name::{segment_filename, state_name};
+use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::Process;
 use crate::sync::plain::Mutex;
 use crate::wakers::run_callback;
 
 /// The polling interval where file change notifications are unavailable.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The waiter of a tail.
 #[derive(Debug, Default)]
@@ -81,11 +82,13 @@ impl Wake for Sleeper {
     }
 }
 
-/// A thread that wakes a [`Sleeper`] when the directory's files change. It is parked while the tail
+/// A thread that wakes a [`Sleeper`] when the log's files change. It is parked while the tail
 /// has no waiter.
 pub(super) struct DirWatcher {
     shared: Arc<Watched>,
     thread: Thread,
+    /// The segment whose writes are watched, besides those of `state`.
+    segment: Option<Seq>,
 }
 
 struct Watched {
@@ -98,14 +101,14 @@ struct Watched {
 }
 
 impl DirWatcher {
-    /// Starts watching. Every later change causes a wake-up, even if the waiter registers after it.
+    /// Starts the thread.
     pub(super) fn start(
         storage: &dyn Storage,
         shard: ShardId,
         sleeper: Arc<Sleeper>,
     ) -> Result<DirWatcher> {
         let shared = Arc::new(Watched {
-            watch: storage.watch(),
+            watch: storage.watch(shard),
             shard,
             sleeper,
             is_awaited: AtomicBool::new(false),
@@ -115,19 +118,30 @@ impl DirWatcher {
         let thread = thread::Builder::new().name("ringwal-tail".to_owned());
         let thread = thread.spawn(move || watched.run());
         let failed = |source| Error::io("start a thread to watch", storage.dir(), source);
-        Ok(DirWatcher { shared, thread: thread.map_err(failed)?.thread().clone() })
+        Ok(DirWatcher { shared, thread: thread.map_err(failed)?.thread().clone(), segment: None })
     }
 
-    /// Requests one wake-up.
-    pub(super) fn arm(&self) {
+    /// Requests one wake-up. Returns false instead if the caller must poll first, because the files
+    /// were not watched yet. `last_segment` is [`Seq::NONE`] if the log has none.
+    pub(super) fn arm(&mut self, last_segment: Seq) -> bool {
+        // The waiter sets the files, because the thread may still be serving an earlier request.
+        if self.segment != Some(last_segment)
+            && let Some(watch) = &self.shared.watch
+        {
+            let shard = self.shared.shard;
+            watch.set_files(vec![state_name(shard), segment_filename(shard, last_segment.get())]);
+            self.segment = Some(last_segment);
+            return false;
+        }
         self.shared.is_awaited.store(true, Ordering::Release);
         self.thread.unpark();
+        true
     }
 }
 
 impl Drop for DirWatcher {
     fn drop(&mut self) {
-        // A forked child shares the watch, and would end it for its parent.
+        // A forked child has neither the thread nor the watch.
         if self.shared.sleeper.process.is_forked() {
             return;
         }
@@ -141,7 +155,6 @@ impl Drop for DirWatcher {
 
 impl Watched {
     fn run(&self) {
-        let matters = |name: &str| !is_spare(self.shard, name);
         let mut is_watched = self.watch.is_some();
         while !self.is_over.load(Ordering::Acquire) {
             if !self.is_awaited.swap(false, Ordering::AcqRel) {
@@ -149,7 +162,7 @@ impl Watched {
                 continue;
             }
             match &self.watch {
-                Some(watch) if is_watched => is_watched = watch.wait(&matters),
+                Some(watch) if is_watched => is_watched = watch.wait(),
                 _ => thread::park_timeout(POLL_INTERVAL),
             }
             self.sleeper.notify();
