@@ -484,6 +484,7 @@ impl Session<'_> {
                 self.unstored = Some(history);
             }
         }
+        self.note_leader_end(update, last);
         self.replica.expect_cursors();
         // Retention goes before the name and the batches, because it may free the space for them.
         let point = self.retention.defer(self.replica, cursors, update.point.as_ref(), last)?;

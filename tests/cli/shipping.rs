@@ -4,6 +4,7 @@
 //! command that runs `ringwal ship` on this machine, such as `ssh localhost`.
 
 mod advice;
+mod behind;
 mod confirmed;
 mod cursors;
 #[cfg(target_os = "linux")]
@@ -142,7 +143,11 @@ fn a_replica_is_read_like_any_log_and_written_only_after_promote() {
         assert_says(&run(args, &replica), 2, "ringwal promote");
     }
     assert_says(&run(&["promote"], &leader), 2, "not a replica");
-    assert_says(&run(&["promote", "--json"], &replica), 0, r#"{"consumers":[],"last_seq":2}"#);
+    assert_says(
+        &run(&["promote", "--json"], &replica),
+        0,
+        r#"{"consumers":[],"last_seq":2,"missing_records":0}"#,
+    );
     append("three\n", &replica);
     assert_says(&once(&replica, &leader), 2, "already promoted");
 }

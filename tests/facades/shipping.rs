@@ -217,7 +217,7 @@ fn a_replica_remembers_its_name_and_cannot_move_another_consumer() {
     replicate(log.consumers(), &replica).unwrap();
     let mut marker = [&[1], NAME.as_bytes()].concat();
     marker.resize(65, 0);
-    assert_eq!(std::fs::read(replica.join("replica")).unwrap(), marker);
+    assert_eq!(std::fs::read(replica.join("replica")).unwrap()[..65], marker);
 
     let as_name = |name| catch_up(&mut Follower::open(&replica, name)?, log.consumers());
     assert_fails(as_name("billing"), "has not used the name billing");

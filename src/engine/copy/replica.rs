@@ -8,8 +8,7 @@
 //! | `replica.incomplete` | no valid retention point has arrived, so the log cannot be opened |
 //! | `replica.promoted` | the former marker of a promoted log, which `demote` restores |
 //!
-//! The marker is empty, or has a version byte, 1, and the name under which the replica last
-//! followed a leader, padded with zeros to 64 bytes. Any other content means that there is no name.
+//! The module `marker` describes the file's content.
 //!
 //! 1. The marker is durable before `state` exists.
 //! 2. Records are durable before `state` refers to them.
@@ -22,6 +21,7 @@
 #[cfg(unix)]
 mod access;
 mod following;
+mod marker;
 mod role;
 mod writer;
 
@@ -42,9 +42,9 @@ use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::{self, SegmentInfo, Skip};
-use crate::error::{CONSUMER_NAME_BYTES_MAX, Error, ReplicationError, Result};
+use crate::error::{Error, ReplicationError, Result};
 use crate::format::{self, History, STATE_BYTES, State};
-use crate::io::{Access, LockGuard, StdStorage, Storage, StorageFile, ballast};
+use crate::io::{Access, LockGuard, StdStorage, Storage, ballast};
 use crate::kind::{Kind, NO_LABEL};
 use crate::segment::name::{
     EVENTS_DIR, has_log, incomplete_name, lock_name, replica_name, segment_filename, state_name,
@@ -88,6 +88,18 @@ pub struct Replica {
     failure: Option<Arc<Error>>,
     lock: Option<Box<dyn LockGuard>>,
     process: Process,
+    /// The end that the leader last reported, and the one last written to the marker.
+    reported_end: Option<LeaderEnd>,
+    stored_end: Option<LeaderEnd>,
+    /// The first record of the leader from which the replica was last found to have diverged.
+    pub(crate) leader_first_seq: Seq,
+}
+
+/// The last record that a leader had, and the replica's newest epoch when it learned that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct LeaderEnd {
+    seq: Seq,
+    epoch: u64,
 }
 
 #[derive(Debug)]
@@ -165,6 +177,9 @@ impl Replica {
             failure: None,
             lock: None,
             process: Process::current(),
+            reported_end: None,
+            stored_end: None,
+            leader_first_seq: Seq::NONE,
         }
     }
 
@@ -505,26 +520,6 @@ impl Replica {
         self.store(State { kind: state.kind.or(leader.kind), label, ..state })
     }
 
-    fn marker(&self, access: Access) -> Result<Box<dyn StorageFile>> {
-        let name = if self.opened()?.is_complete { replica_name } else { incomplete_name };
-        self.storage.open(&name(self.options.shard), access)
-    }
-
-    /// Whether the replica last followed a leader as the consumer `name`.
-    pub(crate) fn is_named(&self, name: &str) -> Result<bool> {
-        let mut stored = [0; 1 + CONSUMER_NAME_BYTES_MAX];
-        self.marker(Access::Read)?.read_at(&mut stored, 0)?;
-        Ok(stored == *marker_bytes(name))
-    }
-
-    /// Durably stores the name of the replica's consumer.
-    pub(crate) fn set_name(&mut self, name: &str) -> Result<()> {
-        self.guarded(|replica| {
-            let marker = replica.marker(Access::Write)?;
-            marker.write_at(&marker_bytes(name), 0).and_then(|()| marker.sync())
-        })
-    }
-
     /// Syncs, writes `state` with the durable watermark, and frees what it can: invariants 2 and 3.
     fn store(&mut self, mut state: State) -> Result<()> {
         let consumers = self.consumers();
@@ -572,15 +567,13 @@ impl Replica {
     }
 }
 
-fn marker_bytes(name: &str) -> Vec<u8> {
-    let mut bytes = [&[1], name.as_bytes()].concat();
-    bytes.resize(1 + CONSUMER_NAME_BYTES_MAX, 0);
-    bytes
-}
-
 impl Drop for Replica {
     fn drop(&mut self) {
         // Nothing that was reported as durable depends on this.
         let _published = self.publish();
+        // After a failed write, the replica lacks records that it has received.
+        if let Some(position) = self.position() {
+            self.store_leader_end(position.seq);
+        }
     }
 }

@@ -1,7 +1,9 @@
-//! How a follower finds the place at which its leader continues the replica.
+//! How a follower finds the place at which its leader continues the replica, and notes how far
+//! that leader is.
 
 use std::time::Duration;
 
+use crate::engine::consumer::feed::Update;
 use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::error::{ReplicationError, Result};
@@ -18,15 +20,31 @@ impl Session<'_> {
         leader: LogIdentity,
         origin: Option<[u8; 16]>,
     ) -> Result<bool> {
-        let Some(own) = replica.identity().filter(|own| own.id != leader.id) else {
+        let Some(own) = replica.identity() else { return Ok(false) };
+        if own.id == leader.id {
             return Ok(false);
-        };
+        }
         let mut own = replica.consumers().history()?.origin().into_iter().chain([own.id]);
         Ok(!own.any(|id| id == leader.id || Some(id) == origin))
     }
 
     fn own_history(&self) -> Result<History> {
-        self.written.map_or(Ok(History::default()), |_| self.replica.consumers().history())
+        if self.written.is_none() {
+            return Ok(History::default());
+        }
+        self.replica.consumers().history()
+    }
+
+    /// Notes how far the leader is, for a warning at a promotion. This comes before the update is
+    /// written to the replica, which ends at `last`, because that write may fail.
+    pub(super) fn note_leader_end(&mut self, update: &Update, last: Seq) {
+        match &update.batches {
+            // A busy leader has always written more than it has synced. To note that would cost a
+            // write for each update.
+            Some(batches) => self.replica.note_leader_end(update.end_seq, batches.last().seq),
+            // A killed leader withholds its last records, although it may have acknowledged them.
+            None => self.replica.note_leader_end(update.written_seq, last),
+        }
     }
 
     /// Asks the leader to compare the replica with its log, and for the first update.
@@ -36,6 +54,7 @@ impl Session<'_> {
         let history = self.own_history()?;
         let mut replica = None;
         if !self.is_extended {
+            // Such a leader knows no history, so the follower must refuse it if it is superseded.
             if let Some(promoted) = History::default().superseded_after(&history, durable.seq) {
                 let last_common = Some(promoted.min(durable.seq));
                 return Err(ReplicationError::Superseded { last_common }.into());
@@ -53,6 +72,10 @@ impl Session<'_> {
     pub(super) fn reconcile(&mut self, reply: Reply) -> Result<()> {
         let seq = self.written.ok_or_else(unexpected)?.seq;
         let diverged = |last_common| ReplicationError::Diverged { seq, last_common };
+        self.replica.leader_first_seq = match reply {
+            Reply::Diverged { first_seq, .. } => first_seq,
+            _ => Seq::NONE,
+        };
         let error = match reply {
             // Such a leader also reports a cut that followed the loss of these records.
             Reply::Rewound { seq: cut, .. } if cut < seq && !self.is_extended => {
@@ -79,6 +102,9 @@ impl Session<'_> {
                 ReplicationError::Superseded { last_common: Some(last_common) }
             }
             Reply::Gap { first_seq } => {
+                // The leader had at least the records that it has freed.
+                let known = self.replica.leader_end().unwrap_or(Seq::NONE);
+                self.replica.note_leader_end(known.max(first_seq.prev()), seq);
                 ReplicationError::Gap { next_seq: seq.next().min(first_seq), first_seq }
             }
             Reply::Diverged { last_common: Some(common), .. } if common < seq => {
@@ -104,9 +130,11 @@ impl Session<'_> {
             let Reply::Probed(theirs) = self.link.call(&Request::Probe { seq })? else {
                 return Err(unexpected());
             };
-            match theirs.is_some() && theirs == own.position(seq)? {
-                true => (low, common) = (seq.get() + 1, Some(seq)),
-                false => high = seq.get() - 1,
+            if theirs.is_some() && theirs == own.position(seq)? {
+                common = Some(seq);
+                low = seq.get() + 1;
+            } else {
+                high = seq.get() - 1;
             }
         }
         Ok(common)

@@ -46,11 +46,11 @@ fn the_advice_after_a_divergence_keeps_the_records_and_changes_no_other_shard() 
     let said = stderr(&follow("1", &restored));
     assert_exit(&obey(&said, "backup", &replica, &kept), 0);
     assert_says(
-        &obey(&said, "follow", &replica, &kept),
+        &run(&["follow", "--shard", "1", "--rewind-to", "2"], &replica),
         2,
         "batch, which may be atomic; give --rewind-to 1",
     );
-    assert_exit(&run(&["follow", "--shard", "1", "--rewind-to", "1"], &replica), 0);
+    assert_exit(&obey(&said, "follow", &replica, &kept), 0);
     assert_exit(&follow("1", &restored), 0);
     assert_eq!(dump("1", &replica), b"one\ntwo\n");
     assert_eq!([dump("0", &replica), dump("1", &kept)], [b"one\ntwo\nthree\nfour\n"; 2]);
@@ -204,5 +204,84 @@ fn another_log_is_followed_into_an_empty_directory() {
         pair.refusal("to copy that other log, follow into an empty directory");
         pair.start_new_replica();
         pair.assert_takes_over_with(7);
+    }
+}
+
+/// Runs `lost` on the leader, lets the replica copy that, and restores the leader to before it.
+fn diverge(pair: &Pair, lost: impl FnOnce(Service)) {
+    assert_exit(&run(&["backup", pair.copy.to_str().unwrap()], &pair.leader), 0);
+    lost(pair.open(&pair.leader));
+    pair.follow();
+    std::fs::remove_dir_all(&pair.leader).unwrap();
+    std::fs::rename(&pair.copy, &pair.leader).unwrap();
+    pair.open(&pair.leader).write(3);
+}
+
+#[test]
+fn a_replica_that_has_diverged_is_rewound_and_its_backup_keeps_the_records() {
+    for pair in Pair::of_each_kind() {
+        diverge(&pair, |service| _ = service.write(2));
+        let said = pair.refusal("has diverged");
+        pair.obey(&said, "backup");
+        pair.obey(&said, "follow");
+        pair.follow();
+        pair.assert_takes_over_with(3);
+        assert_eq!(pair.open(&pair.copy).value(), 2);
+    }
+}
+
+#[test]
+fn a_replica_that_has_diverged_can_be_promoted_instead() {
+    for pair in Pair::of_each_kind() {
+        diverge(&pair, |service| service.write(2).free());
+        pair.obey(&pair.refusal("has diverged"), "promote");
+        assert_eq!(pair.open(&pair.replica).value(), 2);
+    }
+}
+
+#[test]
+fn no_rewind_is_advised_if_either_side_has_freed_what_it_needs() {
+    for has_leader_freed in [false, true] {
+        for pair in Pair::of_each_kind() {
+            if has_leader_freed {
+                diverge(&pair, |service| _ = service.write(2));
+                pair.open(&pair.leader).write(3).free();
+            } else {
+                diverge(&pair, |service| service.write(2).free());
+            }
+            let said = pair.refusal("start a new replica");
+            assert!(said.contains("has diverged") && !said.contains("--rewind-to"), "{said}");
+            pair.start_new_replica();
+            pair.assert_takes_over_with(3);
+        }
+    }
+}
+
+#[test]
+fn a_superseded_leader_is_demoted_or_followed_anyway() {
+    for way in ["ringwal demote", "--rewind-to", "start a new replica"] {
+        for pair in Pair::of_each_kind() {
+            pair.assert_takes_over_with(1);
+            pair.open(&pair.replica).write(2);
+            if way == "start a new replica" {
+                pair.open(&pair.replica).free();
+            }
+            assert_exit(&run(&["demote"], &pair.replica), 0);
+            let said = pair.refusal(way);
+            assert!(said.contains("is superseded"), "{said}");
+            match way {
+                "ringwal demote" => {
+                    pair.obey(&said, "demote");
+                    let pair = pair.swapped();
+                    pair.follow();
+                    pair.assert_takes_over_with(2);
+                    continue;
+                }
+                "--rewind-to" => pair.obey(&said, "follow"),
+                _ => pair.start_new_replica(),
+            }
+            pair.follow();
+            pair.assert_takes_over_with(1);
+        }
     }
 }

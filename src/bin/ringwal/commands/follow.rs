@@ -18,7 +18,7 @@ use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::parse::parse_timeout;
-use crate::output::advice::shard_option;
+use crate::output::diverged;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::json::exact;
 use crate::output::printer::{LAST_LINES_WAIT, Printer};
@@ -134,6 +134,11 @@ fn follow_with_retries(
                 ControlFlow::Continue(failed) => failed,
             },
         };
+        if let Ok(follower) = &opened
+            && let Some(failure) = diverged::explain(&error, follower.replica())
+        {
+            return Err(failure);
+        }
         has_worked |= attempt.worked.is_some();
         let Some(cause) = passing_cause(args, stop, error.clone(), &attempt, has_worked)? else {
             return Ok(ExitCode::SUCCESS);
@@ -242,7 +247,7 @@ fn passing_cause(
         cause if lacks_resources(cause) && !args.once => {
             return Ok(Some(Failure::from(error).to_string()));
         }
-        _ => return Err(with_commands(error)),
+        _ => return Err(error.into()),
     };
     let program = args.command[0].display();
     let reason = match (stop.reason(), attempt.code, attempt.pause) {
@@ -264,26 +269,6 @@ fn passing_cause(
         true => Err(Error::from(ReplicationError::Connection { reason }).into()),
         false => Ok(Some(format!("connection lost: {reason}"))),
     }
-}
-
-/// Adds the commands that carry out the advice of an error.
-fn with_commands(error: Error) -> Failure {
-    use ReplicationError::{Diverged, Superseded};
-    let shard = shard_option();
-    let rewind = |seq| {
-        format!("ringwal backup DIR COPY{shard}, then ringwal follow DIR{shard} --rewind-to {seq}")
-    };
-    let commands = match error.root_cause() {
-        Error::Replication(Diverged { last_common: Some(seq), .. }) => {
-            format!("{}; or ringwal promote DIR{shard}", rewind(seq))
-        }
-        Error::Replication(Diverged { .. }) => format!("ringwal promote DIR{shard}"),
-        Error::Replication(Superseded { last_common: Some(seq) }) => {
-            format!("ringwal demote OLD-LEADER{shard}; or {}", rewind(seq))
-        }
-        _ => return error.into(),
-    };
-    Failure::Loss(format!("{} ({commands})", error.root_cause()))
 }
 
 /// What `--once` must fetch: every record that the leader had written when it first replied.

@@ -24,6 +24,10 @@ Stop the leader and `ringwal follow` first. Nothing prevents the old leader and 
 replica from both accepting appends. Followers and archives that have seen the new leader \
 refuse the old one, and `ringwal demote` makes that a replica.
 
+If the replica is known to lack records of its leader, standard error names them, and the JSON \
+field missing_records counts them. The exit code is still 0. A replica knows only what the leader \
+had at their last contact.
+
 The leader's consumers continue at the positions that `follow` last received. If the replica \
 has a consumer of the same name, standard error says which of the two cursors is used. If that \
 consumer is running and would skip records, the command fails; stop the consumer, and repeat it.")]
@@ -46,7 +50,19 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     // These only serve the report, so they must not stop a failover.
     let own = consumers.list().unwrap_or_default();
     let of_leader = consumers.list_of_leader().unwrap_or_default();
+    let leader_end = replica.leader_end().unwrap_or(Seq::NONE);
     let last = replica.promote()?;
+    let missing = leader_end.get().saturating_sub(last.get());
+    if missing > 0 {
+        say(format_args!(
+            "ringwal: warning: the replica was behind its leader, and lacks at least records {} to \
+             {leader_end}; if the old leader or an archive still has them, do not start the \
+             service: undo the promotion (ringwal demote DIR{shard}, then ringwal follow \
+             DIR{shard} --rewind-to {last}), fetch them, and promote again",
+            last.next(),
+            shard = shard_option(),
+        ))?;
+    }
     let listed = consumers.list()?;
     for info in &listed {
         let [own, of_leader] =
@@ -78,10 +94,13 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         report_other_shards(&dir, shard, "promote")?;
     }
     let names: Vec<_> = listed.iter().map(|info| &info.name).collect();
-    print(match args.json {
-        true => format!("{}\n", exact(json!({ "last_seq": last.get(), "consumers": names }))),
-        false => format!("promoted {}; its next record is {}\n", args.dir.display(), last.next()),
-    })?;
+    if args.json {
+        let value =
+            json!({ "last_seq": last.get(), "consumers": names, "missing_records": missing });
+        print(format!("{}\n", exact(value)))?;
+    } else {
+        print(format!("promoted {}; its next record is {}\n", args.dir.display(), last.next()))?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

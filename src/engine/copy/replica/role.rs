@@ -159,6 +159,24 @@ impl Replica {
         Ok(())
     }
 
+    /// The record to which a replica that has diverged after `last_common` can be rewound, so that
+    /// it follows again; `None` if it must be replaced. For the advice of commands; not stable.
+    ///
+    /// # Errors
+    ///
+    /// As [`rewind`](Self::rewind), if the replica cannot be read.
+    #[doc(hidden)]
+    pub fn rewind_target(&self, last_common: Seq) -> Result<Option<Seq>> {
+        let open = self.opened()?;
+        let min = lowest_end(open.state.current(), open.writer.durable.seq);
+        let seq = self.batch_end(last_common)?;
+        // A rewind is of no use if the leader has freed the record after it.
+        if seq < min || seq.next() < self.leader_first_seq {
+            return Ok(None);
+        }
+        Ok(Some(seq))
+    }
+
     /// The last record up to `seq` after which a batch begins: invariant 3. A batch does not show
     /// which of its records were appended together.
     fn batch_end(&self, seq: Seq) -> Result<Seq> {

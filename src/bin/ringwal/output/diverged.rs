@@ -1,0 +1,68 @@
+//! The advice for a replica that has diverged from its leader, or that refuses a superseded one.
+//!
+//! The library's message must cover every replica. This one names only commands that work for the
+//! replica at hand.
+
+use ringwal::ReplicationError::{Diverged, Superseded};
+use ringwal::replication::Replica;
+use ringwal::{Error, Seq};
+
+use crate::output::advice::shard_option;
+use crate::output::exit::Failure;
+
+/// The failure for `error`, if it is one of these two.
+pub(crate) fn explain(error: &Error, replica: &Replica) -> Option<Failure> {
+    let shard = shard_option();
+    let message = match *error.root_cause() {
+        Error::Replication(Diverged { seq, last_common }) => {
+            let cause = match last_common {
+                Some(common) => format!(
+                    "the last common record is {common}, and the leader lacks the replica's \
+                     records {} to {seq}",
+                    common.next()
+                ),
+                None => format!("it ends at record {seq}, and the two have no record in common"),
+            };
+            let mut message = format!(
+                "the replica has diverged from its leader: {cause}; to follow this leader, {}",
+                way_back(replica, last_common)
+            );
+            if replica.is_complete() {
+                message += &format!(
+                    "; to keep the replica's records in place of the leader's, stop the leader, \
+                     and promote the replica (ringwal promote DIR{shard})"
+                );
+            }
+            message
+        }
+        Error::Replication(Superseded { last_common: Some(common) }) => format!(
+            "the leader is superseded: the replica knows that another log was promoted in its \
+             place, and their last common record is {common}; if that log leads now, follow it, \
+             and stop and demote this leader (ringwal demote LEADER{shard}); to follow this leader \
+             anyway, {}",
+            way_back(replica, Some(common))
+        ),
+        _ => return None,
+    };
+    Some(Failure::Loss(message))
+}
+
+/// How the replica can follow its leader again, without destroying the records that only it has.
+fn way_back(replica: &Replica, last_common: Option<Seq>) -> String {
+    const REPLACE: &str =
+        "keep this replica elsewhere, and start a new replica in an empty directory";
+    let Some(common) = last_common else { return REPLACE.to_owned() };
+    let shard = shard_option();
+    match replica.rewind_target(common) {
+        // An incomplete replica cannot be backed up.
+        Ok(Some(seq)) if replica.is_complete() => format!(
+            "back the replica up and rewind it (ringwal backup DIR COPY{shard}, then ringwal \
+             follow DIR{shard} --rewind-to {seq})"
+        ),
+        Ok(None) => format!(
+            "{REPLACE}, because a later checkpoint, snapshot, compaction or truncation rules out a \
+             rewind"
+        ),
+        _ => REPLACE.to_owned(),
+    }
+}

@@ -1,0 +1,100 @@
+//! The content of the file that marks a replica: its name, and how far its leader was.
+//!
+//! ```text
+//!   at bytes
+//!    0    1  version: 1
+//!    1   64  the name under which the replica last followed a leader, padded with zeros
+//! 4096    8  the last record that the leader was known to have, little-endian
+//! 4104    8  first 8 bytes of BLAKE3 over that number and the id of the replica's newest epoch
+//! ```
+//!
+//! Either part may be missing, and counts as missing if it is not valid. Earlier releases read and
+//! write only the name.
+//!
+//! 1. The leader's end only serves a warning. It is never synced, and an error in writing it is
+//!    ignored. It has a block of its own, so that a torn write cannot damage the name.
+//! 2. It is valid only in its epoch. A cut or a promotion voids it, whichever release makes them.
+//! 3. A follower that keeps up writes it once, and again only for a new epoch.
+
+use super::{LeaderEnd, Replica};
+use crate::error::{CONSUMER_NAME_BYTES_MAX, Result};
+use crate::io::{Access, StorageFile};
+use crate::segment::name::{incomplete_name, replica_name};
+use crate::seq::Seq;
+
+const LEADER_END_AT: u64 = 4096;
+
+impl LeaderEnd {
+    fn encode(self) -> [[u8; 8]; 2] {
+        let seq = self.seq.get().to_le_bytes();
+        let digest = blake3::hash([seq, self.epoch.to_le_bytes()].as_flattened());
+        [seq, std::array::from_fn(|at| digest.as_bytes()[at])]
+    }
+}
+
+fn marker_bytes(name: &str) -> Vec<u8> {
+    let mut bytes = [&[1], name.as_bytes()].concat();
+    bytes.resize(1 + CONSUMER_NAME_BYTES_MAX, 0);
+    bytes
+}
+
+impl Replica {
+    pub(super) fn marker(&self, access: Access) -> Result<Box<dyn StorageFile>> {
+        let name = if self.is_complete() { replica_name } else { incomplete_name };
+        self.storage.open(&name(self.options.shard), access)
+    }
+
+    /// Whether the replica last followed a leader as the consumer `name`.
+    pub(crate) fn is_named(&self, name: &str) -> Result<bool> {
+        self.opened()?;
+        let mut stored = [0; 1 + CONSUMER_NAME_BYTES_MAX];
+        self.marker(Access::Read)?.read_at(&mut stored, 0)?;
+        Ok(stored == *marker_bytes(name))
+    }
+
+    /// Durably stores the name of the replica's consumer.
+    pub(crate) fn set_name(&mut self, name: &str) -> Result<()> {
+        self.guarded(|replica| {
+            replica.opened()?;
+            let marker = replica.marker(Access::Write)?;
+            marker.write_at(&marker_bytes(name), 0).and_then(|()| marker.sync())
+        })
+    }
+
+    /// A record that the leader is known to have reached. For `ringwal promote`; not stable.
+    #[doc(hidden)]
+    pub fn leader_end(&self) -> Option<Seq> {
+        let epoch = self.opened().ok()?.state.current().epoch();
+        let mut stored = [[0; 8]; 2];
+        self.marker(Access::Read).ok()?.read_at(stored.as_flattened_mut(), LEADER_END_AT).ok()?;
+        let end = LeaderEnd { seq: Seq::new(u64::from_le_bytes(stored[0])), epoch };
+        if end.encode() == stored { Some(end.seq) } else { None }
+    }
+
+    /// Notes that the leader has the records up to `seq`, and has sent those up to `received`. The
+    /// replica must have adopted the history that came with them.
+    pub(crate) fn note_leader_end(&mut self, seq: Seq, received: Seq) {
+        let Some(open) = &self.open else { return };
+        self.reported_end = Some(LeaderEnd { seq, epoch: open.state.current().epoch() });
+        self.store_leader_end(received);
+    }
+
+    /// Writes the reported end, unless it makes no difference to a replica that ends at `last_seq`.
+    pub(super) fn store_leader_end(&mut self, last_seq: Seq) {
+        let Some(end) = self.reported_end else { return };
+        // The first end is always written. It replaces that of another leader, and allocates the
+        // block before the disk is full.
+        if let Some(stored) = self.stored_end
+            && stored.epoch == end.epoch
+            && stored.seq.max(last_seq) == end.seq.max(last_seq)
+        {
+            return;
+        }
+        if self.require_own_process().is_ok()
+            && let Ok(marker) = self.marker(Access::Write)
+            && marker.write_at(end.encode().as_flattened(), LEADER_END_AT).is_ok()
+        {
+            self.stored_end = Some(end);
+        }
+    }
+}
