@@ -1,15 +1,20 @@
-//! Runs the manual's commands for a switchover and a failover.
+//! Runs the manual's commands for a switchover, a failover and a new standby.
 //!
 //! Each host is a local directory. `ssh HOST` is taken out of a command, and the paths after it are
 //! that host's. Nothing but `ringwal` is run.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
+use ringwal::machine::Durable;
+use ringwal::replication::WalShipper;
+use ringwal::{Kind, Seq};
 use tempfile::TempDir;
 
+use super::pair::{KINDS, Service};
 use super::{PROGRAM, append, assert_says, kill, once};
-use crate::command::{Writer, assert_exit, ringwal, run, stderr};
+use crate::command::{Writer, assert_exit, run, stderr};
 
 /// The code blocks of a section.
 fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
@@ -26,11 +31,16 @@ struct Hosts(TempDir);
 impl Hosts {
     /// `db1` and its replica on `db2` have the records up to 4711.
     fn new() -> Hosts {
+        Hosts::with(|log| append(&"order\n".repeat(4711), log))
+    }
+
+    /// `db1` has the log that `create` writes, and `db2` its replica.
+    fn with(create: impl FnOnce(&Path)) -> Hosts {
         let hosts = Hosts(tempfile::tempdir().unwrap());
         std::fs::create_dir_all(hosts.path("db1", "/backup")).unwrap();
-        append(&"order\n".repeat(4711), &hosts.log("db1"));
-        let ship = ["follow", "--name", "db2", "--once", "--", PROGRAM, "ship"];
-        assert_exit(&ringwal(&ship, &hosts.log("db2")).arg(hosts.log("db1")).output().unwrap(), 0);
+        create(&hosts.log("db1"));
+        let [follow] = blocks("## Followers");
+        hosts.run(follow).unwrap();
         hosts
     }
 
@@ -70,6 +80,10 @@ impl Hosts {
         for line in block.lines() {
             if let Some(comment) = line.strip_prefix("# ") {
                 host = comment.split_once(':').unwrap().0;
+                continue;
+            }
+            if let Some((from, to)) = line.strip_prefix("mv ").and_then(|it| it.split_once(' ')) {
+                std::fs::rename(self.path(host, from), self.path(host, to)).unwrap();
                 continue;
             }
             let mut process = Writer::spawn(self.command(host, line));
@@ -114,17 +128,17 @@ fn the_switchover_loses_nothing() {
 
 #[test]
 fn the_failover_loses_nothing_if_the_old_disk_can_be_reached() {
-    let (hosts, [fetch, take_over, _]) = (Hosts::new(), blocks("### Failing over"));
+    let (hosts, [fetch, promote, rejoin, _, _]) = (Hosts::new(), blocks("### Failing over"));
     hosts.crash();
-    hosts.run(fetch).and_then(|()| hosts.run(take_over)).unwrap();
+    hosts.run(&[fetch, promote, rejoin].concat()).unwrap();
     hosts.assert_swapped("late\n");
 }
 
 #[test]
 fn the_failover_keeps_what_only_the_old_leader_has_in_a_backup() {
-    let (hosts, [_, take_over, rewind]) = (Hosts::new(), blocks("### Failing over"));
+    let (hosts, [_, promote, rejoin, rewind, _]) = (Hosts::new(), blocks("### Failing over"));
     hosts.crash();
-    let stopped = hosts.run(take_over).unwrap_err();
+    let stopped = hosts.run(&[promote, rejoin].concat()).unwrap_err();
     assert!(stopped.contains("--rewind-to 4711"), "{stopped}");
     hosts.run(rewind).unwrap();
     hosts.assert_swapped("");
@@ -134,7 +148,7 @@ fn the_failover_keeps_what_only_the_old_leader_has_in_a_backup() {
 #[test]
 fn a_mistyped_path_stops_the_switchover_and_the_failover_and_creates_nothing() {
     let (hosts, [switch]) = (Hosts::new(), blocks("### Switching over"));
-    let [fetch, ..] = blocks::<3>("### Failing over");
+    let [fetch, ..] = blocks::<5>("### Failing over");
     hosts.crash();
     for (block, host, command) in [
         (fetch, "db1", "recover --must-exist"),
@@ -146,5 +160,60 @@ fn a_mistyped_path_stops_the_switchover_and_the_failover_and_creates_nothing() {
         let stopped = hosts.run(&mistyped).unwrap_err();
         assert!(stopped.contains("no such directory"), "{stopped}");
         assert!(!hosts.path(host, "/srv/order").exists());
+    }
+}
+
+#[test]
+fn an_old_leader_that_cannot_be_rewound_gets_a_fresh_copy() {
+    let [fetch, promote, rejoin, _, copy] = blocks("### Failing over");
+    for kind in KINDS {
+        let open = |dir: &Path| Service::open(kind, dir).unwrap();
+        let hosts = Hosts::with(|log| _ = open(log).write(1));
+        hosts.run(fetch).unwrap();
+        open(&hosts.log("db1")).write(2).free();
+        hosts.run(promote).unwrap();
+        open(&hosts.log("db2")).write(3);
+        let stopped = hosts.run(rejoin).unwrap_err();
+        assert!(stopped.contains("start a new replica"), "{stopped}");
+        hosts.run(copy).unwrap();
+        for (dir, value) in [(hosts.log("db1"), 3), (hosts.path("db1", "/srv/orders.old"), 2)] {
+            assert_exit(&run(&["promote"], &dir), 0);
+            assert_eq!(open(&dir).value(), value);
+        }
+    }
+}
+
+#[test]
+fn a_lost_standby_is_replaced_while_a_write_waits_for_it() {
+    const TIMEOUT: Duration = Duration::from_secs(120);
+    let [replace] = blocks("### Replacing a lost standby");
+    for kind in KINDS {
+        let open = |dir: &Path| Service::open(kind, dir).unwrap();
+        let hosts = Hosts::with(|log| {
+            open(log).write(0);
+            open(log).write(1).free();
+        });
+        let leader = hosts.log("db1");
+        let service = if kind == Kind::Machine {
+            Service::Machine(Durable::builder(&leader).follower("db2", TIMEOUT).open().unwrap())
+        } else {
+            open(&leader)
+        };
+        let shipper = WalShipper::new(service.consumers());
+        let last_seq = shipper.position("db2").unwrap().unwrap();
+        std::fs::remove_dir_all(hosts.log("db2")).unwrap();
+        std::thread::scope(|scope| {
+            let write = scope.spawn(|| {
+                service.write(2);
+                assert!(shipper.wait_for("db2", Seq::NONE, TIMEOUT).unwrap());
+            });
+            support::poll_until(|| {
+                service.consumers().position(last_seq.next()).unwrap().is_some()
+            });
+            assert!(!write.is_finished());
+            hosts.run(replace).unwrap();
+        });
+        assert_exit(&run(&["promote"], &hosts.log("db2")), 0);
+        assert_eq!(open(&hosts.log("db2")).value(), 2);
     }
 }
