@@ -7,6 +7,7 @@ use crate::engine::consumer::registry::Consumers;
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
+use crate::io::Access;
 use crate::kind::Kind;
 use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, replica_name};
 
@@ -35,9 +36,14 @@ impl Consumers {
     ///
     /// [`Error::Io`] if the log's directory cannot be listed.
     pub fn is_replica(&self) -> Result<bool> {
-        let names = self.0.dir.storage.list()?;
+        let storage = &self.0.dir.storage;
         let shard = self.0.dir.shard;
-        Ok(names.contains(&replica_name(shard)) || names.contains(&incomplete_name(shard)))
+        let markers = [replica_name(shard), incomplete_name(shard)];
+        // A waiting archiver keeps asking, and a listing would read every shard's names each time.
+        if markers.iter().any(|marker| storage.open(marker, Access::Read).is_ok()) {
+            return Ok(true);
+        }
+        Ok(storage.list()?.iter().any(|name| markers.contains(name)))
     }
 
     /// The entries of the log's directory that belong to no log, such as a snapshot file, sorted.

@@ -197,3 +197,27 @@ fn an_idle_archiver_and_standby_write_nothing_whatever_other_consumers_do() {
     }
     assert_eq!(times(), before);
 }
+
+#[test]
+fn a_waiting_archiver_does_not_list_its_directory() {
+    const TEST: &str = "a_waiting_archiver_does_not_list_its_directory";
+    let it = Fixture::archived();
+    drop(it.log("log").demote().unwrap());
+    // With -D, the traced program is this process's child, and strace ends with it.
+    let traced = |program| {
+        let mut command = Command::new("strace");
+        command.args(["-Df", "-o", "trace", "-e", "trace=getdents64", program]);
+        command.current_dir(it.path(""));
+        command
+    };
+    if !traced("true").output().is_ok_and(|it| it.status.success() && it.stderr.is_empty()) {
+        return support::skipped!("{TEST}: strace does not run");
+    }
+    let mut run = Running::start(traced(PROGRAM).args(it.command(RUN).get_args()));
+    run.wait_for("waiting to archive");
+    let listings = || fs::read_to_string(it.path("trace")).unwrap().matches("getdents64(").count();
+    let at_start = listings();
+    assert!(at_start > 0);
+    wait_for_reports(&it, &mut run, 3);
+    assert_eq!(listings(), at_start);
+}
