@@ -56,7 +56,8 @@ pub fn run(options: &Options) -> Outcome {
     for signal in [SIGINT, SIGTERM] {
         signal_hook::flag::register(signal, Arc::clone(&is_stopped))?;
     }
-    let bank = open(options)?;
+    let timeout = Duration::from_millis(options.confirm_millis);
+    let bank = open(options, timeout)?;
 
     let limits = ConsumerOptions::new().lag_bytes_max(Some(options.lag_bytes_max));
     let shipper = bank.shipper().options(limits);
@@ -64,14 +65,14 @@ pub fn run(options: &Options) -> Outcome {
         Ok(shipper.serve(StreamTransport::new(stream)?)?)
     })?;
     let handle = bank.clone();
-    let port = listen(options.port, CLIENTS_MAX, move |stream| serve(&handle, &stream))?;
+    let port = listen(options.port, CLIENTS_MAX, move |stream| serve(&handle, &stream, timeout))?;
     eprintln!("leading, with clients on port {port} and the standby on port {standby_port}");
 
     watch(&bank, &is_stopped)?;
     Ok(bank.close()?)
 }
 
-fn open(options: &Options) -> ringwal::Result<Durable<Bank>> {
+fn open(options: &Options, timeout: Duration) -> ringwal::Result<Durable<Bank>> {
     let mut builder = Durable::builder(&options.dir)
         // Otherwise a wrong path or a missing mount would start a bank without money.
         .create_if_missing(false)
@@ -79,7 +80,7 @@ fn open(options: &Options) -> ringwal::Result<Durable<Bank>> {
         .segment_bytes(options.segment_bytes)
         .snapshot_after_bytes(options.snapshot_after_bytes);
     if !options.alone {
-        builder = builder.follower(STANDBY, Duration::from_millis(options.confirm_millis));
+        builder = builder.follower(STANDBY, timeout);
     }
     builder.open()
 }
@@ -94,7 +95,7 @@ fn watch(bank: &Durable<Bank>, is_stopped: &AtomicBool) -> Outcome {
             Err(error) => return Err(error.into()),
         }
         let failure = bank.snapshot_failure();
-        if let Some(error) = failure.as_ref().filter(|_| !is_failing) {
+        if !is_failing && let Some(error) = &failure {
             eprintln!("the log grows until a snapshot succeeds: {error}");
         }
         is_failing = failure.is_some();
@@ -128,12 +129,12 @@ fn listen(
     Ok(port)
 }
 
-fn serve(bank: &Durable<Bank>, stream: &TcpStream) -> Outcome {
+fn serve(bank: &Durable<Bank>, stream: &TcpStream, timeout: Duration) -> Outcome {
     let mut requests = BufReader::new(stream);
     while let Some(request) = protocol::read(&mut requests)? {
         match request {
             // After most errors the command may yet take effect, and only a retry shows if it has.
-            Ok(request) => match answer(bank, request) {
+            Ok(request) => match answer(bank, request, timeout) {
                 Ok(reply) => send(stream, &reply)?,
                 Err(error) => send(stream, &format!("retry {error}"))?,
             },
@@ -144,7 +145,7 @@ fn serve(bank: &Durable<Bank>, stream: &TcpStream) -> Outcome {
     Ok(())
 }
 
-fn answer(bank: &Durable<Bank>, request: Request) -> ringwal::Result<String> {
+fn answer(bank: &Durable<Bank>, request: Request, timeout: Duration) -> ringwal::Result<String> {
     Ok(match request {
         Request::Execute(command) => match bank.execute(&command)? {
             Ok(balance) => format!("ok {balance}"),
@@ -153,6 +154,16 @@ fn answer(bank: &Durable<Bank>, request: Request) -> ringwal::Result<String> {
         Request::Balance(account) => format!("ok {}", bank.read(|bank| bank.balance(&account))?),
         Request::Last(client) => format!("ok {}", bank.read(|bank| bank.last_number(client))?),
         Request::Total => format!("ok {}", bank.read(Bank::total)?),
+        Request::StandbyOn => {
+            bank.set_follower(Some((STANDBY, timeout)))?;
+            // This succeeds once the standby has every command so far.
+            bank.read(|_| ())?;
+            "ok a failover is safe".to_owned()
+        }
+        Request::StandbyOff => {
+            bank.set_follower(None)?;
+            "ok a failover can lose commands".to_owned()
+        }
     })
 }
 

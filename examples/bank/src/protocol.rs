@@ -9,13 +9,15 @@ const LINE_BYTES_MAX: u64 = 256;
 const ACCOUNT_BYTES_MAX: usize = 64;
 
 const REQUESTS: &str = "deposit CLIENT NUMBER TO AMOUNT, transfer CLIENT NUMBER FROM TO AMOUNT, \
-                        balance ACCOUNT, last CLIENT or total";
+                        balance ACCOUNT, last CLIENT, total, standby on or standby off";
 
 pub enum Request {
     Execute(Command),
     Balance(String),
     Last(ClientId),
     Total,
+    StandbyOn,
+    StandbyOff,
 }
 
 /// Reads the next request, or why it is invalid. `None` if the client has left.
@@ -45,6 +47,8 @@ fn parse(line: &str) -> Result<Request, String> {
         ["balance", name] => Ok(Request::Balance(account(name)?)),
         ["last", client] => Ok(Request::Last(integer(client)?)),
         ["total"] => Ok(Request::Total),
+        ["standby", "on"] => Ok(Request::StandbyOn),
+        ["standby", "off"] => Ok(Request::StandbyOff),
         _ => Err(format!("expected {REQUESTS}")),
     }
 }

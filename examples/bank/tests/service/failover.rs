@@ -40,15 +40,18 @@ enum Twist {
     StandbyDiesFirst,
     /// The new leader works alone for a while, and frees records that the old one lacks.
     LateReturn,
+    /// The standby loses its disk. The leader drops it, works alone, and names a new one.
+    StandbyIsReplaced,
 }
 
-const TWISTS: [Twist; 6] = [
+const TWISTS: [Twist; 7] = [
     Twist::None,
     Twist::StandbyRestarts,
     Twist::LeaderRestarts,
     Twist::BothDie,
     Twist::StandbyDiesFirst,
     Twist::LateReturn,
+    Twist::StandbyIsReplaced,
 ];
 
 #[derive(Debug, Default)]
@@ -179,6 +182,18 @@ impl Run {
                 self.audit();
                 load = self.ledger.load(self.pair.leader());
                 self.work(&load);
+            }
+            Twist::StandbyIsReplaced => {
+                self.pair.kill_standby();
+                std::fs::remove_dir_all(&self.pair.standby_dir).unwrap();
+                load.wait(&self.ledger.unconfirmed, 1, || self.pair.assert_running());
+                let mut operator = self.pair.leader().connect();
+                assert_eq!(operator.ask("standby off"), "ok a failover can lose commands");
+                self.work(&load);
+                self.pair.replace_standby();
+                assert_eq!(operator.ask("standby on"), "ok a failover is safe");
+                // The promise holds from this very moment.
+                self.pair.kill_standby();
             }
             Twist::BothDie => self.pair.kill_standby(),
             Twist::StandbyDiesFirst => {

@@ -102,9 +102,7 @@ fn a_lost_standby_is_replaced_once_its_consumer_is_removed() {
     pair.kill_standby();
     fs::remove_dir_all(&pair.standby_dir).unwrap();
     assert_fails(pair.start_standby(), "remove the consumer");
-    support::poll_until(|| !consumers.is_open("standby").unwrap());
-    consumers.remove("standby").unwrap();
-    pair.start_standby().unwrap();
+    pair.replace_standby();
     pair.take_leader().kill();
     pair.promote();
     pair.start_leader("--alone");

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use ringwal::Log;
 use tempfile::TempDir;
 
 use crate::link::Link;
@@ -74,6 +75,14 @@ impl Pair {
 
     pub fn kill_standby(&mut self) {
         self.standby.take().into_iter().for_each(Process::kill);
+    }
+
+    /// Starts a new replica under the name of one that is lost.
+    pub fn replace_standby(&mut self) {
+        let consumers = Log::builder(&self.leader_dir).consumers();
+        support::poll_until(|| !consumers.is_open("standby").unwrap());
+        consumers.remove("standby").unwrap();
+        self.start_standby().unwrap();
     }
 
     pub fn assert_running(&mut self) {
