@@ -232,8 +232,8 @@ impl<S: StateMachine> Durable<S> {
     /// then until the next change, promoting its replica undoes nothing that a caller has seen.
     ///
     /// The leader cannot see that a follower has lost its disk. So if a new replica takes the name
-    /// of a lost one, let it connect before this call. Otherwise the read may succeed on what the
-    /// lost replica had confirmed.
+    /// of a lost one, [remove](Consumers::remove) the old consumer before this call. Otherwise the
+    /// read may succeed on what the lost replica had confirmed.
     ///
     /// ```
     /// use std::time::Duration;
