@@ -3,6 +3,8 @@
 //! Each host is a local directory. `ssh HOST` is taken out of a command, and the paths after it are
 //! that host's. Nothing but `ringwal` is run.
 
+mod machine;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -16,9 +18,13 @@ use super::pair::{KINDS, Service};
 use super::{PROGRAM, append, assert_says, kill, once};
 use crate::command::{Writer, assert_exit, run, stderr};
 
-/// The code blocks of a section.
 fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
-    let section = include_str!("../../../docs/replication.md").split_once(heading).unwrap().1;
+    blocks_of(include_str!("../../../docs/replication.md"), heading)
+}
+
+/// The code blocks of a section.
+fn blocks_of<const COUNT: usize>(page: &'static str, heading: &str) -> [&'static str; COUNT] {
+    let section = page.split_once(heading).unwrap().1;
     let section = section.split_once("\n### ").unwrap().0;
     let blocks = section.split("```sh\n").skip(1).map(|it| it.split_once("```").unwrap().0);
     // The archive's tests run its command.
@@ -36,11 +42,16 @@ impl Hosts {
 
     /// `db1` has the log that `create` writes, and `db2` its replica.
     fn with(create: impl FnOnce(&Path)) -> Hosts {
-        let hosts = Hosts(tempfile::tempdir().unwrap());
-        std::fs::create_dir_all(hosts.path("db1", "/backup")).unwrap();
+        let hosts = Hosts::empty();
         create(&hosts.log("db1"));
         let [follow] = blocks("## Followers");
         hosts.run(follow).unwrap();
+        hosts
+    }
+
+    fn empty() -> Hosts {
+        let hosts = Hosts(tempfile::tempdir().unwrap());
+        std::fs::create_dir_all(hosts.path("db1", "/backup")).unwrap();
         hosts
     }
 
