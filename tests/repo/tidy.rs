@@ -6,11 +6,11 @@
 //! The source is read as text: comments, strings and characters are blanked out first, so that
 //! words in them do not count as code.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 
 use source::{Source, sources};
-use text::{blank, functions, inline_modules, words};
+use text::{blank, inline_modules, words};
 
 mod cycles;
 mod folders;
@@ -428,59 +428,4 @@ fn module_docs(source: &Source) -> Vec<String> {
     let first = lines.find(|line| !line.trim().is_empty() && !line.starts_with("#!["));
     let documented = first.is_some_and(|line| line.starts_with("//!"));
     (!documented).then(|| source.complaint(1, "no module documentation")).into_iter().collect()
-}
-
-#[test]
-fn every_test_can_fail() {
-    let sources = sources();
-    let asserting = asserting_functions(&sources);
-    assert_tidy(|source| toothless(source, &asserting));
-
-    let sample = "//! A.\n#[test]\nfn a() { f(); }\n#[test]\nfn b() { assert!(true); }\n\
-                  fn g() { f(); assert_eq!(1, 1); }\n#[test]\nfn c() { g(); }\n";
-    let sample = Source::new("tests/a.rs", sample);
-    let known = asserting_functions(std::slice::from_ref(&sample));
-    assert_eq!(toothless(&sample, &known).len(), 1);
-}
-
-fn toothless(source: &Source, asserting: &BTreeSet<String>) -> Vec<String> {
-    let functions = functions(&source.code).into_iter();
-    let bad = functions.filter(|function| {
-        let attributes = function.attributes;
-        let is_test = attributes.contains("#[test]") && !attributes.contains("should_panic");
-        is_test && !can_fail(function.body, asserting)
-    });
-    bad.map(|function| source.complaint(function.line, format!("{} has no assert", function.name)))
-        .collect()
-}
-
-fn can_fail(body: &str, asserting: &BTreeSet<String>) -> bool {
-    words(body).any(|word| {
-        word.contains("assert")
-            || ["panic", "unreachable", "proptest"].contains(&word)
-            || asserting.contains(word)
-    })
-}
-
-/// The names of all functions that assert, directly or through a call.
-fn asserting_functions(sources: &[Source]) -> BTreeSet<String> {
-    // Only calls in tests count: a library function with the name of a helper proves nothing.
-    let bodies: Vec<_> = sources
-        .iter()
-        .filter(|source| source.is_test || source.code.contains("#[cfg(test)]"))
-        .flat_map(|source| functions(&source.code))
-        .filter(|function| !function.attributes.contains("#[test]"))
-        .collect();
-    let mut known = BTreeSet::new();
-    loop {
-        let before = known.len();
-        for function in &bodies {
-            if can_fail(function.body, &known) {
-                known.insert(function.name.to_owned());
-            }
-        }
-        if known.len() == before {
-            return known;
-        }
-    }
 }

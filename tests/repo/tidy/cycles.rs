@@ -30,8 +30,7 @@ const PAIRS: [(&str, &str); 6] = [
 
 #[test]
 fn no_file_imports_one_that_imports_it() {
-    let sources = sources();
-    let imports = imports(&sources);
+    let imports = imports(sources());
     let edges: usize = imports.values().map(BTreeMap::len).sum();
     assert!(edges > 500, "only {edges} imports were found");
     let complaints = complaints(&imports, &PAIRS);

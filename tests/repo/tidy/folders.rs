@@ -10,7 +10,7 @@ const ENGINE_PAIR: [(&str, &str); 1] = [("options", "log")];
 
 #[test]
 fn the_folders_of_the_engine_import_each_other_without_a_cycle() {
-    let parts = engine_parts(&imports(&sources()));
+    let parts = engine_parts(&imports(sources()));
     assert!(parts["append"].contains_key("commit"), "{parts:?}");
     let found = complaints(&parts, &ENGINE_PAIR);
     assert!(found.is_empty(), "\n{}", found.join("\n"));
@@ -51,7 +51,7 @@ const COMMAND: [&[&str]; 9] = [
 
 #[test]
 fn no_command_imports_another() {
-    let found = between_commands(&imports(&sources()));
+    let found = between_commands(&imports(sources()));
     assert!(found.is_empty(), "\n{}", found.join("\n"));
 
     let count = |from, to| between_commands(&edge("src/bin/ringwal", from, to)).len();

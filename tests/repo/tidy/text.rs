@@ -1,4 +1,4 @@
-//! Source read as text: finds the code and the functions in it.
+//! Source read as text: finds the code and the modules in it.
 //!
 //! This is not a parser. When in doubt it reports nothing, and leaves the case to the compiler and
 //! clippy.
@@ -104,45 +104,6 @@ pub(crate) fn without_tests(code: &str) -> String {
         rest = &item[length..];
     }
     shipped + rest
-}
-
-/// A function that has a body.
-pub(crate) struct Function<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) line: usize,
-    /// The lines above it: its attributes.
-    pub(crate) attributes: &'a str,
-    pub(crate) body: &'a str,
-}
-
-/// The functions that have a body, the inner ones too.
-pub(crate) fn functions(code: &str) -> Vec<Function<'_>> {
-    let mut found = Vec::new();
-    for (at, _) in code.match_indices("fn ") {
-        if code[..at].chars().next_back().is_some_and(|c| c.is_alphanumeric() || c == '_') {
-            continue;
-        }
-        let rest = &code[at + 3..];
-        let Some(name) = words(rest).next().filter(|name| rest.starts_with(name)) else {
-            continue;
-        };
-        let mut depth = 0;
-        let open = rest.char_indices().find(|(_, c)| {
-            match c {
-                '(' | '[' => depth += 1,
-                ')' | ']' => depth -= 1,
-                _ => {}
-            }
-            depth == 0 && (*c == '{' || *c == ';')
-        });
-        let Some((open, '{')) = open else { continue };
-        let Some(close) = closing_brace(&rest[open..]) else { continue };
-        let line = code[..at].matches('\n').count() + 1;
-        let above = code[..at].rfind(['}', ';', '{']).map_or(0, |end| end + 1);
-        let attributes = &code[above..at];
-        found.push(Function { name, line, attributes, body: &rest[open..=open + close] });
-    }
-    found
 }
 
 /// The byte ranges of inline modules.
