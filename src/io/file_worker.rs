@@ -24,7 +24,7 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::error::{Error, Result};
 use crate::io::{
-    Access, Blocks, FileId, FileOp, Storage, StorageFile, Wake, ballast, bytes_lost,
+    Access, Blocks, FailureKind, FileId, FileOp, Storage, StorageFile, Wake, ballast, bytes_lost,
     remove_if_shared,
 };
 use crate::sync::plain::Mutex;
@@ -220,7 +220,7 @@ impl<F> WorkerThread<F> {
                 run(op, closed)
             }
             FileOp::Install { .. } | FileOp::Rename { .. } => match run(op.clone(), None) {
-                Err(error @ Error::Io { op: "rename", .. }) if error.is_shortage() => {
+                Err(error) if FailureKind::of(&error) == FailureKind::NotRenamed => {
                     let _allocating = self.allocating.lock();
                     self.storage.hold_headroom(false);
                     ballast::release_if_needed(&*self.storage)?;

@@ -50,6 +50,7 @@ use crate::sync::plain::Mutex;
 pub use crate::buf::{AlignedBuf, BUF_ALIGN};
 pub use backend::{Backend, BackendKind, QueueOptions, Refusal};
 pub use emergency::{Cover, EmergencyFiles};
+pub(crate) use failure::{FailureKind, FileFailure};
 pub use op::{Blocks, Completion, FileId, FileOp, Op, Strategy};
 #[cfg(feature = "datawal")]
 pub(crate) use portable::FileLock;
@@ -68,6 +69,7 @@ pub use uring::UringQueue;
 mod backend;
 pub(crate) mod ballast;
 mod emergency;
+mod failure;
 mod file_worker;
 #[cfg(test)]
 pub(crate) mod hooked;

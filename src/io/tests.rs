@@ -68,7 +68,8 @@ fn a_spare_that_cannot_be_prepared_leaves_nothing_and_does_not_end_the_queue() {
             bytes: SEGMENT,
             blocks: Blocks::Written,
         };
-        assert!(matches!(case.run(op), Err(Error::Io { op: "rename", .. })), "{}", case.name);
+        let error = case.run(op).unwrap_err();
+        assert_eq!(FailureKind::of(&error), FailureKind::Deleted, "{}: {error}", case.name);
         assert!(case.place.names().is_empty(), "{}", case.name);
 
         case.place.put(&spare(2), b"taken");

@@ -125,8 +125,11 @@ impl Shared {
         if notifications.wake_waiters {
             self.notify_capacity(self.queue());
         }
-        notifications.stalled.into_iter().for_each(|waker| run_callback(|| waker.wake()));
+        for waker in notifications.stalled {
+            run_callback(|| waker.wake());
+        }
         if let Some((cause, latches)) = notifications.failure {
+            // The log is poisoned first, so that an appender that sees its error finds it failed.
             self.poison(&cause);
             for latch in latches {
                 latch.fail(&cause);
@@ -237,15 +240,13 @@ impl Committer {
         };
         shared.proof.set_stated_seq(header.durable_seq);
         let place = Place { log: Some(self.config.log_tag), segment: batch.segment };
-        let first_seq = batch.first_seq;
-        let segment = batch.segment;
-        let offset = batch.offset;
+        let QueuedBatch { first_seq, segment, offset, .. } = batch;
         let entry = SparseEntry { first_seq, segment, offset, salt: header.salt };
         self.sampler.offer(&shared.sparse_index, entry);
         let len = header.frame_bytes() as usize;
         file.payload_bytes += u64::from(header.payload_bytes);
         let write_bytes = zeros::write_bytes(&mut file.never_written, offset, len, batch.buf.len());
-        let strategy = batch.sync.then(|| self.strategy(by));
+        let strategy = if batch.sync { Some(self.strategy(by)) } else { None };
         let joins = batch.load.flushes == 0;
         let id = self.pipeline.submitted(Submission {
             first_seq,
@@ -283,15 +284,16 @@ impl Committer {
             len: write_bytes,
             sync: strategy,
         };
-        let file = batch.file;
-        let heads = batch.heads;
-        (BatchWrite { id, file, offset, strategy, joins, stats, heads }, write)
+        let pending =
+            BatchWrite { id, file: batch.file, offset, strategy, joins, stats, heads: batch.heads };
+        (pending, write)
     }
 
     /// Records the result of a batch's write.
     fn write_completed(&mut self, shared: &SharedState, write: BatchWrite, end: WriteEnd) {
         let BatchWrite { id, strategy, stats, .. } = write;
         let took = end.at.saturating_duration_since(stats.submitted);
+        // The buffer must return to the queue even if the write has failed (D2).
         let buf = end.buf.and_then(|buf| self.retain_until_installed(shared, &write, buf));
         self.finished.push(Finished { load: stats.load, took, buf, heads: write.heads });
         let synced_in = match end.synced_in {
@@ -328,7 +330,9 @@ impl Committer {
         for batch in self.finished.drain(..) {
             self.notifications.next = queue.finish(batch, at);
         }
-        released.into_iter().for_each(|write| queue.pool.give_back(write.buf));
+        for write in released {
+            queue.pool.give_back(write.buf);
+        }
         self.notifications.evicted.append(&mut queue.pool.evicted);
         let owns_batch = self.notifications.next.is_none() && !queue.is_empty();
         owns_batch || starts_sync_timer || !self.outbox.is_empty() || self.wants_spare(&queue)

@@ -22,7 +22,8 @@
 //! | [`notifications`] | the wake-ups that wait until no lock is held |
 //! | [`shared_state`] | the state that any thread may lock, and the lock order |
 //!
-//! The pure parts use no clock, file or thread, so tests run them deterministically.
+//! The pure parts use no clock, file or thread, so tests run them deterministically. The one
+//! exception is the [supply](crate::engine::supply), which the queue contains.
 //! `engine/tests/handover` runs the whole path under model checkers. The files that batches are
 //! written to come from the [supply](crate::engine::supply).
 //!

@@ -417,7 +417,7 @@ impl Pipeline {
             && segment.name == Name::Installed
             && segment.syncing_since.is_none()
             && !segment.retired;
-        is_idle.then_some(segment.file)
+        if is_idle { Some(segment.file) } else { None }
     }
 
     pub(crate) fn written_seq(&self) -> u64 {

@@ -1,6 +1,7 @@
 //! The write queue: appenders add records, and the committer takes whole batches.
 //!
-//! Pure: it uses no clock, file or thread. The engine keeps it under one briefly held lock.
+//! Apart from its [supply](crate::engine::supply), it is pure: it uses no clock, file or thread.
+//! The engine keeps it under one briefly held lock.
 //!
 //! On arrival a record is assigned its sequence number, its batch and its offset in the segment.
 //! Only the last batch is *open* and accepts records. The earlier ones are closed, so their lengths
@@ -206,13 +207,17 @@ impl WriteQueue {
     /// Fails unless the queue is running and has sequence numbers for `records`.
     #[inline(always)]
     fn accepts(&self, records: u32) -> Result<(), Blocked> {
+        // The end comes before a freeze, which would make the appender wait instead of fail.
         if let Some(ended) = &self.ended {
             return Err(Blocked::Ended(ended.clone()));
         }
         if self.freezes > 0 {
             return Err(Blocked::Capacity);
         }
-        self.next_seq.checked_add(u64::from(records)).map(drop).ok_or(Blocked::SeqsExhausted)
+        if self.next_seq.checked_add(u64::from(records)).is_none() {
+            return Err(Blocked::SeqsExhausted);
+        }
+        Ok(())
     }
 
     /// Counts an append whose bytes are in the open batch, and assigns its sequence numbers.
@@ -258,9 +263,11 @@ impl WriteQueue {
 
     /// The offset of the batch after the open one.
     fn next_offset(&self, active: &Active) -> u64 {
-        match self.batches.back().filter(|batch| !batch.is_closed) {
-            Some(open) => open.offset + (open.end as u64).next_multiple_of(self.limits.unit),
-            None => active.position,
+        match self.batches.back() {
+            Some(open) if !open.is_closed => {
+                open.offset + (open.end as u64).next_multiple_of(self.limits.unit)
+            }
+            _ => active.position,
         }
     }
 
@@ -271,8 +278,8 @@ impl WriteQueue {
 
     /// The largest payload that one more batch in the active segment could have.
     pub(crate) fn segment_free_bytes(&self) -> u64 {
-        let begins = |active| self.next_offset(active) + HEADER_SIZE as u64;
-        self.active.as_ref().map_or(0, |active| active.size.saturating_sub(begins(active)))
+        let Some(active) = &self.active else { return 0 };
+        active.size.saturating_sub(self.next_offset(active) + HEADER_SIZE as u64)
     }
 
     /// Closes the open batch and opens one that fits the arrival, in `filled` if that is set.
@@ -283,11 +290,15 @@ impl WriteQueue {
         now: Instant,
         filled: &mut Option<Filled>,
     ) -> Result<(), Blocked> {
+        // The permit is released first, so that its own batch can use the reserved bytes. If the
+        // batch cannot be opened, the appender keeps its permit.
         if let Some(permit_bytes) = arrival.permit_bytes {
             self.release_permit(permit_bytes);
         }
         let opened = self.try_open_batch(arrival, now, filled);
-        if let (Some(permit_bytes), Err(_)) = (arrival.permit_bytes, &opened) {
+        if opened.is_err()
+            && let Some(permit_bytes) = arrival.permit_bytes
+        {
             self.reserved_bytes += permit_bytes.bytes;
         }
         opened
@@ -311,7 +322,9 @@ impl WriteQueue {
         if !may_take {
             return Err(Blocked::Capacity);
         }
-        if !((self.supply.accepts(purpose) || is_permitted) && self.fits_active(need as u64)) {
+        // Capacity was checked first, so that a spare is taken only for a batch that opens (I4).
+        let may_use_active = self.supply.accepts(purpose) || is_permitted;
+        if !may_use_active || !self.fits_active(need as u64) {
             // The new segment must also fit the outstanding permits (H2).
             let need = match reserved {
                 0 => need as u64,
@@ -319,6 +332,7 @@ impl WriteQueue {
             };
             let Spare { file, bytes: size, .. } =
                 self.supply.take(need, purpose).ok_or(Blocked::Segment)?;
+            // Closing a batch advances the active segment, so it must precede the switch.
             self.close_open();
             self.active = Some(Active { file, first_seq: self.next_seq, size, position: 0 });
         }
@@ -358,7 +372,10 @@ impl WriteQueue {
     }
 
     fn close_open(&mut self) {
-        let Some(batch) = self.batches.back_mut().filter(|batch| !batch.is_closed) else { return };
+        let Some(batch) = self.batches.back_mut() else { return };
+        if batch.is_closed {
+            return;
+        }
         batch.is_closed = true;
         self.is_large = batch.end >= HUGE_FROM_BYTES;
         if let Some(active) = &mut self.active {

@@ -75,7 +75,7 @@ impl<Q: IoQueue> RingThread<Q> {
             step_writer,
             has_thread,
             expects_tasks: false,
-            spin: spins.then(Spin::default),
+            spin: if spins { Some(Spin::default()) } else { None },
             quiescing: Vec::new(),
             queue_lost: false,
             done: Vec::new(),
@@ -95,10 +95,11 @@ impl<Q: IoQueue> RingThread<Q> {
             return Ok(());
         }
         self.shared.queue().supply.request_first_segment();
-        while self.shared.check().is_ok()
-            && self.shared.queue().supply.is_pending()
-            && self.run_once()
-        {}
+        while self.shared.check().is_ok() && self.shared.queue().supply.is_pending() {
+            if !self.run_once() {
+                break;
+            }
+        }
         self.shared.queue().supply.take_refusal();
         self.shared.check().map_err(|error| error.root_cause().clone())
     }
@@ -123,7 +124,9 @@ impl<Q: IoQueue> RingThread<Q> {
         }
         if self.step_writer.has_work() && self.shared.check().is_ok() {
             let retry_at = self.step_writer.write(|error| self.shared.poison(&Arc::new(error)));
-            due_at = earlier(due_at, retry_at.filter(|_| self.has_thread));
+            if self.has_thread {
+                due_at = earlier(due_at, retry_at);
+            }
         }
         let mut timeout = due_at.map(|at| at.saturating_duration_since(now()));
         if std::mem::take(&mut self.expects_tasks)
@@ -150,6 +153,7 @@ impl<Q: IoQueue> RingThread<Q> {
         while let Ok(control) = self.controls.try_recv() {
             self.serve(&mut committer, control);
         }
+        // `dispatch` clears an expired timer, so the timer is read after it.
         let due_at = earlier(committer.dispatch(&shared), committer.sync_due_at());
         self.answer_quiesced(&mut committer);
         committer.submit_outbox(&mut self.io);
@@ -200,12 +204,16 @@ impl<Q: IoQueue> RingThread<Q> {
         if self.quiescing.is_empty() {
             return;
         }
+        // A failed log never becomes idle, so its requests are answered at once.
         let failure = committer.failure().map(Arc::clone);
         if failure.is_none() && !committer.quiesce(&self.shared) {
             return;
         }
         for reply in self.quiescing.drain(..) {
-            let answer = failure.clone().map_or(Ok(()), |cause| Err(Error::Poisoned(cause)));
+            let answer = match &failure {
+                Some(cause) => Err(Error::Poisoned(Arc::clone(cause))),
+                None => Ok(()),
+            };
             let _ = reply.send(answer);
         }
         if self.abandoned.is_some() && !committer.is_stopping() {

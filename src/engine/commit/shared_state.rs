@@ -150,7 +150,9 @@ impl SharedState {
     pub(crate) fn release_buffers(&self) {
         let (buffers, heads) = self.queue().take_unused_memory();
         drop(buffers);
-        heads.into_iter().for_each(crate::buf::free_pages);
+        for vector in heads {
+            crate::buf::free_pages(vector);
+        }
     }
 
     /// Parks the thread on the wait list until it should retry.

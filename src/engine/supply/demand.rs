@@ -34,6 +34,7 @@ impl Supply {
     /// Takes the next active segment, of at least `need` bytes. If none is ready, requests one.
     pub(crate) fn take(&mut self, need: u64, purpose: Purpose) -> Option<Spare> {
         let find = |class| self.ready.iter().position(|it| it.bytes >= need && it.class <= class);
+        // A normal spare comes first, even for a write that may use an emergency segment (E1).
         let Some(at) = find(Purpose::Keep).or_else(|| find(purpose)) else {
             self.want(need);
             let smallest = &mut self.needs[purpose as usize];
@@ -70,7 +71,7 @@ impl Supply {
     /// Requests the first segment before any append. A log with emergency segments skips this: they
     /// would be prepared first, which is slow, and the log may only be read.
     pub(crate) fn request_first_segment(&mut self) {
-        self.wanted = (!self.has_emergency_segments()).then_some(0);
+        self.wanted = if self.has_emergency_segments() { None } else { Some(0) };
     }
 
     /// Requests the missing emergency segments, although no append is blocked (E3).
@@ -126,14 +127,16 @@ impl Supply {
     /// Takes the latest refusal, for a caller that does not wait. That of a spare prepared ahead of
     /// need is dropped, because disk space may have been freed since.
     pub(crate) fn take_refusal(&mut self) -> Option<Error> {
-        self.refusals.cause.take().filter(|_| self.refusals.was_on_demand)
+        let cause = self.refusals.cause.take();
+        if self.refusals.was_on_demand { cause } else { None }
     }
 
     /// Segments were freed, and the files in `recycled` were kept. A failed allocation may now
     /// succeed. Little disk space may be free, so segment sizes start small again.
     pub(crate) fn space_freed(&mut self, recycled: Vec<String>) {
         self.recycled.extend(recycled);
-        if self.has_emergency_segments() && self.refusals.cause.take().is_some() {
+        if self.has_emergency_segments() && self.refusals.cause.is_some() {
+            self.refusals.cause = None;
             self.grown_bytes = 0;
         }
     }

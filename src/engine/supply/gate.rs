@@ -52,6 +52,8 @@ impl Gate {
     pub(super) fn close(&mut self) {
         if let Some(keeper) = &self.keeper {
             self.is_closed = true;
+            // This runs under the queue's lock, which is safe because `unpark` neither waits for
+            // the keeper nor runs its code. The keeper needs that lock to look at the gate.
             keeper.unpark();
         }
     }
@@ -59,9 +61,12 @@ impl Gate {
     /// Counts a new spare of `bytes`, and closes the gate unless the credit covers it.
     pub(super) fn admit(&mut self, bytes: u64) {
         let bytes = bytes.max(1).checked_next_multiple_of(self.credit.segment_bytes);
-        let left = bytes.and_then(|bytes| self.credit.bytes.checked_sub(bytes));
-        self.credit.bytes = left.unwrap_or(0);
-        if left.is_none() {
+        if let Some(bytes) = bytes
+            && bytes <= self.credit.bytes
+        {
+            self.credit.bytes -= bytes;
+        } else {
+            self.credit.bytes = 0;
             self.close();
         }
     }

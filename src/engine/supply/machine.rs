@@ -10,14 +10,13 @@
 //!    disk space.
 //! 2. If more than one spare is configured, that many full-size spares are kept ready.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use crate::engine::metrics::Metrics;
 use crate::engine::metrics::trace::Event;
 use crate::engine::supply::{Purpose, Spare, State, Supply};
-use crate::error::{Error, Result};
-use crate::io::{Blocks, Cover, FileId, FileOp};
+use crate::error::Error;
+use crate::io::{Blocks, Cover, FailureKind, FileFailure, FileId, FileOp};
 use crate::segment::name::spare_name;
 use crate::sys::SHORTAGES;
 
@@ -52,13 +51,6 @@ pub(crate) enum Step {
     Poison(Error),
 }
 
-/// Whether an operation on a spare failed because its file was deleted. The same errno from a
-/// create, or from the check of the log's path, means that the directory is gone.
-pub(crate) fn is_deleted(error: &Error) -> bool {
-    let Error::Io { op: "rename" | "open", source, .. } = error else { return false };
-    source.kind() == ErrorKind::NotFound
-}
-
 impl Supply {
     /// Whether to start a spare now: one that an append is blocked on or, if `ahead` allows it, one
     /// to replenish the ready spares.
@@ -86,8 +78,10 @@ impl Supply {
         let wanted = self.wanted.take();
         self.is_on_demand = wanted.is_some();
         let bytes = self.next_bytes().max(wanted.unwrap_or(0));
-        self.gate.unmet_bytes = (!self.gate.allows(bytes)).then_some(bytes);
-        if self.gate.unmet_bytes.is_some() && self.gate.keeper.is_some() {
+        let exceeds_quota = !self.gate.allows(bytes);
+        self.gate.unmet_bytes = if exceeds_quota { Some(bytes) } else { None };
+        // Retention gets one round to free the space before `begin` may refuse the spare (S4).
+        if exceeds_quota && self.gate.keeper.is_some() {
             self.gate.close();
             self.state = State::AwaitingRetention { bytes };
             return Step::Nothing;
@@ -108,7 +102,11 @@ impl Supply {
     }
 
     /// Handles the completion of a [`Step::Submit`].
-    pub(crate) fn completed(&mut self, result: Result<()>, context: &mut Context<'_>) -> Step {
+    pub(crate) fn completed(
+        &mut self,
+        result: Result<(), FileFailure>,
+        context: &mut Context<'_>,
+    ) -> Step {
         match std::mem::replace(&mut self.state, State::Idle) {
             State::Filling { .. } if context.is_stopping => Step::Nothing,
             State::Filling { bytes } => self.filled(bytes, result, context),
@@ -117,11 +115,14 @@ impl Supply {
                     self.state = State::Preparing { spare, is_recycled: false };
                     self.open(spare, Some(self.name(spare.file)), file_bytes, Blocks::Reserved)
                 }
-                Err(error) if is_deleted(&error) => deleted(context),
-                Err(error @ Error::Io { op: "rename", .. }) if error.is_shortage() => {
-                    self.refuse(self.no_space(spare.file, spare.bytes, error), context)
-                }
-                Err(error) => Step::Poison(error),
+                Err(FileFailure { kind, error }) => match kind {
+                    FailureKind::Deleted => deleted(context),
+                    FailureKind::NotRenamed => {
+                        self.refuse(self.no_space(spare.file, spare.bytes, error), context)
+                    }
+                    // The rename may have happened without becoming durable.
+                    FailureKind::Shortage | FailureKind::Other => Step::Poison(error),
+                },
             },
             state => unreachable!("S1: no emergency file changes in {state:?}"),
         }
@@ -129,7 +130,11 @@ impl Supply {
 
     /// Handles the completion of a [`Step::Prepare`]. `result` says whether the file has blocks
     /// that are allocated but unwritten.
-    pub(crate) fn prepared(&mut self, result: Result<bool>, context: &mut Context<'_>) -> Step {
+    pub(crate) fn prepared(
+        &mut self,
+        result: Result<bool, FileFailure>,
+        context: &mut Context<'_>,
+    ) -> Step {
         let State::Preparing { spare, is_recycled } = self.state else {
             unreachable!("S1: no spare is opened in {:?}", self.state);
         };
@@ -142,19 +147,23 @@ impl Supply {
                 context.metrics.spares_reserved += u64::from(is_reserved && !is_recycled);
                 self.accept(spare, is_recycled, context)
             }
-            Err(error) if is_deleted(&error) => deleted(context),
-            Err(error) if error.is_shortage() => {
-                context.metrics.spares_refused += 1;
-                let cause = self.no_space(spare.file, spare.bytes, error);
-                match spare.class {
-                    // The recycled file could not grow to full size. Its removal has freed disk
-                    // space for a smaller spare.
-                    _ if is_recycled => Step::Nothing,
-                    Purpose::Keep => self.fall_back(cause, context),
-                    Purpose::Delete | Purpose::Compact => self.refuse(cause, context),
+            Err(FileFailure { kind, error }) => match kind {
+                FailureKind::Deleted => deleted(context),
+                FailureKind::NotRenamed | FailureKind::Shortage => {
+                    context.metrics.spares_refused += 1;
+                    if is_recycled {
+                        // The recycled file could not grow to full size. Its removal has freed disk
+                        // space for a smaller spare.
+                        return Step::Nothing;
+                    }
+                    let cause = self.no_space(spare.file, spare.bytes, error);
+                    match spare.class {
+                        Purpose::Keep => self.fall_back(cause, context),
+                        Purpose::Delete | Purpose::Compact => self.refuse(cause, context),
+                    }
                 }
-            }
-            Err(error) => Step::Poison(error),
+                FailureKind::Other => Step::Poison(error),
+            },
         }
     }
 
@@ -178,31 +187,46 @@ impl Supply {
         if !self.has_emergency_segments() && !self.config.copies_on_write {
             return self.prepare(bytes, context);
         }
-        let (added, remove) = match self.may_recycle(bytes, context) {
-            true => (bytes.max(self.config.segment_bytes), Vec::new()),
+        let mut added = bytes;
+        let mut remove = Vec::new();
+        if self.may_recycle(bytes, context) {
+            added = bytes.max(self.config.segment_bytes);
+        } else {
             // A recycled file may hold the space that is missing.
-            false => (bytes, std::mem::take(&mut self.recycled)),
-        };
+            remove = std::mem::take(&mut self.recycled);
+        }
+        // The emergency files get their space before the spare can take it (E3).
         self.state = State::Filling { bytes };
         let files = Arc::clone(&self.config.emergency);
         let now = self.cover(context.sizes, 0);
         Step::Submit(FileOp::Fill { files, now, next: self.cover(context.sizes, added), remove })
     }
 
-    fn filled(&mut self, bytes: u64, result: Result<()>, context: &mut Context<'_>) -> Step {
+    fn filled(
+        &mut self,
+        bytes: u64,
+        result: Result<(), FileFailure>,
+        context: &mut Context<'_>,
+    ) -> Step {
+        // This precedes the result: a fill that found no space for a larger log may still have
+        // completed the set for the present one.
         if self.config.emergency.suffice_for(self.cover(context.sizes, 0)) {
             // The set is complete again: E2.
             self.active_class = Purpose::Keep;
-            self.ready.iter_mut().for_each(|spare| spare.class = Purpose::Keep);
+            for spare in &mut self.ready {
+                spare.class = Purpose::Keep;
+            }
             *context.wake_waiters = true;
         }
         match result {
             Ok(()) => self.prepare(bytes, context),
-            Err(error) if error.is_shortage() => {
-                context.metrics.spares_refused += 1;
-                self.fall_back(self.no_space(self.last_file + 1, bytes, error), context)
-            }
-            Err(error) => Step::Poison(error),
+            Err(FileFailure { kind, error }) => match kind {
+                FailureKind::NotRenamed | FailureKind::Shortage => {
+                    context.metrics.spares_refused += 1;
+                    self.fall_back(self.no_space(self.last_file + 1, bytes, error), context)
+                }
+                FailureKind::Deleted | FailureKind::Other => Step::Poison(error),
+            },
         }
     }
 
@@ -210,7 +234,7 @@ impl Supply {
     /// only `bytes`, so that tiny segment sizes are honoured.
     fn prepare(&mut self, bytes: u64, context: &Context<'_>) -> Step {
         self.gate.admit(bytes);
-        let reuse = self.may_recycle(bytes, context).then(|| self.recycled.pop()).flatten();
+        let reuse = if self.may_recycle(bytes, context) { self.recycled.pop() } else { None };
         let is_recycled = reuse.is_some();
         // A recycled file already has its blocks, so it skips the growth of segments.
         let bytes = if is_recycled { bytes.max(self.config.segment_bytes) } else { bytes };
@@ -246,8 +270,11 @@ impl Supply {
         if spare.class == Purpose::Keep {
             self.grown_bytes = self.grown_bytes.max(spare.bytes);
             // This spare also satisfies smaller requests that arrived during its preparation.
-            self.wanted.take_if(|bytes| *bytes <= spare.bytes);
-            if std::mem::take(&mut self.refusals.is_full) {
+            if self.wanted.is_some_and(|bytes| bytes <= spare.bytes) {
+                self.wanted = None;
+            }
+            if self.refusals.is_full {
+                self.refusals.is_full = false;
                 context.events.push(Event::SpaceAvailable);
             }
         }
@@ -271,6 +298,7 @@ impl Supply {
             }
         }
         self.refusals.offered_class = Purpose::Keep;
+        // A copy comes before a delete, because the copy lets a segment be freed.
         for class in [Purpose::Compact, Purpose::Delete] {
             let Some(need) = self.needs[class as usize].take() else { continue };
             self.refusals.offered_class = self.refusals.offered_class.max(class);
@@ -289,7 +317,8 @@ impl Supply {
 
     /// Fails the appends that need the spare.
     fn refuse(&mut self, cause: Error, context: &mut Context<'_>) -> Step {
-        if !std::mem::replace(&mut self.refusals.is_full, true) {
+        if !self.refusals.is_full {
+            self.refusals.is_full = true;
             context.events.push(Event::Full { why: cause.to_string() });
         }
         *context.wake_waiters = true;

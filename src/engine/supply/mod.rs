@@ -1,7 +1,10 @@
 //! The supply of segments: which file receives the next batch, and how that file is made.
 //!
-//! Pure: it uses no clock and does no I/O. Appends take ready spares from it, or leave a request.
-//! The committer asks it for the next file operation, and reports each completion.
+//! Appends take ready spares from it, or leave a request. The committer asks it for the next file
+//! operation, and reports each completion.
+//!
+//! It reads no clock and does no I/O, but it is not pure. Closing the [`gate`] unparks the upkeep
+//! thread, and the record of the [`EmergencyFiles`] is shared with the thread that fills them.
 //!
 //! | file | job |
 //! |---|---|

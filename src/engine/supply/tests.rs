@@ -9,7 +9,7 @@ use crate::engine::supply::gate::Quota;
 use crate::engine::supply::machine::{Context, Step};
 use crate::engine::supply::{Purpose, State, Supply, SupplyConfig};
 use crate::error::Error;
-use crate::io::{Blocks, EmergencyFiles, FileOp, SimDisk};
+use crate::io::{Blocks, EmergencyFiles, FileFailure, FileOp, SimDisk};
 use crate::segment::name::emergency_names;
 use crate::shard::ShardId;
 
@@ -32,8 +32,8 @@ pub(crate) fn emergency_files(count: usize) -> Arc<EmergencyFiles> {
     Arc::new(EmergencyFiles::new(emergency_names(ShardId::SINGLE, count), 4096))
 }
 
-fn io_error(op: &'static str, kind: ErrorKind) -> Error {
-    Error::io(op, "log", kind.into())
+fn io_error(op: &'static str, kind: ErrorKind) -> FileFailure {
+    Error::io(op, "log", kind.into()).into()
 }
 
 impl Supply {
@@ -51,7 +51,10 @@ impl Supply {
 
     /// Starts a spare if one is due, and returns its size.
     pub(crate) fn start_if_due(&mut self, ahead: bool) -> Option<u64> {
-        self.is_due(ahead).then(|| self.run(Supply::start))?;
+        if !self.is_due(ahead) {
+            return None;
+        }
+        self.run(Supply::start);
         match self.state {
             State::Filling { bytes } => Some(bytes),
             State::Preparing { spare, .. } => Some(spare.bytes),

@@ -9,8 +9,7 @@ use crate::engine::commit::policy::joins::OpenWrite;
 use crate::engine::commit::queue::{Next, WriteQueue};
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::supply::Supply;
-use crate::engine::supply::machine::is_deleted;
-use crate::io::{Completion, IoQueue, Op};
+use crate::io::{Completion, FailureKind, FileFailure, IoQueue, Op};
 use crate::sync::now;
 
 impl Committer {
@@ -34,6 +33,7 @@ impl Committer {
             let has_slot = self.has_slot_for_next(&queue);
             let taken = queue.take_or_join(&mut open, has_slot, now());
             shared.release(queue, &taken);
+            // `run_supply` takes the queue's lock itself, so it follows the release.
             if wants_spare {
                 self.run_supply(shared, Supply::start);
             }
@@ -64,10 +64,13 @@ impl Committer {
 
     /// Whether the pipeline accepts the oldest batch or, if the queue is empty, a future one.
     fn has_slot_for_next(&self, queue: &WriteQueue) -> bool {
-        let to_sync = queue.oldest().filter(|batch| batch.sync);
-        self.replacement.is_none()
-            && self.pipeline.has_slot()
-            && to_sync.is_none_or(|batch| self.pipeline.may_sync(batch.file))
+        if self.replacement.is_some() || !self.pipeline.has_slot() {
+            return false;
+        }
+        match queue.oldest() {
+            Some(batch) if batch.sync => self.pipeline.may_sync(batch.file),
+            _ => true,
+        }
     }
 
     pub(super) fn submit(&mut self, pending: InFlightOp, op: impl Into<Op>) {
@@ -94,7 +97,8 @@ impl Committer {
         io: &impl IoQueue,
     ) {
         let Some(pending) = self.ops.try_remove(completion.token as usize) else {
-            return assert!(self.failure.is_some(), "only a failed log forgets an operation");
+            assert!(self.failure.is_some(), "only a failed log forgets an operation");
+            return;
         };
         let Completion { result, buf, synced_in, never_written, .. } = completion;
         match pending {
@@ -107,21 +111,23 @@ impl Committer {
                 self.prepared(shared, file, result.map(|()| never_written), io);
             }
             InFlightOp::Emergency => {
+                let result = result.map_err(FileFailure::from);
                 self.run_supply(shared, |supply, context| supply.completed(result, context));
             }
-            InFlightOp::Install { file, first_seq } if result.as_ref().is_err_and(is_deleted) => {
-                self.begin_replacement(file, first_seq);
-            }
+            InFlightOp::Install { file, first_seq } => match result {
+                Err(error) if FailureKind::of(&error) == FailureKind::Deleted => {
+                    self.begin_replacement(file, first_seq);
+                }
+                result => self.op_completed(shared, pending, result),
+            },
             InFlightOp::Replace => self.replacement_step_done(result, io),
             InFlightOp::Rewrite { file, offset, len } => {
-                self.retained.extend(buf.map(|buf| WriteRequest {
-                    file,
-                    offset,
-                    buf,
-                    len,
-                    sync: None,
-                }));
-                result.unwrap_or_else(|error| self.fail(error));
+                if let Some(buf) = buf {
+                    self.retained.push(WriteRequest { file, offset, buf, len, sync: None });
+                }
+                if let Err(error) = result {
+                    self.fail(error);
+                }
             }
             pending => self.op_completed(shared, pending, result),
         }

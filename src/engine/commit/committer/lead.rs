@@ -32,9 +32,15 @@ impl Shared {
         let committer = self.committer.try_lock();
         let mut queue = self.queue();
         // O3: once another thread has taken the batch, this one owns nothing.
-        let file = queue.oldest().filter(|batch| Arc::ptr_eq(&batch.latch, latch))?.file;
-        let ready =
-            committer.and_then(|committer| Some((committer.leadable(file, &queue)?, committer)));
+        let oldest = queue.oldest()?;
+        if !Arc::ptr_eq(&oldest.latch, latch) {
+            return None;
+        }
+        // If this thread cannot lead, it releases the committer before it wakes the ring thread.
+        let ready = committer.and_then(|committer| {
+            let commits = committer.leadable(oldest.file, &queue)?;
+            Some((commits, committer))
+        });
         let Some((commits, mut committer)) = ready else {
             queue.decline();
             drop(queue);
@@ -58,6 +64,7 @@ impl Shared {
         let needs_ring = committer.conclude(self, at);
         let notifications = committer.take_notifications();
         drop(committer);
+        // The ring thread comes first, so that its work does not wait for the wakers.
         if needs_ring {
             self.wake_ring();
         }

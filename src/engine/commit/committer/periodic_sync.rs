@@ -28,13 +28,20 @@ impl Committer {
     pub(super) fn sync_if_due(&mut self, now: impl FnOnce() -> Instant) {
         // A synced batch does not cancel the timer, although it leaves nothing to sync. A writer
         // that alternates between two levels would restart it, and wake the ring thread, each time.
-        if self.sync_due_at.take_if(|due_at| *due_at <= now()).is_some() {
+        if let Some(due_at) = self.sync_due_at
+            && due_at <= now()
+        {
+            self.sync_due_at = None;
             self.pipeline.want_durable(self.pipeline.written_seq());
         }
     }
 
     /// When the ring thread must call [`dispatch`](Self::dispatch) for the timer.
     pub(crate) fn sync_due_at(&self) -> Option<Instant> {
-        self.sync_due_at.filter(|_| self.failure.is_none())
+        // A failed log never clears its timer, which would keep the ring thread from sleeping.
+        if self.failure.is_some() {
+            return None;
+        }
+        self.sync_due_at
     }
 }

@@ -20,9 +20,8 @@ use crate::engine::commit::committer::in_flight::{
 };
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
-use crate::engine::supply::machine::is_deleted;
 use crate::error::Result;
-use crate::io::{FileId, FileOp, IoQueue, Op};
+use crate::io::{FailureKind, FileId, FileOp, IoQueue, Op};
 use crate::segment::name::spare_name;
 
 impl Committer {
@@ -117,7 +116,7 @@ impl Committer {
                 segment.commits = io.commit_file(file);
             }
             Ok(()) => {}
-            Err(error) if was_prepare && is_deleted(&error) => {
+            Err(error) if was_prepare && FailureKind::of(&error) == FailureKind::Deleted => {
                 replacement.next = ReplacementStep::Prepare;
             }
             Err(error) => self.fail(error),

@@ -72,16 +72,19 @@ impl Committer {
                 shared.metrics().separate_syncs += 1;
             }
             InFlightOp::Install { file, first_seq } => {
-                let name = segment_filename(self.config.shard, first_seq);
-                let first_seq = Seq::new(first_seq);
-                let cuts = Some(self.config.cuts as u16);
-                let last_seq = Seq::NONE;
-                let payload_bytes = None;
-                let info = SegmentInfo { first_seq, last_seq, bytes: 0, payload_bytes, name, cuts };
+                let info = SegmentInfo {
+                    first_seq: Seq::new(first_seq),
+                    last_seq: Seq::NONE,
+                    bytes: 0,
+                    payload_bytes: None,
+                    name: segment_filename(self.config.shard, first_seq),
+                    cuts: Some(self.config.cuts as u16),
+                };
+                // Readers must find the segment before any of its records is acknowledged.
                 shared.segments().push(info);
                 shared.metrics().rotations += 1;
                 self.files_made.installed += 1;
-                self.notifications.trace(|| Event::Rotated { first_seq: first_seq.get() });
+                self.notifications.trace(|| Event::Rotated { first_seq });
                 self.pipeline.installed(file);
             }
             InFlightOp::Seal { first_seq, last_seq, bytes, payload_bytes } => {

@@ -11,7 +11,7 @@ use crate::engine::supply::machine::{Context, Step};
 use crate::engine::supply::{Spare, Supply};
 use crate::error::Result;
 use crate::format::CutHistory;
-use crate::io::{Blocks, FileId, FileOp, IoQueue};
+use crate::io::{Blocks, FileFailure, FileId, FileOp, IoQueue};
 use crate::random::random_bytes;
 use crate::segment::name::spare_name;
 
@@ -88,12 +88,19 @@ impl Committer {
         let mut segment = self.files.remove(&file).expect("a spare stays while it is prepared");
         if let Ok(never_written) = &result {
             segment.commits = io.commit_file(file);
-            let makes_blocks = |_: &_| !self.config.copies_on_write;
-            segment.never_written = never_written.clone().filter(makes_blocks).unwrap_or_default();
+            // With an empty range, a copy-on-write file system gets no zeros.
+            if !self.config.copies_on_write
+                && let Some(range) = never_written
+            {
+                segment.never_written = range.clone();
+            }
             self.files.insert(file, segment);
             self.files_made.prepared += 1;
         }
-        let is_reserved = result.map(|never_written| never_written.is_some());
+        let is_reserved = match result {
+            Ok(never_written) => Ok(never_written.is_some()),
+            Err(error) => Err(FileFailure::from(error)),
+        };
         self.run_supply(shared, |supply, context| supply.prepared(is_reserved, context));
     }
 

@@ -118,7 +118,8 @@ impl CommitDelay {
 
     /// The end of the delay for a batch that is opened now.
     pub(crate) fn ends_at(&self, now: Instant) -> Option<Instant> {
-        self.current.map(|delay| delay.until).filter(|until| now < *until)
+        let until = self.current?.until;
+        if now < until { Some(until) } else { None }
     }
 
     pub(crate) fn taken(&mut self) {

@@ -119,7 +119,9 @@ impl YieldTuner {
         let appends = std::mem::take(&mut self.appends);
         let delay = std::mem::take(&mut self.delay);
         let time = self.contended_at.replace(now).map(|before| now - before);
-        if let Some(time) = time.filter(|&time| time < delay + PAUSE) {
+        if let Some(time) = time
+            && time < delay + PAUSE
+        {
             self.period.time += time;
             self.period.batches += 1;
             self.period.appends += appends;
@@ -152,7 +154,9 @@ impl YieldTuner {
         }
         let is_clear = score.max(baseline) > score.min(baseline) * CLEAR_LOSS;
         let losses = if is_clear { CLEAR_LOSS_COUNTS } else { u32::from(!has_won) };
-        (0..losses).for_each(|_| self.backoff.failed());
+        for _ in 0..losses {
+            self.backoff.failed();
+        }
     }
 }
 

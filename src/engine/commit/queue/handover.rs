@@ -135,10 +135,14 @@ impl WriteQueue {
             threads: self.batches.iter().map(|batch| batch.load.threads).sum(),
             flushes: 0,
         };
-        let in_flight = self.in_flight;
-        let has_backpressure = !self.wait_list.is_empty();
-        let appends = self.appends;
-        let seen = Observed { batch: load, took, in_flight, queued, appends, has_backpressure };
+        let seen = Observed {
+            batch: load,
+            took,
+            in_flight: self.in_flight,
+            queued,
+            appends: self.appends,
+            has_backpressure: !self.wait_list.is_empty(),
+        };
         self.policy.completed(&seen, now);
         if let Some(buf) = buf {
             self.pool.give_back(buf);
@@ -152,7 +156,10 @@ impl WriteQueue {
         let wants_leader = self.wants_leader();
         self.owner.finish(next.map(|next| if wants_leader { next.load.threads } else { 0 }));
         self.assert_live();
-        next.filter(|_| self.owner == Owner::Appointed).map(|next| Arc::clone(&next.latch))
+        if self.owner != Owner::Appointed {
+            return None;
+        }
+        next.map(|next| Arc::clone(&next.latch))
     }
 
     /// Leaves the oldest batch to the ring thread, which the caller must wake.
@@ -164,7 +171,9 @@ impl WriteQueue {
     /// Like [`decline`](Self::decline), for an appender that will not block after all.
     pub(crate) fn withdraw(&mut self) {
         // It may be the only thread of its batch, and then nobody would take an offer to lead.
-        self.batches.iter_mut().for_each(|batch| batch.load.threads = 0);
+        for batch in &mut self.batches {
+            batch.load.threads = 0;
+        }
         self.decline();
     }
 

@@ -29,8 +29,12 @@ impl WriteQueue {
             return Err(ended.into());
         }
         let batch = self.batches.get(self.batches.partition_point(|batch| batch.last_seq() < seq));
-        let batch = batch.filter(|batch| batch.first_seq <= seq);
-        Ok(batch.map(|batch| &batch.buf[(offset - batch.offset) as usize..batch.end]))
+        if let Some(batch) = batch
+            && batch.first_seq <= seq
+        {
+            return Ok(Some(&batch.buf[(offset - batch.offset) as usize..batch.end]));
+        }
+        Ok(None)
     }
 
     /// Cancels the commit delay of the records up to `seq` that are already appended.
@@ -83,12 +87,12 @@ impl WriteQueue {
     /// Ends the queue, keeping the first reason. Returns the latches of the dropped batches.
     pub(crate) fn end(&mut self, reason: Ended) -> Vec<Arc<Latch>> {
         self.ended.get_or_insert(reason);
-        let batches = std::mem::take(&mut self.batches);
-        let ended = batches.into_iter().map(|batch| {
+        let mut latches = Vec::new();
+        for batch in std::mem::take(&mut self.batches) {
             self.pool.give_back(batch.buf);
-            batch.latch
-        });
-        ended.collect()
+            latches.push(batch.latch);
+        }
+        latches
     }
 
     /// Stops counting the batches in flight and their buffers: they will never complete.

@@ -83,7 +83,9 @@ impl WaitList {
     }
 
     fn clear_notified(&mut self, waiter_id: u64) {
-        self.notified = self.notified.filter(|notified| *notified != waiter_id);
+        if self.notified == Some(waiter_id) {
+            self.notified = None;
+        }
     }
 
     /// Marks the first waiter as notified and returns its waker, to be called outside the lock.

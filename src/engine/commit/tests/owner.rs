@@ -164,7 +164,9 @@ impl Threads {
             self.is_ring_awake = true;
             return;
         }
-        self.blocked.extend(waits.then(|| Arc::clone(&latch)));
+        if waits {
+            self.blocked.push(Arc::clone(&latch));
+        }
         match role {
             Role::Follow => {}
             Role::WakeRing => self.is_ring_awake = true,

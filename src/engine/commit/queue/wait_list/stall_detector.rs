@@ -75,8 +75,10 @@ impl StallDetector {
             return 0;
         }
         self.idle_checks += 1;
-        let skipped = self.skipped.filter(|(waiter_id, _)| notified == Some(*waiter_id));
-        let times = skipped.map_or(0, |(_, times)| times);
+        let times = match self.skipped {
+            Some((waiter_id, times)) if notified == Some(waiter_id) => times,
+            _ => 0,
+        };
         if self.idle_checks <= 1 << times {
             return 0;
         }
