@@ -12,7 +12,7 @@ fi
 scaled() { echo $((($1 * percent + 99) / 100)); }
 
 declare -A commands=(
-    [properties]="env PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$(scaled 256) ci/test.sh"
+    [properties]="env RINGWAL_FULL_TESTS=1 PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$(scaled 256) ci/test.sh"
     [simulation]="env RINGWAL_SIM_SECONDS=$(scaled 600) ci/test.sh --test simulation"
     [archive]="ci/archive.sh $(scaled 200)"
     [archive-seaweedfs]="ci/archive.sh --seaweedfs"
@@ -23,7 +23,7 @@ declare -A commands=(
     [features]="ci/features.sh full"
     [shipping]="env RINGWAL_SHIPPING_KILLS=$(scaled 500) RINGWAL_SHIPPING_SWAPS=$(scaled 100) ci/test.sh --test cli shipping::"
     [alerts]="scripts/alerts.sh"
-    [damage]="scripts/damage-table.sh $([ "$percent" -ge 100 ] || scaled 2000)"
+    [damage]="env RINGWAL_FULL_TESTS=1 scripts/damage-table.sh $([ "$percent" -ge 100 ] || scaled 2000)"
     [damage-combined]="env RINGWAL_DAMAGE_SEED=$seed RINGWAL_DAMAGE_TRIALS=$(scaled 20000) ci/test.sh --test damage combined -- --nocapture"
     [dashboard]="scripts/dashboard.sh"
     [datawal-import]="env ROUNDS=$(scaled 300) SEED=$seed scripts/datawal-import.sh"

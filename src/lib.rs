@@ -72,6 +72,12 @@ macro_rules! rounds {
     };
 }
 
+/// The length of a test: `full` if `RINGWAL_FULL_TESTS` is set, as it is at night.
+#[cfg(test)]
+fn short_or_full<T>(short: T, full: T) -> T {
+    if std::env::var_os("RINGWAL_FULL_TESTS").is_some() { full } else { short }
+}
+
 /// Evaluates an expression until it is false, within the bound of `rounds!`.
 #[cfg(test)]
 macro_rules! repeat_while {

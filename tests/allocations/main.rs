@@ -89,12 +89,13 @@ fn assert_none_for_a_record(name: &str, log: &Log, load: impl Fn(&Log) -> u64) {
 
 /// Blocking appends from `threads` threads, which are spawned before the measurement.
 fn blocking(log: &Log, threads: u64) -> u64 {
+    let appends = support::short_or_full(APPENDS_PER_THREAD, RECORDS / threads);
     let (begin, end) = (Barrier::new(1 + threads as usize), Barrier::new(1 + threads as usize));
     std::thread::scope(|scope| {
         for _ in 0..threads {
             scope.spawn(|| {
                 begin.wait();
-                for _ in 0..APPENDS_PER_THREAD {
+                for _ in 0..appends {
                     log.append(RECORD).unwrap();
                 }
                 end.wait();

@@ -65,6 +65,8 @@ fn many_threads_append_every_line_once() {
 
 #[test]
 fn acknowledgements_are_what_recovery_shows() {
+    let count: usize = support::short_or_full(60, 500);
+    let count_text = count.to_string();
     for backend in BACKENDS {
         for (threads, window) in [("1", "1"), ("1", "1024"), ("4", "1"), ("4", "16")] {
             let (_parent, dir) = new_dir();
@@ -72,7 +74,7 @@ fn acknowledgements_are_what_recovery_shows() {
                 "append",
                 "--acks",
                 "--generate",
-                "60",
+                &count_text,
                 "--size",
                 "100",
                 "--backend",
@@ -85,7 +87,7 @@ fn acknowledgements_are_what_recovery_shows() {
             let appended = run(&args, &dir);
             assert_exit(&appended, 0);
             let acks = parse_digests(&appended.stdout);
-            assert_eq!(acks.len(), 60, "{backend} {threads} {window}");
+            assert_eq!(acks.len(), count, "{backend} {threads} {window}");
             let recovered = run(&["recover", "--format", "digest", "--backend", backend], &dir);
             assert_exit(&recovered, 0);
             assert_eq!(parse_digests(&recovered.stdout), acks);

@@ -117,11 +117,14 @@ fn texts_of_well_formed(svg: &str) -> Vec<&str> {
 
 #[test]
 fn a_run_of_each_mode_on_each_backend_is_clean_and_leaves_its_series() {
+    let scale = support::short_or_full(1.0, 2.0);
+    let [operations, restart, compact] =
+        support::short_or_full(["2000", "500", "350"], ["4000", "1000", "700"]);
     for backend in BACKENDS {
         for mode in ["synthetic", "real"] {
             let soak = Soak::new();
-            let mut args = vec!["--operations", "2000", "--backend", backend, "--mode", mode];
-            args.extend(["--restart-every", "500", "--compact-every", "350"]);
+            let mut args = vec!["--operations", operations, "--backend", backend, "--mode", mode];
+            args.extend(["--restart-every", restart, "--compact-every", compact]);
             let files = [("small", 300, 20), ("medium", 90, 3000), ("large", 5, 200_000)];
             let files = files.map(|(name, count, bytes)| soak.records(name, count, bytes));
             if mode == "real" {
@@ -129,8 +132,9 @@ fn a_run_of_each_mode_on_each_backend_is_clean_and_leaves_its_series() {
             }
             soak.run_clean(&args);
             let (puts, deletes) = (soak.last("puts"), soak.last("deletes"));
-            assert_eq!(puts + deletes + soak.last("gets"), 2000.0);
-            assert!(puts > 1500.0 && (50.0..150.0).contains(&deletes), "{puts} {deletes}");
+            assert_eq!(puts + deletes + soak.last("gets"), 2000.0 * scale);
+            assert!(puts > 1500.0 * scale, "{puts}");
+            assert!((50.0 * scale..150.0 * scale).contains(&deletes), "{deletes}");
             assert!(soak.last("restarts") >= 3.0 && soak.last("compactions") >= 5.0);
             assert!(soak.last("rotations") > 3.0 && soak.last("segments") > 1.0);
             assert!(soak.last("written_bytes") > 1e6 && soak.last("put_p50_us") > 0.0);
@@ -171,8 +175,10 @@ fn a_row_is_written_and_a_line_printed_as_often_as_asked() {
 #[cfg(unix)]
 #[test]
 fn killed_writers_lose_nothing_and_do_not_change_the_operations() {
-    let args = ["--seed", "11", "--operations", "1500", "--restart-every", "300"];
-    let args = [&args[..], &["--compact-every", "200"]].concat();
+    let [count, restart, compact] =
+        support::short_or_full(["1500", "300", "200"], ["4500", "900", "600"]);
+    let args = ["--seed", "11", "--operations", count, "--restart-every", restart];
+    let args = [&args[..], &["--compact-every", compact]].concat();
     for backend in BACKENDS {
         let killed = Soak::new();
         let said = killed.run_clean(&[&args[..], &["--kill", "--backend", backend]].concat());
@@ -189,7 +195,7 @@ fn killed_writers_lose_nothing_and_do_not_change_the_operations() {
 #[test]
 fn a_seed_decides_the_operations_and_a_new_one_is_printed() {
     let run = |args: &[&str]| {
-        let args = [&["--operations", "500"], args].concat();
+        let args = [&["--operations", support::short_or_full("500", "1500")], args].concat();
         Soak::new().run_clean(&args)
     };
     let said = run(&[]);

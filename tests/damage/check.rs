@@ -121,7 +121,7 @@ impl<'a> Checker<'a> {
         if opened.is_none() || is_sampled {
             salvage::check(self.shape, edit, files, opened)?;
         }
-        if self.shape.is_event_log && is_sampled {
+        if self.shape.is_event_log && support::short_or_full(is_sampled, true) {
             self.events(files, shown.as_ref())?;
         }
         Ok(strict.map_or(Outcome::Refused, |(outcome, _)| outcome))

@@ -84,6 +84,7 @@ fn copy_backwards(mut from: File, mut to: File) {
 
 #[test]
 fn the_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_replayed() {
+    let each: u64 = support::short_or_full(15, 100);
     for variant in variants("ten_threads") {
         let dir = tempfile::tempdir().unwrap();
         let wal = Arc::new(open(variant, dir.path()).0);
@@ -91,7 +92,7 @@ fn the_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_replayed() {
             .map(|producer| {
                 let wal = Arc::clone(&wal);
                 std::thread::spawn(move || {
-                    let numbers = producer * 15..(producer + 1) * 15;
+                    let numbers = producer * each..(producer + 1) * each;
                     numbers.map(|n| (wal.append(event(n)).unwrap(), n)).collect::<Vec<_>>()
                 })
             })
@@ -99,12 +100,12 @@ fn the_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_replayed() {
         let mut acked: Vec<_> = producers.into_iter().flat_map(|p| p.join().unwrap()).collect();
         acked.sort_unstable();
         let seqs: Vec<u64> = acked.iter().map(|(seq, _)| *seq).collect();
-        assert_eq!(seqs, (1..=150).collect::<Vec<_>>(), "{variant:?}");
+        assert_eq!(seqs, (1..=10 * each).collect::<Vec<_>>(), "{variant:?}");
         Arc::into_inner(wal).unwrap().shutdown().unwrap();
 
         let (_wal, replayed, report) = open(variant, dir.path());
         assert_eq!(replayed, events(acked.iter().map(|(_, n)| *n)), "{variant:?}");
-        assert_eq!((report.events_replayed, report.events_remembered), (150, 150));
+        assert_eq!((report.events_replayed, report.events_remembered), (10 * each, 10 * each));
         assert_eq!((report.bytes_cut, report.events_lost), (0, 0));
         assert_eq!(report.recovery.verdict, Verdict::Clean);
     }
@@ -164,19 +165,20 @@ fn a_handle_is_shared_and_printed() {
 
 #[test]
 fn every_batch_size_works() {
+    let count: u64 = support::short_or_full(30, 300);
     for variant in variants("batch_size") {
         for batch_size in [1, 2, 10_000] {
             let dir = tempfile::tempdir().unwrap();
             let config = WalConfig { batch_size, ..config(dir.path()) };
             let (wal, _, _) = builder(variant, config.clone()).open().unwrap();
-            let commits: Vec<_> = (0..30).map(|n| wal.submit(event(n)).unwrap()).collect();
+            let commits: Vec<_> = (0..count).map(|n| wal.submit(event(n)).unwrap()).collect();
             for (n, commit) in (1..).zip(commits) {
                 assert_eq!(commit.wait().unwrap(), n);
             }
             let metrics = wal.metrics();
-            assert!(metrics.batches >= 30_u64.div_ceil(batch_size as u64), "{metrics:?}");
+            assert!(metrics.batches >= count.div_ceil(batch_size as u64), "{metrics:?}");
             wal.shutdown().unwrap();
-            assert_eq!(builder(variant, config).open().unwrap().1, events(0..30), "{variant:?}");
+            assert_eq!(builder(variant, config).open().unwrap().1, events(0..count), "{variant:?}");
         }
     }
 }

@@ -391,7 +391,7 @@ fn readers_open_while_a_writer_compacts_again_and_again() {
     }
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
-            for round in 0..8_u8 {
+            for round in 0..support::short_or_full(8_u8, 15) {
                 for n in 0..20 {
                     store.put(key(n), vec![round; 500]).unwrap();
                 }

@@ -94,7 +94,8 @@ fn concurrent_commands_are_replayed_in_the_order_of_their_replies() {
         let mut replies: Vec<(usize, String)> = thread::scope(|scope| {
             let writer = |thread| {
                 let diary = diary.clone();
-                let lines = (0..10).map(move |n| format!("{thread}.{n}"));
+                let lines =
+                    (0..support::short_or_full(10, 25)).map(move |n| format!("{thread}.{n}"));
                 scope.spawn(move || lines.map(|line| (write(&diary, &line), line)).collect())
             };
             let writers: Vec<_> = (0..8).map(writer).collect();

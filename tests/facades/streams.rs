@@ -174,6 +174,7 @@ fn an_idle_stream_does_not_keep_the_log_and_the_compactor_needs_no_call() {
 
 #[test]
 fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
+    let each: u64 = support::short_or_full(15, 50);
     let dir = tempfile::tempdir().unwrap();
     let streams = open(dir.path());
     std::thread::scope(|scope| {
@@ -182,7 +183,7 @@ fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
             scope.spawn(move || {
                 let shared = streams.stream("shared").unwrap();
                 let own = streams.stream(thread).unwrap();
-                for n in 0..15_u64 {
+                for n in 0..each {
                     let record = format!("{thread} {n}");
                     let (index, commit) = shared.submit(&record).unwrap();
                     assert_eq!(shared.read(index).unwrap().data(), record.as_bytes());
@@ -194,10 +195,10 @@ fn threads_get_dense_indexes_and_each_reads_what_it_appended_at_once() {
     });
     let entries = streams.find("shared").unwrap().entries(..).unwrap();
     let mut found: Vec<_> = entries.map(|entry| entry.unwrap().into_data()).collect();
-    assert_eq!(found.len(), 120);
+    assert_eq!(found.len() as u64, 8 * each);
     found.sort_unstable();
     found.dedup();
-    assert_eq!(found.len(), 120);
+    assert_eq!(found.len() as u64, 8 * each);
 }
 
 #[test]

@@ -18,9 +18,6 @@ use crate::fuzz::targets;
 
 mod seeds;
 
-/// How many mutations of a target a usual run tries.
-const CASES: u32 = 1200;
-
 fn target(name: &str) -> Target {
     TARGETS.into_iter().find(|(other, _)| *other == name).unwrap()
 }
@@ -106,12 +103,13 @@ fn assert_holds(name: &str) {
         target(bytes);
     }
     let asked = std::env::var("RINGWAL_FUZZ_CASES").ok().and_then(|cases| cases.parse().ok());
+    let usual: u32 = support::short_or_full(1200, 4000);
     let cases = match name {
         // Each case starts a thread and a log.
-        "shipping" => CASES / 8,
+        "shipping" => usual / 8,
         // Each case writes a log, and opens it up to three times.
-        "machine" => CASES / 2,
-        _ => CASES,
+        "machine" => usual / 2,
+        _ => usual,
     };
     let config =
         Config { cases: asked.unwrap_or(cases), failure_persistence: None, ..Config::default() };

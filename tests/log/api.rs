@@ -14,6 +14,7 @@ use support::{contents, files, variants};
 
 #[test]
 fn many_threads_get_dense_numbers_and_everything_is_there_after_reopening() {
+    let each: u64 = support::short_or_full(15, 50);
     for variant in variants("many_threads") {
         let dir = tempfile::tempdir().unwrap();
         let log = variant.builder(dir.path()).open().unwrap();
@@ -22,7 +23,7 @@ fn many_threads_get_dense_numbers_and_everything_is_there_after_reopening() {
                 .map(|worker: u64| {
                     let log = log.clone();
                     scope.spawn(move || {
-                        (0..15)
+                        (0..each)
                             .map(|n| {
                                 let record = [worker.to_le_bytes(), u64::to_le_bytes(n)].concat();
                                 let seq = log.append(&record).unwrap();
@@ -36,13 +37,13 @@ fn many_threads_get_dense_numbers_and_everything_is_there_after_reopening() {
             workers.into_iter().flat_map(|worker| worker.join().unwrap()).collect()
         });
         seqs.sort_unstable();
-        assert_eq!(seqs, (1..=120).collect::<Vec<_>>(), "{variant:?}");
+        assert_eq!(seqs, (1..=8 * each).collect::<Vec<_>>(), "{variant:?}");
         let before = contents(&log);
         drop(log);
         let log = variant.builder(dir.path()).open().unwrap();
         assert_eq!(log.recovery().verdict, Verdict::Clean);
         assert_eq!(contents(&log), before, "{variant:?}");
-        assert_eq!(log.append("next").unwrap(), Seq::new(121));
+        assert_eq!(log.append("next").unwrap(), Seq::new(8 * each + 1));
     }
 }
 
@@ -179,11 +180,12 @@ fn tickets_can_be_waited_for_timed_out_and_dropped() {
 
 #[test]
 fn tickets_can_be_awaited_without_a_runtime() {
+    let count: u64 = support::short_or_full(50, 200);
     for variant in variants("awaited") {
         let dir = tempfile::tempdir().unwrap();
         let log = variant.builder(dir.path()).batch_bytes(4096).queue_bytes(8192).open().unwrap();
         block_on(async {
-            for n in 0..50_u64 {
+            for n in 0..count {
                 let permit = log.reserve(1000).await.unwrap();
                 let commit = permit.submit([n as u8; 1000]).unwrap();
                 if n % 7 == 0 {
@@ -191,18 +193,19 @@ fn tickets_can_be_awaited_without_a_runtime() {
                 }
             }
         });
-        assert_eq!(log.flush().unwrap(), Seq::new(50));
+        assert_eq!(log.flush().unwrap(), Seq::new(count));
     }
 }
 
 #[test]
 fn every_durability_is_acknowledged_and_flush_makes_all_of_it_durable() {
+    let count: usize = support::short_or_full(28, 60);
     for variant in variants("every_durability") {
         let dir = tempfile::tempdir().unwrap();
         let log =
             variant.builder(dir.path()).segment_bytes(support::sixteen_units() / 4).open().unwrap();
         let levels = [Durability::Queued, Durability::Written, Durability::Synced];
-        for n in 0..28_usize {
+        for n in 0..count {
             let seq = log.at(levels[n % 7 % 3]).append([n as u8; 500]).unwrap();
             match levels[n % 7 % 3] {
                 Durability::Queued => assert!(log.appended_seq() >= seq),
@@ -211,10 +214,10 @@ fn every_durability_is_acknowledged_and_flush_makes_all_of_it_durable() {
             }
             assert!(log.durable_seq() <= log.written_seq());
         }
-        assert_eq!(log.flush().unwrap(), Seq::new(28));
-        assert_eq!(log.durable_seq(), Seq::new(28), "{variant:?}");
+        assert_eq!(log.flush().unwrap(), Seq::new(count as u64));
+        assert_eq!(log.durable_seq(), Seq::new(count as u64), "{variant:?}");
         log.close().unwrap();
-        assert_eq!(contents(&variant.builder(dir.path()).open().unwrap()).len(), 28);
+        assert_eq!(contents(&variant.builder(dir.path()).open().unwrap()).len(), count);
     }
 }
 
@@ -305,6 +308,7 @@ fn a_full_queue_blocks_append_and_refuses_try_append() {
 
 #[test]
 fn records_of_every_length_are_there_whatever_a_segment_had() {
+    let count: usize = support::short_or_full(24, 60);
     for variant in variants("reserved") {
         for blocks in [Blocks::Written, Blocks::Reserved, Blocks::AsTheyCome] {
             let dir = tempfile::tempdir().unwrap();
@@ -312,11 +316,14 @@ fn records_of_every_length_are_there_whatever_a_segment_had() {
                 variant.builder(dir.path()).segment_bytes(512 << 10).preallocate(Some(blocks));
             let log = builder.clone().open().unwrap();
             let record = |n: usize| vec![n as u8; [5, 400_000, 9000, 70_000][n % 4]];
-            (0..24).for_each(|n| assert!(log.append(record(n)).is_ok()));
+            (0..count).for_each(|n| assert!(log.append(record(n)).is_ok()));
             assert!(log.metrics().rotations > 3);
             log.close().unwrap();
             let records = contents(&builder.open().unwrap());
-            assert!(records.len() == 24 && (0..24).all(|n| records[n] == record(n)), "{variant:?}");
+            assert!(
+                records.len() == count && (0..count).all(|n| records[n] == record(n)),
+                "{variant:?}"
+            );
         }
     }
 }

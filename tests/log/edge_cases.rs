@@ -138,7 +138,7 @@ fn a_state_that_cannot_be_counted_on_refuses_changes_before_they_begin() {
 #[cfg(unix)]
 #[test]
 fn a_log_that_was_closed_opens_again_while_other_processes_are_started() {
-    const TIMES: usize = 40;
+    let times: usize = support::short_or_full(40, 150);
     let dir = tempfile::tempdir().unwrap();
     let over = AtomicBool::new(false);
     thread::scope(|s| {
@@ -150,7 +150,7 @@ fn a_log_that_was_closed_opens_again_while_other_processes_are_started() {
             }
         };
         let starters = [s.spawn(starts), s.spawn(starts)];
-        let refused: Vec<_> = (0..TIMES)
+        let refused: Vec<_> = (0..times)
             .filter_map(|_| {
                 let log = Log::builder(dir.path()).backend(BackendKind::Std).open();
                 log.and_then(|log| log.close()).err()

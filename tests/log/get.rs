@@ -94,7 +94,7 @@ fn run(seed: u64) -> u64 {
     let mut log = builder.clone().open().unwrap();
     let mut model = Model { records: Vec::new(), first_seq: 1 };
     let (mut earlier, mut recycled) = (Vec::<Earlier>::new(), 0);
-    for _ in 0..80 {
+    for _ in 0..support::short_or_full(80, 120) {
         let seq = rng.between(model.first_seq - 1, model.last_seq());
         match rng.below(20) {
             0 | 1 => {
@@ -259,13 +259,13 @@ fn a_damaged_or_missing_segment_is_never_reported_as_truncated() {
 
 #[test]
 fn get_next_to_a_writer_never_returns_a_record_that_was_cut_off_before_the_call() {
-    const ROUNDS: u64 = 20;
+    let rounds: u64 = support::short_or_full(20, 60);
     let dir = tempfile::tempdir().unwrap();
     let builder = Log::builder(dir.path()).segment_bytes(16 << 10);
     let (log, cuts) = (builder.clone().open().unwrap(), AtomicU64::new(0));
     // Round `n` appends records `10n + 1` to `10n + 20`, and then cuts off the last ten.
     let write = || {
-        for round in 0..ROUNDS {
+        for round in 0..rounds {
             let mut batch = Batch::new();
             for seq in 10 * round + 1..=10 * round + 20 {
                 batch.push([seq, round].map(u64::to_le_bytes).concat().repeat(20)).unwrap();

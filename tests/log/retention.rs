@@ -14,6 +14,7 @@ fn open(dir: &Path, retention: Retention) -> Log {
 
 #[test]
 fn the_byte_limit_holds_while_appends_run_at_full_speed() {
+    let count: u64 = support::short_or_full(2500, 4000);
     for (backend, spares) in [(BackendKind::Auto, 1), (BackendKind::Std, 0), (BackendKind::Std, 4)]
     {
         let dir = tempfile::tempdir().unwrap();
@@ -21,7 +22,8 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
         let builder = Log::builder(dir.path()).backend(backend).spare_segments(spares);
         let log = builder.retention(retention).durability(Durability::Queued).open().unwrap();
         std::thread::scope(|scope| {
-            let writer = scope.spawn(|| (0..2500).for_each(|_| _ = log.append([7; 1000]).unwrap()));
+            let writer =
+                scope.spawn(|| (0..count).for_each(|_| _ = log.append([7; 1000]).unwrap()));
             poll_until(|| {
                 let bytes = disk_bytes(dir.path());
                 assert!(bytes <= LIMIT, "{bytes} bytes with {backend:?} and {spares} spares");
@@ -43,7 +45,7 @@ fn the_byte_limit_holds_while_appends_run_at_full_speed() {
         assert!(records.len() > records_min, "the limit is mostly used for records");
         // The thread has ended and the lock is free when the last handle is dropped.
         drop(log);
-        assert_eq!(Log::open(dir.path()).unwrap().durable_seq(), Seq::new(2500));
+        assert_eq!(Log::open(dir.path()).unwrap().durable_seq(), Seq::new(count));
     }
 }
 

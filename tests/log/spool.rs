@@ -186,11 +186,12 @@ fn the_checkpoint_holds_records_like_a_consumer() {
 
 #[test]
 fn restarts_and_crashes_at_the_limit_do_not_grow_the_log() {
+    let rounds: u64 = support::short_or_full(50, 60);
     let root = tempfile::tempdir().unwrap();
     let mut dir = root.path().join("0");
     drop(builder(&dir).open().unwrap().consumer("slow").unwrap());
     let mut refusals = 0;
-    for round in 1..=50 {
+    for round in 1..=rounds {
         let log = builder(&dir).open().unwrap();
         assert!(disk_bytes(&dir) <= LIMIT);
         let appended = log.append(&RECORD[..50_000]);
@@ -211,7 +212,7 @@ fn restarts_and_crashes_at_the_limit_do_not_grow_the_log() {
     }
     assert!(refusals > 5);
     let log = builder(&dir).open().unwrap();
-    assert_eq!((log.first_seq(), log.durable_seq().get()), (Seq::FIRST, 50 - refusals));
+    assert_eq!((log.first_seq(), log.durable_seq().get()), (Seq::FIRST, rounds - refusals));
     catch_up(&log, &mut log.consumer("slow").unwrap());
     log.append(RECORD).unwrap();
 }
@@ -248,7 +249,7 @@ fn a_record_that_can_never_fit_frees_nothing_and_stops_no_other() {
 
 #[test]
 fn the_limit_holds_and_no_record_is_missed_while_producers_outrun_the_consumer() {
-    const RECORDS: u64 = 30;
+    let records: u64 = support::short_or_full(30, 150);
     for (backend, spares) in [(BackendKind::Auto, 1), (BackendKind::Std, 0), (BackendKind::Std, 4)]
     {
         let dir = tempfile::tempdir().unwrap();
@@ -262,9 +263,9 @@ fn the_limit_holds_and_no_record_is_missed_while_producers_outrun_the_consumer()
         };
         std::thread::scope(|scope| {
             for bytes in [100, 20_000, 150_000] {
-                scope.spawn(move || (0..RECORDS).for_each(|_| poll_until(|| is_taken(bytes))));
+                scope.spawn(move || (0..records).for_each(|_| poll_until(|| is_taken(bytes))));
             }
-            for seq in 1..=3 * RECORDS {
+            for seq in 1..=3 * records {
                 let record = consumer.next().unwrap().unwrap();
                 assert_eq!(record.seq().get(), seq);
                 assert!(disk_bytes(dir.path()) <= LIMIT);

@@ -116,7 +116,7 @@ fn a_last_file_cut_at_any_byte_imports_its_whole_records_and_tells_the_rest() {
     assert_eq!(whole.len(), second);
     // The lengths around the end of each record, and a sample of the others.
     let edges = [1, first - 1, first, first + 1, second - 1, second];
-    let step = whole.len().div_ceil(support::cases(8) as usize);
+    let step = support::short_or_full(whole.len().div_ceil(8), 1);
     for cut in (0..whole.len()).step_by(step).chain(edges) {
         fs::write(old.file(3), &whole[..cut]).unwrap();
         let imported = import(old.dir(), old.new_dir()).unwrap();

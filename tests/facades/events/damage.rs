@@ -49,7 +49,7 @@ fn a_log_whose_only_file_was_cut_at_any_byte_opens_and_goes_on() {
     let (bytes, ends) = batches();
     // Around the end of each batch, and a sample of the other lengths.
     let edges = ends.iter().flat_map(|(end, _)| [end.saturating_sub(1), *end]);
-    let step = bytes.len().div_ceil(support::cases(10) as usize);
+    let step = support::short_or_full(bytes.len().div_ceil(10), 7);
     for len in (0..=bytes.len()).step_by(step).chain(edges) {
         let dir = tempfile::tempdir().unwrap();
         let log_dir = dir.path().join("wal");

@@ -133,7 +133,8 @@ fn opening_finds_what_a_second_reading_would_however_the_log_ended() {
         // Inside the header of each batch, inside its records, and in its padding.
         let batches = (0..len).step_by(unit as usize);
         let cuts = batches.flat_map(|at| [at, at + 30, at + 80, at + unit / 2]);
-        for bytes in cuts.filter(|&bytes| bytes < len) {
+        let others = (0..support::short_or_full(0, len)).step_by(389 * unit as usize / 4096);
+        for bytes in cuts.chain(others).filter(|&bytes| bytes < len) {
             let torn = |log_dir: &Path| cut(&last_segment(log_dir), bytes);
             let found = compare(dir.path(), &config, torn).expect("a tail, which is tolerated");
             assert_eq!(found.checkpoint_seq, checkpoint_seq.min(found.last_seq));

@@ -51,6 +51,7 @@ fn compact_frees_the_padding_of_small_segments_once() {
 
 #[test]
 fn every_form_of_write_is_held_to_the_space_bound() {
+    let each = support::short_or_full(60, 100);
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     let mut batch = WriteBatch::new();
@@ -61,8 +62,8 @@ fn every_form_of_write_is_held_to_the_space_bound() {
         }
     }
     batch.put("hot", [7; 8000]).unwrap();
-    for n in 0..240 {
-        match n / 60 {
+    for n in 0..4 * each {
+        match n / each {
             0 => store.write(&batch).unwrap(),
             1 => block_on(store.write_async(&batch)).unwrap(),
             2 => drop(store.submit(&batch).unwrap()),

@@ -127,7 +127,6 @@ impl Drop for Stop<'_> {
 #[test]
 fn the_history_of_each_key_could_have_happened_one_call_after_the_other() {
     on_backends("the_history_of_each_key", |_, builder| {
-        const ROUNDS: u64 = 20;
         const KEYS: u64 = 3;
         let store = builder().open().unwrap();
         let values = AtomicU64::new(0);
@@ -140,7 +139,7 @@ fn the_history_of_each_key_could_have_happened_one_call_after_the_other() {
             });
             let _stop = Stop(&done);
             let mut last = BTreeMap::new();
-            for round in 0..ROUNDS {
+            for round in 0..support::short_or_full(20_u64, 100) {
                 let histories = race(&store, round, KEYS, &values);
                 for (key, mut events) in histories.into_iter().enumerate() {
                     let name = format!("{round} {key}");
@@ -190,7 +189,7 @@ fn what_was_acknowledged_survives_compaction_beside_many_writers() {
                 let (store, writers) = (&store, &writers);
                 scope.spawn(move || {
                     let mut own = BTreeMap::new();
-                    for n in 0..80 {
+                    for n in 0..support::short_or_full(80, 400) {
                         let key = format!("{thread} {}", n * 7 % KEYS);
                         if n % 9 == 8 {
                             let was_there = own.insert(key.clone(), None).flatten().is_some();
@@ -243,7 +242,7 @@ fn readers_and_snapshots_see_a_batch_whole() {
         };
         write(0);
         std::thread::scope(|scope| {
-            let writer = scope.spawn(|| (1..100).for_each(write));
+            let writer = scope.spawn(|| (1..support::short_or_full(100, 300)).for_each(write));
             let number = |value: &[u8]| u64::from_le_bytes(value.try_into().unwrap());
             let deadline = support::Deadline::start();
             while !writer.is_finished() {

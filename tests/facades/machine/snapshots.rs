@@ -17,8 +17,9 @@ fn first_seq<S: StateMachine>(durable: &Durable<S>) -> u64 {
 
 #[test]
 fn the_log_stays_short_without_any_call_and_across_restarts_without_a_close() {
+    let restarts = support::short_or_full(20, 40);
     let dir = tempfile::tempdir().unwrap();
-    for _ in 0..20 {
+    for _ in 0..restarts {
         let sum = small::<Sum>(dir.path()).open().unwrap();
         sum.execute(&vec![1; 20_000]).unwrap();
     }
@@ -29,7 +30,7 @@ fn the_log_stays_short_without_any_call_and_across_restarts_without_a_close() {
         sum.execute(&vec![1; 20_000]).unwrap();
     }
     poll_until(|| first_seq(&sum) > before + 20);
-    assert_eq!(state(&sum), Sum(60 * 20_000));
+    assert_eq!(state(&sum), Sum((restarts + 40) * 20_000));
 }
 
 #[test]

@@ -13,6 +13,7 @@ pub(super) fn segment_bytes() -> u64 {
 
 #[test]
 fn a_fast_queue_cannot_outrun_the_compaction_of_many_small_records() {
+    let each = support::short_or_full(50, 100);
     let dir = tempfile::tempdir().unwrap();
     let streams = open(dir.path()).at(Durability::Written);
     let mut batch = StreamBatch::new();
@@ -22,8 +23,8 @@ fn a_fast_queue_cannot_outrun_the_compaction_of_many_small_records() {
     (0..20).for_each(|_| streams.write(&batch).unwrap());
     let bound = streams.stats().unwrap().live_bytes * 17 / 8 + 5 * segment_bytes();
     let queue = streams.stream("queue").unwrap();
-    for n in 0..150 {
-        let index = match n / 50 {
+    for n in 0..3 * each {
+        let index = match n / each {
             0 => queue.append([7; 16 << 10]).unwrap(),
             1 => block_on(queue.append_async([7; 16 << 10])).unwrap(),
             _ => queue.submit([7; 16 << 10]).unwrap().0,

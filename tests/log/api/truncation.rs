@@ -35,8 +35,8 @@ fn truncation_frees_segments_and_recycles_some_of_them() {
         let dir = tempfile::tempdir().unwrap();
         let log =
             variant.builder(dir.path()).segment_bytes(8192).recycle_segments(2).open().unwrap();
-        for round in 0..4_u64 {
-            for n in 0..6_u8 {
+        for round in 0..support::short_or_full(4_u64, 10) {
+            for n in 0..support::short_or_full(6_u8, 10) {
                 log.append([n; 3000]).unwrap();
             }
             let keep = log.durable_seq();

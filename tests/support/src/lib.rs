@@ -114,6 +114,11 @@ pub fn cases(usual: u32) -> u32 {
     std::env::var("PROPTEST_CASES").map_or(usual, |cases| cases.parse().unwrap())
 }
 
+/// The length of a test: `full` if `RINGWAL_FULL_TESTS` is set, as it is at night.
+pub fn short_or_full<T>(short: T, full: T) -> T {
+    if std::env::var_os("RINGWAL_FULL_TESTS").is_some() { full } else { short }
+}
+
 /// The offset in its segment of the batch that begins with record `seq` of an undamaged log.
 pub fn batch_offset(dir: &Path, seq: u64) -> usize {
     let mut reader = Log::builder(dir).kind(None).read_only().unwrap();

@@ -175,7 +175,7 @@ mod tests {
     #[test]
     fn threads_get_every_number_once_and_find_their_records_under_it() {
         const THREADS: u64 = 8;
-        const EACH: u64 = 15;
+        let each: u64 = support::short_or_full(15, 50);
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("hand");
         let file = WalFile::create(&path, 1000, true).unwrap();
@@ -186,7 +186,7 @@ mod tests {
                 let record = format!("{thread}:{number}");
                 (group.append(record.as_bytes()).unwrap(), record.into_bytes())
             };
-            (0..EACH).map(one).collect::<Vec<_>>()
+            (0..each).map(one).collect::<Vec<_>>()
         };
         let mut acked: Vec<(u64, Vec<u8>)> = std::thread::scope(|scope| {
             let threads: Vec<_> =
@@ -194,10 +194,10 @@ mod tests {
             threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
         });
         acked.sort();
-        assert!(acked.iter().map(|(number, _)| *number).eq(1..=THREADS * EACH));
+        assert!(acked.iter().map(|(number, _)| *number).eq(1..=THREADS * each));
         assert!(acked.into_iter().map(|(_, record)| record).eq(records(&path)));
-        assert!(written.batches.load(Ordering::Relaxed) <= THREADS * EACH);
-        assert_eq!(written.records.load(Ordering::Relaxed), THREADS * EACH);
+        assert!(written.batches.load(Ordering::Relaxed) <= THREADS * each);
+        assert_eq!(written.records.load(Ordering::Relaxed), THREADS * each);
     }
 
     #[test]
