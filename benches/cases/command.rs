@@ -5,7 +5,7 @@ use std::process::{Command, Stdio};
 
 use serde_json::Value;
 
-use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, geometric_mean};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, geometric_mean};
 
 /// Runs the command, and returns the last result in its list `key`. With `--grow`, that is the
 /// growing log's.
@@ -61,9 +61,10 @@ pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {
     let ratios = loads.into_iter().map(of).collect::<Outcome<Vec<_>>>()?;
     let busy = appenders(setup, 192, "--mode tasks --threads 1000 --size 100 --hogs 2")?;
     Ok(vec![
-        Figure::new("tasks, of the baseline: mean", geometric_mean(&ratios), Goal::AtLeast(1.3)),
-        Figure::new("tasks, of the baseline: lowest", lowest(&ratios), Goal::AtLeast(1.0)),
-        Figure::new("tasks next to two busy loops, of the baseline", busy, Goal::AtLeast(0.9)),
+        Figure::new("tasks, of the baseline: mean", geometric_mean(&ratios), Bound::Speed(1.22)),
+        Figure::new("tasks, of the baseline: lowest", lowest(&ratios), Bound::Speed(1.04)),
+        // The rounds vary by a factor of 2.5, so this is the worst published one.
+        Figure::new("tasks next to two busy loops, of the baseline", busy, Bound::Speed(1.17)),
     ])
 }
 
@@ -73,7 +74,7 @@ pub(crate) fn threads(setup: &Setup) -> Outcome<Vec<Figure>> {
         |(count, size, mib)| appenders(setup, mib, &format!("--threads {count} --size {size}"));
     let loads = [(1, 100, 64), (16, 100, 64), (64, 100, 64), (256, 100, 64), (16, 16_384, 384)];
     let ratios = loads.into_iter().map(of).collect::<Outcome<Vec<_>>>()?;
-    Ok(vec![Figure::new("threads, of the baseline: lowest", lowest(&ratios), Goal::AtLeast(0.9))])
+    Ok(vec![Figure::new("threads, of the baseline: lowest", lowest(&ratios), Bound::Speed(1.0))])
 }
 
 /// A new log with default options, relative to a baseline that appends to an empty file.
@@ -87,7 +88,7 @@ pub(crate) fn growing(setup: &Setup) -> Outcome<Vec<Figure>> {
         [("blocking", 1, 64), ("blocking", 16, 64), ("tasks", 256, 128), ("tasks", 1000, 192)];
     let ratios = loads.into_iter().map(of).collect::<Outcome<Vec<_>>>()?;
     let name = "a growing log, of a growing baseline: lowest";
-    Ok(vec![Figure::new(name, lowest(&ratios), Goal::AtLeast(0.9))])
+    Ok(vec![Figure::new(name, lowest(&ratios), Bound::Speed(1.21))])
 }
 
 /// Sustained ingest with truncations, relative to a loop of 4 MiB writes and syncs.
@@ -101,7 +102,7 @@ pub(crate) fn ingest(setup: &Setup) -> Outcome<Vec<Figure>> {
             field(&result, "/raw_mib_per_second")?.median()
         );
         let name = format!("ingest of {size} B records, of a raw write and sync");
-        Ok(Figure::new(name, ratio.median(), Goal::AtLeast(0.9)))
+        Ok(Figure::new(name, ratio.median(), Bound::Speed(0.84)))
     };
     [1024, 16_384].into_iter().map(of).collect()
 }

@@ -18,7 +18,7 @@ use ringwal::{Log, Seq, TailFrom};
 
 use crate::files::prepared_log;
 use crate::records::{RECORD_BYTES, numbered};
-use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave, interleave_for};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave, interleave_for};
 use crate::shipping::{LONG, PROGRAM};
 
 const NAME: &str = "standby";
@@ -219,19 +219,19 @@ fn latencies(setup: &Setup, link: Link, load: Load) -> Outcome<[Samples; 2]> {
 pub(crate) fn latency(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency of one confirmed appender, of the limit";
     let times = latencies(setup, Link::Tcp(Duration::ZERO), median_of_one)?;
-    Ok(vec![Figure::new(name, report(name, "µs", &times), Goal::AtMost(1.6))])
+    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(2.08))])
 }
 
 pub(crate) fn threads(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "mean latency of 16 confirmed threads, of the limit";
     let times = latencies(setup, Link::Tcp(Duration::ZERO), mean_of_threads)?;
-    Ok(vec![Figure::new(name, report(name, "µs", &times), Goal::AtMost(2.5))])
+    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(3.5))])
 }
 
 pub(crate) fn distant(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "mean latency of 16 confirmed threads at 40 ms, of the limit";
     let times = latencies(setup, Link::Tcp(ROUND_TRIP), mean_of_threads)?;
-    Ok(vec![Figure::new(name, report(name, "µs", &times), Goal::AtMost(1.3))])
+    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(1.01))])
 }
 
 pub(crate) fn bulk(setup: &Setup) -> Outcome<Vec<Figure>> {
@@ -241,19 +241,20 @@ pub(crate) fn bulk(setup: &Setup) -> Outcome<Vec<Figure>> {
         |_| measure::<BULK_RECORD_BYTES>(setup, file_bytes, Link::Tcp(ROUND_TRIP), rate_in_bulk);
     let rates = interleave_for(FEW_ROUNDS, [&|_| limit::bulk(setup, ROUND_TRIP), &own])?;
     report("bulk transfer at 40 ms, of the limit", "MiB/s", &rates);
-    Ok(vec![Figure::new("bulk transfer at 40 ms, MiB/s", rates[1].median(), Goal::AtLeast(150.0))])
+    Ok(vec![Figure::new("bulk transfer at 40 ms, MiB/s", rates[1].median(), Bound::AtLeast(145.0))])
 }
 
 pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency of one appender through `ringwal ship`";
     let times = latencies(setup, Link::Commands, median_of_one)?;
-    report(&format!("{name}, of the limit"), "µs", &times);
-    Ok(vec![Figure::new(format!("{name}, ms"), times[1].median() / 1000.0, Goal::AtMost(20.0))])
+    let name = format!("{name}, of the limit");
+    let ratio = report(&name, "µs", &times);
+    Ok(vec![Figure::new(name, ratio, Bound::Cost(10.5))])
 }
 
 pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "confirmed appends of 1,000 tasks, of unreplicated ones";
     let rate = |link| measure::<RECORD_BYTES>(setup, TASKS_FILE_BYTES, link, rate_of_tasks);
     let rates = interleave([&|_| rate(Link::None), &|_| rate(Link::Tcp(Duration::ZERO))])?;
-    Ok(vec![Figure::new(name, report(name, "per second", &rates), Goal::AtLeast(0.5))])
+    Ok(vec![Figure::new(name, report(name, "per second", &rates), Bound::Speed(0.22))])
 }

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use ringwal::{Batch, Log};
 
 use crate::records::{record, verify_and_free};
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave, seconds};
+use crate::rounds::{Bound, Figure, Outcome, Setup, interleave, seconds};
 
 /// The records of one slice fit in the two segments that a log recycles.
 const RECORDS: u64 = 512_000;
@@ -58,5 +58,5 @@ pub(crate) fn contention(setup: &Setup) -> Outcome<Vec<Figure>> {
     println!("submit from 8 threads: {} of one thread", eight.over(&one));
     println!("the same with {BATCH_RECORDS} records in a Batch: {}", batches.over(&one));
     let name = "submit from 8 threads, of one thread";
-    Ok(vec![Figure::new(name, eight.over(&one).median(), Goal::AtLeast(0.75))])
+    Ok(vec![Figure::new(name, eight.over(&one).median(), Bound::Speed(0.84))])
 }

@@ -7,7 +7,7 @@ use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, InProcessTransport, Transport, WalShipper};
 
 use crate::records::{check, fill, numbered};
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave};
+use crate::rounds::{Bound, Figure, Outcome, Setup, interleave};
 use crate::shipping::follow;
 
 const NAME: &str = "standby";
@@ -37,7 +37,7 @@ pub(crate) fn puts(setup: &Setup) -> Outcome<Vec<Figure>> {
     let [without, with] = interleave([&|_| put_rate(setup, false), &|_| put_rate(setup, true)])?;
     let (name, ratio) = ("written puts with the periodic sync, of none", with.over(&without));
     println!("{name}: {ratio}, at {:.0}/s", with.median());
-    Ok(vec![Figure::new(name, ratio.median(), Goal::AtLeast(0.9))])
+    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.95))])
 }
 
 /// Counts the bytes that it receives.
@@ -73,6 +73,6 @@ pub(crate) fn rejoin(setup: &Setup) -> Outcome<Vec<Figure>> {
     Ok(vec![Figure::new(
         "MiB that a demoted log fetches if it lacks 1 MiB",
         mib,
-        Goal::AtMost(4.0),
+        Bound::AtMost(4.0),
     )])
 }

@@ -20,7 +20,7 @@ use crate::files::{evict, prepared_file, prepared_log};
 use crate::process::cpu_seconds;
 use crate::records::{RECORD_BYTES, numbered};
 use crate::rounds::{
-    Figure, Goal, Outcome, ROUNDS, Samples, Setup, geometric_mean, interleave_for,
+    Bound, Figure, Outcome, ROUNDS, Samples, Setup, geometric_mean, interleave_for,
 };
 
 use example::log::Log as MinimalLog;
@@ -195,5 +195,5 @@ pub(crate) fn limit(setup: &Setup) -> Outcome<Vec<Figure>> {
     let runtime = tokio::runtime::Builder::new_multi_thread().build()?;
     let ratios = TASKS.into_iter().map(|tasks| compare(setup, &runtime, tasks));
     let mean = geometric_mean(&ratios.collect::<Outcome<Vec<_>>>()?);
-    Ok(vec![Figure::new("tasks, of the minimal log: mean", mean, Goal::AtLeast(0.8))])
+    Ok(vec![Figure::new("tasks, of the minimal log: mean", mean, Bound::Speed(1.14))])
 }

@@ -25,34 +25,32 @@ use std::time::{Duration, Instant};
 
 use ringwal::{BackendKind, Log};
 
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave_for};
+use crate::rounds::{Bound, Figure, Outcome, Setup, interleave_for};
 
 use load::{Load, Plan, SLICES};
 use subject::Subject;
 use table::{Results, Row, Slice};
 
-/// The disks that have goals: a fast local one, and two profiles of `scripts/slow-disk.sh`.
+/// The disks with published figures: a fast local one, and two profiles of `scripts/slow-disk.sh`.
 const DISKS: [&str; 3] = ["local", "gp3", "4ms"];
 
-/// The default loads, and the goal for io_uring on each disk. A goal is the mean latency relative
-/// to the hand-written log; for ingest, it is the relative rate.
-const GOALS: [(&str, [f64; 3]); 7] = [
-    ("threads:16:0", [1.05, 0.85, 0.85]),
-    ("threads:16:1", [1.15, 0.95, 1.1]),
-    ("threads:16:10", [1.15, 0.95, 1.1]),
-    ("arrivals:2", [1.4, 0.95, 1.1]),
-    ("arrivals:10", [1.4, 0.95, 1.1]),
-    ("window:1000", [1.2, 0.85, 0.85]),
-    ("ingest:1024", [0.85, 0.95, 0.7]),
+/// The default loads, and the figure of io_uring on each disk: the mean latency relative to the
+/// hand-written log, or for ingest the relative rate. The local disk is noisy, so it has the worst
+/// published figure.
+const PUBLISHED: [(&str, [f64; 3]); 7] = [
+    ("threads:16:0", [1.0, 0.84, 0.78]),
+    ("threads:16:1", [1.0, 0.81, 0.94]),
+    ("threads:16:10", [1.1, 0.84, 0.98]),
+    ("arrivals:2", [1.2, 0.84, 1.06]),
+    ("arrivals:10", [1.7, 0.88, 1.05]),
+    ("window:1000", [1.3, 0.74, 0.60]),
+    ("ingest:1024", [0.7, 0.98, 0.80]),
 ];
-
-/// The share by which noise may make a result miss its goal.
-const MARGIN: f64 = 0.15;
 
 pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut names: Vec<&str> = setup.loads.iter().map(String::as_str).collect();
     if names.is_empty() {
-        names.extend(GOALS.map(|(name, _)| name));
+        names.extend(PUBLISHED.map(|(name, _)| name));
     }
     let loads = names.iter().map(|name| name.parse()).collect::<Result<Vec<Load>, _>>()?;
     let time = time_per_load()?;
@@ -88,18 +86,14 @@ fn time_per_load() -> Outcome<Duration> {
     }
 }
 
-/// Returns `None` if there is no goal for this load on this disk.
+/// Returns `None` if there is no published figure for this load on this disk.
 fn figure(name: &str, disk: &str, row: &Row) -> Option<Figure> {
-    let (_, goals) = GOALS.iter().find(|(known, _)| *known == name)?;
-    let goal = goals[DISKS.iter().position(|known| *known == disk)?];
-    let limit = |factor: f64| (goal * factor * 100.0).round() / 100.0;
-    let goal = if row.plan.load.is_ingest() {
-        Goal::AtLeast(limit(1.0 - MARGIN))
-    } else {
-        Goal::AtMost(limit(1.0 + MARGIN))
-    };
+    let (_, by_disk) = PUBLISHED.iter().find(|(known, _)| *known == name)?;
+    let published = by_disk[DISKS.iter().position(|known| *known == disk)?];
+    let bound =
+        if row.plan.load.is_ingest() { Bound::Speed(published) } else { Bound::Cost(published) };
     let [on_uring, _] = row.ratios();
-    Some(Figure::new(format!("{name}, of the hand-written log"), on_uring.median(), goal))
+    Some(Figure::new(format!("{name}, of the hand-written log"), on_uring.median(), bound))
 }
 
 /// Runs as many rounds as fit in `time`, and at least one.

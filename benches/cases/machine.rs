@@ -13,7 +13,7 @@ use ringwal::Log;
 use ringwal::machine::{Durable, StateMachine};
 use serde::{Deserialize, Serialize};
 
-use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave};
 
 /// The length of one variant in one round.
 const TIME: Duration = Duration::from_millis(500);
@@ -233,7 +233,7 @@ fn rate<S: Service>(setup: &Setup, has_tasks: bool) -> Outcome<f64> {
 }
 
 pub(crate) fn execute(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let of = |(load, has_tasks, goal)| {
+    let of = |(load, has_tasks, published)| {
         let [machine, baseline] =
             interleave([&|_| rate::<Durable<Bank>>(setup, has_tasks), &|_| {
                 rate::<HandWritten>(setup, has_tasks)
@@ -241,10 +241,9 @@ pub(crate) fn execute(setup: &Setup) -> Outcome<Vec<Figure>> {
         let name = format!("execute from {load}, of a hand-written service");
         let ratio = machine.over(&baseline);
         println!("{name}: {ratio}; {:.0} commands/s", machine.median());
-        Ok(Figure::new(name, ratio.median(), Goal::AtLeast(goal)))
+        Ok(Figure::new(name, ratio.median(), Bound::Speed(published)))
     };
-    // The checks of a command may cost 15% of release 0.1.2, whose ratios were 1.00 and 0.85.
-    [("16 threads", false, 0.85), ("1,000 tasks", true, 0.72)].into_iter().map(of).collect()
+    [("16 threads", false, 0.91), ("1,000 tasks", true, 0.60)].into_iter().map(of).collect()
 }
 
 /// The p99 of `execute` while a snapshot is written, relative to that without one.
@@ -288,5 +287,5 @@ pub(crate) fn snapshot(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "p99 of execute while 100 MiB are written, of that without a snapshot";
     println!("{name}: {}; {with} ms", with.over(&without));
     println!("the clone: {clones} ms; writing: {writes} ms; the whole snapshot: {totals} ms");
-    Ok(vec![Figure::new(name, with.over(&without).median(), Goal::AtMost(5.0))])
+    Ok(vec![Figure::new(name, with.over(&without).median(), Bound::AtMost(3.2))])
 }

@@ -1,5 +1,6 @@
 //! Compares ringwal with the simplest code that does the same work, and checks each ratio against
-//! its goal. Exits with 1 if a goal is missed.
+//! the published one (`docs/measurements.md`). Exits with 1 if one is worse by more than noise.
+//! Passing does not mean winning: the summary marks each ratio that loses to its baseline.
 //!
 //! ```text
 //! cargo bench --features cli --bench cases [-- CASE...]
@@ -58,7 +59,7 @@ use std::process::ExitCode;
 
 use rounds::{Figure, Outcome, Setup};
 
-/// A case prints its details, and returns the figures that have a goal.
+/// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
 const CASES: [(&str, Case); 35] = [
@@ -144,5 +145,5 @@ fn main() -> Outcome<ExitCode> {
     }
     println!();
     figures.iter().for_each(|figure| println!("{figure}"));
-    Ok(if figures.iter().all(Figure::is_met) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+    Ok(if figures.iter().all(Figure::passes) { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

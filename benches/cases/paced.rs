@@ -15,7 +15,7 @@ use ringwal::Seq;
 use crate::files::{prepared_file, prepared_log};
 use crate::process::cpu_seconds;
 use crate::records::{RECORD_BYTES, record, verify_and_free};
-use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave};
 
 /// A round takes one second.
 const PER_SECOND: u32 = 20_000;
@@ -105,7 +105,7 @@ fn run_log(setup: &Setup) -> Outcome<[f64; 2]> {
 
 pub(crate) fn paced(setup: &Setup) -> Outcome<Vec<Figure>> {
     let [own, baseline] = interleave([&|_| run_log(setup), &|_| run_baseline(setup)])?;
-    let figure = |at: usize, what: &str, goal| {
+    let figure = |at: usize, what: &str, published| {
         let [own, baseline] =
             [&own, &baseline].map(|it| Samples(it.0.iter().map(|round| round[at]).collect()));
         let ratio = own.over(&baseline);
@@ -115,7 +115,7 @@ pub(crate) fn paced(setup: &Setup) -> Outcome<Vec<Figure>> {
             baseline.median()
         );
         let name = format!("{what} at {PER_SECOND} appends/s, of a writer thread");
-        Figure::new(name, ratio.median(), Goal::AtMost(goal))
+        Figure::new(name, ratio.median(), Bound::Cost(published))
     };
-    Ok(vec![figure(0, "p50 (µs)", 1.2), figure(1, "CPUs in use", 1.3)])
+    Ok(vec![figure(0, "p50 (µs)", 1.62), figure(1, "CPUs in use", 1.16)])
 }

@@ -10,7 +10,7 @@ use ringwal::{Log, Record, RecordRef};
 
 use crate::files::evict;
 use crate::records::{check, fill};
-use crate::rounds::{Figure, Goal, Outcome, Setup, geometric_mean, interleave, seconds};
+use crate::rounds::{Bound, Figure, Outcome, Setup, geometric_mean, interleave, seconds};
 
 const RECORD_BYTES: [usize; 3] = [100, 1024, 16_384];
 
@@ -115,7 +115,7 @@ pub(crate) fn get(setup: &Setup) -> Outcome<Vec<Figure>> {
         ratios.push(ratio.median());
     }
     let name = "time of a read by number, of one by position";
-    Ok(vec![Figure::new(name, geometric_mean(&ratios), Goal::AtMost(10.0))])
+    Ok(vec![Figure::new(name, geometric_mean(&ratios), Bound::Cost(1.39))])
 }
 
 /// The speed of a `Reader`, relative to reading the files.
@@ -134,7 +134,7 @@ pub(crate) fn scan(setup: &Setup) -> Outcome<Vec<Figure>> {
         ratios.push(ratio.median());
     }
     let name = "speed of a scan, of a raw read";
-    Ok(vec![Figure::new(name, geometric_mean(&ratios), Goal::AtLeast(0.4))])
+    Ok(vec![Figure::new(name, geometric_mean(&ratios), Bound::Speed(0.42))])
 }
 
 /// The time to open a log with a cold cache, relative to that of a log of a quarter of the size.
@@ -162,5 +162,5 @@ pub(crate) fn open(setup: &Setup) -> Outcome<Vec<Figure>> {
         large.median()
     );
     let name = "time of a fast open, of a log of a quarter of the size";
-    Ok(vec![Figure::new(name, ratio.median(), Goal::AtMost(1.5))])
+    Ok(vec![Figure::new(name, ratio.median(), Bound::AtMost(1.5))])
 }

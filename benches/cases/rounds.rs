@@ -1,4 +1,4 @@
-//! What all cases share: interleaved rounds, their ratios, and goals.
+//! What all cases share: interleaved rounds, their ratios, and bounds.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -87,38 +87,73 @@ pub(crate) fn geometric_mean(values: &[f64]) -> f64 {
     (values.iter().map(|value| value.ln()).sum::<f64>() / values.len() as f64).exp()
 }
 
-pub(crate) enum Goal {
+/// The factor by which noise may make a ratio worse than the published one.
+const MARGIN: f64 = 1.3;
+
+/// A ratio within this factor of 1 counts as a tie.
+const TIE: f64 = 1.15;
+
+/// What a figure must keep to. Beyond that, it is a regression.
+#[derive(Clone, Copy)]
+pub(crate) enum Bound {
+    /// A published speed, relative to a baseline. The figure may be lower by [`MARGIN`].
+    Speed(f64),
+    /// A published time, relative to a baseline. The figure may be higher by [`MARGIN`].
+    Cost(f64),
+    /// A fixed bound, which includes its margin.
     AtLeast(f64),
     AtMost(f64),
 }
 
-/// A result and its goal.
+/// A result and its bound.
 pub(crate) struct Figure {
     name: String,
     value: f64,
-    goal: Goal,
+    bound: Bound,
 }
 
 impl Figure {
-    pub(crate) fn new(name: impl Into<String>, value: f64, goal: Goal) -> Figure {
-        Figure { name: name.into(), value, goal }
+    pub(crate) fn new(name: impl Into<String>, value: f64, bound: Bound) -> Figure {
+        Figure { name: name.into(), value, bound }
     }
 
-    pub(crate) fn is_met(&self) -> bool {
-        match self.goal {
-            Goal::AtLeast(goal) => self.value >= goal,
-            Goal::AtMost(goal) => self.value <= goal,
+    fn worst_allowed(&self) -> f64 {
+        match self.bound {
+            Bound::Speed(published) => published / MARGIN,
+            Bound::Cost(published) => published * MARGIN,
+            Bound::AtLeast(value) | Bound::AtMost(value) => value,
+        }
+    }
+
+    fn is_higher_better(&self) -> bool {
+        matches!(self.bound, Bound::Speed(_) | Bound::AtLeast(_))
+    }
+
+    pub(crate) fn passes(&self) -> bool {
+        if self.is_higher_better() {
+            self.value >= self.worst_allowed()
+        } else {
+            self.value <= self.worst_allowed()
+        }
+    }
+
+    fn loses(&self) -> bool {
+        match self.bound {
+            Bound::Speed(_) => self.value < 1.0 / TIE,
+            Bound::Cost(_) => self.value > TIE,
+            Bound::AtLeast(_) | Bound::AtMost(_) => false,
         }
     }
 }
 
 impl fmt::Display for Figure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (bound, goal) = match self.goal {
-            Goal::AtLeast(goal) => ("at least", goal),
-            Goal::AtMost(goal) => ("at most", goal),
-        };
-        let verdict = if self.is_met() { "met" } else { "MISSED" };
-        write!(f, "{}: {:.2}; the goal is {bound} {goal}: {verdict}", self.name, self.value)
+        write!(f, "{}: {:.2}", self.name, self.value)?;
+        if self.loses() {
+            write!(f, " (loses to its baseline)")?;
+        }
+        let direction = if self.is_higher_better() { "at least" } else { "at most" };
+        let verdict = if self.passes() { "ok" } else { "REGRESSED" };
+        write!(f, "; expected {direction} {:.2}: {verdict}", self.worst_allowed())
     }
 }

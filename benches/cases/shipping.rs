@@ -13,7 +13,7 @@ use ringwal::replication::{Follower, InProcessTransport, WalShipper};
 use ringwal::{Log, Seq};
 
 use crate::records::{check, fill, numbered};
-use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave};
 
 pub(crate) const PROGRAM: &str = env!("CARGO_BIN_EXE_ringwal");
 const RATE: u64 = 50_000;
@@ -73,8 +73,12 @@ pub(crate) fn follower(setup: &Setup) -> Outcome<Vec<Figure>> {
     let (name, ratio) = ("a follower that catches up, of a copy", copied.over(&followed));
     println!("{name}: {ratio}, at {:.0} MiB/s", (last >> 10) as f64 / followed.median());
     Ok(vec![
-        Figure::new(name, ratio.median(), Goal::AtLeast(0.6)),
-        Figure::new("memory of the follower and its shipper, MiB", peak.get(), Goal::AtMost(128.0)),
+        Figure::new(name, ratio.median(), Bound::Speed(0.68)),
+        Figure::new(
+            "memory of the follower and its shipper, MiB",
+            peak.get(),
+            Bound::AtMost(128.0),
+        ),
     ])
 }
 
@@ -124,7 +128,7 @@ pub(crate) fn lag(setup: &Setup) -> Outcome<Vec<Figure>> {
     check(replica.path(), last)?;
     let [p50, p99, max] = [0.5, 0.99, 1.0].map(|share| lags.quantile(share));
     println!("lag at {RATE} appends/s: p50 {p50:.1} ms, p99 {p99:.1} ms, max {max:.1} ms");
-    Ok(vec![Figure::new("p99 lag of a follower, ms", p99, Goal::AtMost(20.0))])
+    Ok(vec![Figure::new("p99 lag of a follower, ms", p99, Bound::AtMost(20.0))])
 }
 
 /// Durable appends per second, of 100 bytes each and with 256 in flight.
@@ -166,5 +170,5 @@ pub(crate) fn stopped_follower(setup: &Setup) -> Outcome<Vec<Figure>> {
         interleave([&|_| append_rate(setup, false), &|_| append_rate(setup, true)])?;
     let (name, ratio) = ("appends with a stopped follower, of none", followed.over(&alone));
     println!("{name}: {ratio}, at {:.0}/s", followed.median());
-    Ok(vec![Figure::new(name, ratio.median(), Goal::AtLeast(0.95))])
+    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.96))])
 }

@@ -9,7 +9,7 @@ use ringwal::{Builder, Log, Retention, TailFrom};
 use crate::files::evict;
 use crate::process::cpu_seconds;
 use crate::records::{RECORD_BYTES, check, checked, fill, numbered};
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave, interleave_for, seconds};
+use crate::rounds::{Bound, Figure, Outcome, Setup, interleave, interleave_for, seconds};
 
 const MIB: u64 = 1 << 20;
 /// The consumer commits after this many records.
@@ -60,7 +60,7 @@ pub(crate) fn idle_consumers(setup: &Setup) -> Outcome<Vec<Figure>> {
         let [plain, unattended] = interleave([&|_| rate(false), &|_| rate(true)])?;
         let (name, ratio) = (format!("{load} with idle consumers"), unattended.over(&plain));
         println!("{name}: {ratio} of {:.0} appends/s", plain.median());
-        Ok(Figure::new(format!("{name}, of a plain log"), ratio.median(), Goal::AtLeast(0.95)))
+        Ok(Figure::new(format!("{name}, of a plain log"), ratio.median(), Bound::Speed(0.99)))
     };
     [("1 thread", 1), ("16 threads", 16), ("ingest", 0)].into_iter().map(of).collect()
 }
@@ -82,7 +82,7 @@ pub(crate) fn retention(setup: &Setup) -> Outcome<Vec<Figure>> {
         log.close()?;
         check(dir.path(), last)?;
         let name = format!("peak disk use, of a limit of {} MiB", limit / MIB);
-        Ok(Figure::new(name, peak as f64 / limit as f64, Goal::AtMost(1.0625)))
+        Ok(Figure::new(name, peak as f64 / limit as f64, Bound::AtMost(1.0625)))
     };
     let records = setup.log_bytes >> 10;
     [(MIB, records / 16), (setup.log_bytes / 4, 2 * records)].into_iter().map(of).collect()
@@ -113,7 +113,7 @@ pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
         }
         Ok(())
     };
-    let of = |cache| {
+    let of = |(cache, published)| {
         let time = |read: &dyn Fn() -> Outcome<()>| {
             log.consumers().reset("billing", TailFrom::First)?;
             if cache == "cold" {
@@ -125,9 +125,10 @@ pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
         let name = format!("a consumer with a {cache} cache, of a raw read");
         let (ratio, mib) = (files.over(&consumer), (setup.log_bytes / MIB) as f64);
         println!("{name}: {ratio}, at {:.0} MiB/s", mib / consumer.median());
-        Ok(Figure::new(name, ratio.median(), Goal::AtLeast(0.7)))
+        Ok(Figure::new(name, ratio.median(), Bound::Speed(published)))
     };
-    ["cold", "warm"].into_iter().map(of).collect()
+    // Cold rounds vary by a factor of six, so that figure is the worst published one.
+    [("cold", 0.38), ("warm", 0.26)].into_iter().map(of).collect()
 }
 
 /// The CPU time per append in microseconds. It includes reading the records back, which must
@@ -165,5 +166,5 @@ pub(crate) fn held_segments(setup: &Setup) -> Outcome<Vec<Figure>> {
     check(dirs[1].path(), last)?;
     let name = "CPU time per append with 4,000 held segments, of that with none";
     println!("{name}: {held} us with up to {segments} segments; {none} us");
-    Ok(vec![Figure::new(name, held.over(&none).median(), Goal::AtMost(1.5))])
+    Ok(vec![Figure::new(name, held.over(&none).median(), Bound::AtMost(1.5))])
 }

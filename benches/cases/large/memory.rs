@@ -7,7 +7,7 @@ use ringwal::streams::Streams;
 
 use crate::large::{KEYS, ROUNDS, STREAMS, fill_store, fill_streams, verify_store, verify_streams};
 use crate::process::{in_child, memory_mib};
-use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave_for};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for};
 
 /// The first argument of a child process.
 pub(crate) const CHILD: &str = "memory-child";
@@ -54,7 +54,7 @@ fn compare(setup: &Setup, steps: &[&str], sizes: [u64; 2], unit: &str) -> Outcom
             let (opening, writing) = (of_step(at), of_step(0));
             let name = format!("peak memory while {step} with {size} {unit}, of writing");
             println!("{name}: {opening} MiB against {writing} MiB");
-            figures.push(Figure::new(name, opening.over(&writing).median(), Goal::AtMost(1.25)));
+            figures.push(Figure::new(name, opening.over(&writing).median(), Bound::AtMost(1.25)));
         }
     }
     Ok(figures)

@@ -11,7 +11,7 @@ use ringwal::kv::DataWal;
 use ringwal::streams::Streams;
 
 use crate::large::{KEYS, ROUNDS, STREAMS, fill_store, fill_streams, verify_store, verify_streams};
-use crate::rounds::{Figure, Goal, Outcome, Samples, Setup, interleave_for};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for};
 
 const COUNTER: &str = "counter";
 /// The time between two writes. Each takes a block, so at full speed they would fill the tmpfs.
@@ -72,7 +72,7 @@ fn figures(log: &str, work: [&str; 4], pauses: [Samples; 4]) -> Vec<Figure> {
     let figure = |(work, pauses): (&str, Samples)| {
         let name = format!("longest pause in ms during {work} with {log}");
         println!("{name}: {pauses}");
-        Figure::new(name, pauses.quantile(1.0), Goal::AtMost(200.0))
+        Figure::new(name, pauses.quantile(1.0), Bound::AtMost(200.0))
     };
     work.into_iter().zip(pauses).map(figure).collect()
 }

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::machine::{CLONED, End};
 use crate::process::{in_child, memory_mib};
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave_for, seconds};
+use crate::rounds::{Bound, Figure, Outcome, Setup, interleave_for, seconds};
 
 /// The first argument of a child process.
 pub(crate) const CHILD: &str = "keys-child";
@@ -108,7 +108,7 @@ pub(crate) fn run(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "time of a snapshot of a million keys, of one without checks";
     let ratio = checked.over(&unchecked);
     println!("{name}: {ratio}; {checked} s");
-    let mut figures = vec![Figure::new(name, ratio.median(), Goal::AtMost(1.5))];
+    let mut figures = vec![Figure::new(name, ratio.median(), Bound::AtMost(1.5))];
     for keys in [MILLION, 5 * MILLION] {
         let dir = setup.new_dir()?;
         let [total, pause, copies] = in_child(CHILD, "snapshot", dir.path(), keys)?[..] else {
@@ -118,7 +118,7 @@ pub(crate) fn run(setup: &Setup) -> Outcome<Vec<Figure>> {
         println!("{keys} keys: pause {pause:.2} s, snapshot {total:.2} s, restart {restart:.2} s");
         let name = format!("copies of {keys} keys in memory during a snapshot");
         // A hash map has two tables while it grows.
-        figures.push(Figure::new(name, copies, Goal::AtMost(2.5)));
+        figures.push(Figure::new(name, copies, Bound::AtMost(2.5)));
     }
     Ok(figures)
 }

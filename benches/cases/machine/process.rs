@@ -8,7 +8,7 @@ use ringwal::machine::Durable;
 
 use crate::machine::{Bank, Command, Service, TASKS, from_tasks};
 use crate::process::{in_child, memory_mib};
-use crate::rounds::{Figure, Goal, Outcome, Setup, interleave};
+use crate::rounds::{Bound, Figure, Outcome, Setup, interleave};
 
 /// The first argument of a child process.
 pub(crate) const CHILD: &str = "machine-child";
@@ -54,7 +54,7 @@ pub(crate) fn memory(setup: &Setup) -> Outcome<Vec<Figure>> {
         println!("a state of {state:.0} MiB: peaks of {written:.0} and {loaded:.0} MiB");
         for (step, extra) in [("writing", written - 2.0 * state), ("loading", loaded - state)] {
             let name = format!("further MiB of memory while {step} a snapshot of {mib} MiB");
-            figures.push(Figure::new(name, extra, Goal::AtMost(64.0)));
+            figures.push(Figure::new(name, extra, Bound::AtMost(64.0)));
         }
     }
     Ok(figures)
@@ -80,5 +80,5 @@ pub(crate) fn restart(setup: &Setup) -> Outcome<Vec<Figure>> {
     }])?;
     let name = "the slowest open after a kill with ten times the past";
     println!("{name}: {long} ms after {} commands; {short} ms with a tenth", PAST[1] * TASKS);
-    Ok(vec![Figure::new(name, long.quantile(1.0) / short.quantile(1.0), Goal::AtMost(1.5))])
+    Ok(vec![Figure::new(name, long.quantile(1.0) / short.quantile(1.0), Bound::AtMost(1.5))])
 }
