@@ -3,10 +3,12 @@
 #
 #   scripts/releases.sh golden           writes the golden directories that tests/releases lacks
 #   scripts/releases.sh check [PART...]  runs these parts, or all of them:
-#       1 to 4    kills that release while it appends, then upgrades, extends and verifies its log
+#       1 to 5    kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
-#       mixed     runs releases 3 and 4 together with the current commands: followers, consumers,
-#                 writers and the archive, with release 4 also a switchover and packs
+#       mixed-N   runs release N, from 3 on, together with the current commands: followers,
+#                 consumers, writers and the archive; from 4 on also a switchover and packs, and
+#                 from 5 on state machines
+#       mixed     does so for each of these releases
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
 # third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
@@ -15,7 +17,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # The commit of each release. The first writes format 1, and the others format 2.
-commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942)
+commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d)
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
@@ -53,11 +55,18 @@ build() {
     cp "$work/target/debug/$2" "$work/$2-r$1"
 }
 
-# program NAME SOURCE OPTION...: builds scripts/releases/NAME.rs with the library in SOURCE.
+# program NAME SOURCE OUTPUT OPTION...: builds scripts/releases/NAME.rs as $work/OUTPUT, with the
+# library in SOURCE.
 program() {
+    local features="" externs=() serde
+    if grep -q '^machine = ' "$2/Cargo.toml"; then features=machine,serde/derive; fi
     CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --no-default-features \
-        --manifest-path "$2/Cargo.toml" --target-dir "$work/target"
-    rustc --edition 2024 -o "$work/$1" -L "$work/target/debug/deps" "${@:3}" \
+        --features "$features" --manifest-path "$2/Cargo.toml" --target-dir "$work/target" \
+        --message-format json-render-diagnostics >"$scratch/artifacts"
+    if serde=$(grep -o '[^"]*/libserde-[0-9a-f]*\.rlib' "$scratch/artifacts"); then
+        externs=(--extern "serde=$serde")
+    fi
+    rustc --edition 2024 -o "$work/$3" -L "$work/target/debug/deps" "${@:4}" "${externs[@]}" \
         --extern "ringwal=$work/target/debug/libringwal.rlib" "scripts/releases/$1.rs"
 }
 
@@ -86,8 +95,18 @@ packed() {
     [ ! -e "$store/log/00000000000000000512" ] || fail "$2 did not pack"
 }
 
+# golden_machines RELEASE PREFIX: writes the logs that tests/format/releases/machines.rs describes.
+golden_machines() {
+    local machine=$work/machine-r$1
+    "$machine" "$2-new" 0 5 exit
+    "$machine" "$2-closed" 0 10 close
+    "$machine" "$2-killed" 0 10 close
+    follow "$work/ringwal-r$1" "$work/ringwal-r$1" "$2-killed"
+    "$machine" "$2-killed" 10 15 exit
+}
+
 golden() {
-    local target=$PWD/tests/releases/format-$1
+    local source target=$PWD/tests/releases/format-$1
     [ "$1" -lt 3 ] || target=$PWD/tests/releases/copies-$1
     [ ! -e "$target" ] || return 0
     if [ "$1" -lt 3 ]; then
@@ -95,7 +114,8 @@ golden() {
         build "$1" golden
         "$work/golden-r$1" "$target"
     else
-        program copies "$(source_of "$1")" --cfg "release_$1"
+        source=$(source_of "$1")
+        program copies "$source" copies --cfg "release_$1"
         build "$1" ringwal-archive
         mkdir "$target"
         if [ "$1" = 3 ]; then
@@ -106,6 +126,10 @@ golden() {
             packed "$work/ringwal-r$1" "$work/ringwal-archive-r$1" "$target/packed"
         fi
         "$work/copies" "$target" "$work/ringwal-archive-r$1"
+        if [ "$1" -ge 5 ]; then
+            program machine "$source" "machine-r$1"
+            golden_machines "$1" "$target/machine"
+        fi
     fi
     # A lock file holds only a process id, and a spare of zeros says nothing.
     find "$target" \( -name '*lock' -o -name '*spare-0*' \) -delete
@@ -223,7 +247,7 @@ mixed_shipping() {
     echo "mixed: release 3 and this one follow each other"
 }
 
-# Release 4 knows histories, so each version follows the other's truncation, and a switchover.
+# With histories, each version follows the other's truncation, and a switchover.
 mixed_streams() {
     local log=$scratch/$3
     shipping "$1" "$2" "$log"
@@ -278,52 +302,82 @@ mixed_archive() {
 
 mixed_packs() {
     local old=$work/ringwal-archive-r$1
-    packed "$work/ringwal-r$1" "$old" "$scratch/old-packs"
-    archives "$RINGWAL_ARCHIVE" "$old" "$scratch/old-packs"
-    packed "$RINGWAL" "$RINGWAL_ARCHIVE" "$scratch/new-packs"
-    archives "$old" "$old" "$scratch/new-packs"
+    packed "$work/ringwal-r$1" "$old" "$scratch/old-packs-$1"
+    archives "$RINGWAL_ARCHIVE" "$old" "$scratch/old-packs-$1"
+    packed "$RINGWAL" "$RINGWAL_ARCHIVE" "$scratch/new-packs-$1"
+    archives "$old" "$old" "$scratch/new-packs-$1"
     echo "mixed: release $1 and this one read each other's packs"
 }
 
+# The versions take turns on a state machine. Each continues the other's commands and snapshots, and
+# takes over as the other's standby.
+mixed_machines() {
+    local old=$work/machine-r$1 new=$work/machine
+    [ -x "$old" ] || program machine "$(source_of "$1")" "machine-r$1"
+    program machine . machine
+    machine_turns "$old" "$new" "$work/ringwal-r$1" "$RINGWAL" "$scratch/old-machine-$1"
+    machine_turns "$new" "$old" "$RINGWAL" "$work/ringwal-r$1" "$scratch/new-machine-$1"
+    echo "mixed: release $1 and this one continue and take over each other's state machine"
+}
+
+# machine_turns FIRST SECOND FIRST_COMMAND SECOND_COMMAND LOG
+machine_turns() {
+    "$1" "$5" 0 5 exit
+    "$2" "$5" 5 10 close
+    "$1" "$5" 10 15 close
+    follow "$4" "$3" "$5"
+    "$4" promote "$5-copy" >/dev/null
+    "$2" "$5-copy" 15 20 exit
+    "$1" "$5-copy" 20 25 close
+}
+
 mixed() {
-    local appended=0 release
+    local appended=0 old=$work/ringwal-r$1
     if [ -z "${RINGWAL_ARCHIVE:-}" ]; then
         cargo build --quiet --locked --package ringwal-archive
         RINGWAL_ARCHIVE=${CARGO_TARGET_DIR:-target}/debug/ringwal-archive
     fi
-    program cut .
-    for release in 3 4; do
-        build "$release" ringwal
-        build "$release" ringwal-archive
-        mixed_writers "$release"
-        mixed_archive "$release"
-    done
-    mixed_shipping "$work/ringwal-r3"
-    mixed_streams "$work/ringwal-r4" "$RINGWAL" old-follower
-    mixed_streams "$RINGWAL" "$work/ringwal-r4" new-follower
-    mixed_packs 4
+    program cut . cut
+    build "$1" ringwal
+    build "$1" ringwal-archive
+    mixed_writers "$1"
+    mixed_archive "$1"
+    if [ "$1" = 3 ]; then
+        mixed_shipping "$old"
+        return
+    fi
+    mixed_streams "$old" "$RINGWAL" "old-follower-$1"
+    mixed_streams "$RINGWAL" "$old" "new-follower-$1"
+    mixed_packs "$1"
+    [ "$1" -lt 5 ] || mixed_machines "$1"
 }
 
 scratch=$(mktemp -d) writer=""
 trap '[ -z "$writer" ] || kill -KILL "$writer"; rm -rf "$scratch"' EXIT
 case ${1:-} in
     golden)
-        for release in 1 2 3 4; do golden "$release"; done
+        for release in "${!commits[@]}"; do golden "$release"; done
         ;;
     check)
         shift
-        [ $# -gt 0 ] || set -- 1 2 3 4 mixed
-        for part in "$@"; do [[ $part =~ ^([1-4]|mixed)$ ]] || fail "there is no part '$part'"; done
+        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed
+        for part in "$@"; do
+            [[ $part =~ ^([1-5]|mixed|mixed-[3-5])$ ]] || fail "there is no part '$part'"
+        done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
             RINGWAL=${CARGO_TARGET_DIR:-target}/debug/ringwal
         fi
         for part in "$@"; do
-            if [ "$part" = mixed ]; then mixed; else check "$part"; fi
+            case $part in
+                mixed) for release in 3 4 5; do mixed "$release"; done ;;
+                mixed-*) mixed "${part#mixed-}" ;;
+                *) check "$part" ;;
+            esac
         done
         ;;
     *)
-        echo "usage: $0 golden | check [1|2|3|4|mixed]..." >&2
+        echo "usage: $0 golden | check [RELEASE|mixed-RELEASE|mixed]..." >&2
         exit 2
         ;;
 esac

@@ -1,7 +1,7 @@
 //! `copies DIR ARCHIVER` writes small logs with their consumers, replicas and archive into `DIR`.
 //!
-//! `scripts/releases.sh` compiles this file with `--cfg release_3` or `release_4`, against that
-//! release. `ARCHIVER` is its `ringwal-archive`. `tests/format/releases/copies.rs` describes the
+//! `scripts/releases.sh` compiles this file with `--cfg release_N` against release N, from the
+//! third on. `ARCHIVER` is its `ringwal-archive`. `tests/format/releases/copies.rs` describes the
 //! result.
 
 #![allow(clippy::unwrap_used, unexpected_cfgs)]
@@ -126,7 +126,7 @@ fn cut(name: &str, records: u64) {
 /// The same listing as in `tests/format/releases/copies.rs`.
 fn list(name: &str) {
     let mut text = String::new();
-    #[cfg(release_4)]
+    #[cfg(not(release_3))]
     for it in builder(name).consumers().history().unwrap().epochs() {
         let ringwal::replication::Epoch { id, after, previous_end, time_nanos, .. } = it;
         let reason = it.reason.name();
@@ -167,12 +167,12 @@ fn leader(name: &str) {
         builder(name).open().unwrap().checkpoint(Seq::new(13), "later").unwrap();
         assert!(!follow(name, "incomplete", 2));
     } else if name == "kv" && cfg!(release_3) {
-        // Release 4 completes this replica with its first update.
+        // Later releases complete this replica with their first update.
         assert!(!follow(name, "incomplete", 2));
     }
     consume(name, "caught-up", usize::MAX);
     list(name);
-    if cfg!(release_4) {
+    if cfg!(not(release_3)) {
         list(&format!("{name}-replica"));
     }
 }
@@ -202,7 +202,7 @@ fn archived(archiver: &Path, root: &Path) {
 }
 
 /// A backup of a restore, which fails over to its replica before that has the last record.
-#[cfg(release_4)]
+#[cfg(not(release_3))]
 fn failed_over(archiver: &Path, root: &Path) {
     let url = format!("file://{}/archive", root.display());
     assert!(Command::new(archiver).args(["restore", &url, "restored"]).status().unwrap().success());
@@ -220,7 +220,7 @@ fn failed_over(archiver: &Path, root: &Path) {
 }
 
 /// Frees all but the last segment of the log that the script has written.
-#[cfg(release_4)]
+#[cfg(not(release_3))]
 fn shrink_packed() {
     let log = builder("packed").open().unwrap();
     log.checkpoint_and_truncate(log.durable_seq().prev(), "snapshot").unwrap();
@@ -240,7 +240,7 @@ fn main() {
         ["events", "streams", "shard", "upgraded"].into_iter().for_each(leader);
         assert_eq!(builder("upgraded").verify().unwrap().format_version, Some(3));
     }
-    #[cfg(release_4)]
+    #[cfg(not(release_3))]
     {
         failed_over(&archiver, &root);
         shrink_packed();

@@ -2,6 +2,10 @@
 
 mod copies;
 mod damaged;
+#[cfg(feature = "machine")]
+mod ledger;
+#[cfg(feature = "machine")]
+mod machines;
 
 use std::fmt::Write;
 use std::fs;

@@ -1,16 +1,16 @@
-//! Consumers and replicas that releases 3 and 4 wrote continue, with no step by the user.
+//! Consumers and replicas that releases 3 to 5 wrote continue, with no step by the user.
 //!
 //! | in `tests/releases/copies-RELEASE` | state |
 //! |---|---|
 //! | `LOG` | has freed its first records; `LOG.txt` lists its epochs, consumers and records |
 //! | its consumers | `behind`, `caught-up`, and `boundary`, whose record is the last freed one |
-//! | `LOG-replica` | complete, and behind; in release 4, it has its leader's cursors |
+//! | `LOG-replica` | complete, and behind; from release 4 on, it has its leader's cursors |
 //! | `raw-freed` | a replica whose last record is the last that its leader has freed |
 //! | `raw-incomplete`, `kv-incomplete` (release 3) | replicas without a retention point |
 //! | `cut` | was truncated; its replica has repeated that, and its consumer `removed` has not |
 //! | `upgraded` (release 3) | was created in format 1 |
-//! | `demoted` (release 4) | a backup of a restore; its replica never received its last record |
-//! | `promoted` (release 4) | that replica, which has taken its place and its consumer `behind` |
+//! | `demoted` (from 4 on) | a backup of a restore; its replica never received its last record |
+//! | `promoted` (from 4 on) | that replica, which has taken its place and its consumer `behind` |
 //!
 //! The archive's own tests use `archived`, `archive`, `standby`, `packed` and `packed-archive`.
 
@@ -25,10 +25,17 @@ use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{Builder, Error, Log, Position, ReplicationError, Seq};
 use support::releases::copies;
 
+/// The releases that store a history.
+const WITH_HISTORY: [u8; 2] = [4, 5];
+
 /// The release and the name of each leader.
 fn logs() -> impl Iterator<Item = (u8, &'static str)> {
     let third = ["raw", "events", "kv", "streams", "shard", "cut", "upgraded"].map(|it| (3, it));
-    third.into_iter().chain(["raw", "kv", "cut"].map(|it| (4, it)))
+    third.into_iter().chain(in_later_releases(&["raw", "kv", "cut"]))
+}
+
+fn in_later_releases(names: &[&'static str]) -> impl Iterator<Item = (u8, &'static str)> {
+    names.iter().flat_map(|&name| WITH_HISTORY.map(|release| (release, name)))
 }
 
 fn builder(root: &Path, name: &str) -> Builder {
@@ -104,7 +111,7 @@ fn each_log(test: impl Fn(&Path, &str, u64)) {
     }
 }
 
-fn follow(leader: Builder, copy: Builder, name: &str) -> Result<Follower, Error> {
+pub(super) fn follow(leader: Builder, copy: Builder, name: &str) -> Result<Follower, Error> {
     let mut follower = Follower::new(copy.clone().replica().unwrap(), name).unwrap();
     let shipper = WalShipper::new(leader.clone().consumers());
     let (near, far) = InProcessTransport::pair();
@@ -129,7 +136,7 @@ fn epochs(log: Builder) -> Vec<Epoch> {
 #[test]
 fn every_log_and_cursor_is_read_as_its_release_read_it() {
     let others = ["archived", "raw-replica", "kv-replica", "cut-replica", "demoted", "promoted"];
-    for (release, name) in logs().chain([(3, "archived")]).chain(others.map(|it| (4, it))) {
+    for (release, name) in logs().chain([(3, "archived")]).chain(in_later_releases(&others)) {
         let root = copies(release, &[name]);
         let expected = std::fs::read_to_string(root.path().join(format!("{name}.txt"))).unwrap();
         assert_eq!(listing(builder(root.path(), name)), expected);
@@ -161,7 +168,7 @@ fn every_consumer_resumes_after_its_commit() {
 fn a_consumer_of_removed_records_is_told_where_to_continue() {
     // The log was cut after record 12. Without a history, the answer may be lower, which only
     // repeats records.
-    for (release, answers) in [(3, 0..=12), (4, 12..=12)] {
+    for (release, answers) in [(3, 0..=12), (4, 12..=12), (5, 12..=12)] {
         let root = copies(release, &["cut"]);
         for number in [14, 15] {
             let error = builder(root.path(), "cut").consumer("removed").unwrap_err();
@@ -202,7 +209,7 @@ fn every_complete_replica_is_promoted_as_it_is() {
         let root = copies(release, &[log]);
         let promoted = builder(root.path(), &name);
         promoted.clone().replica().unwrap().promote().unwrap();
-        if release == 4 {
+        if WITH_HISTORY.contains(&release) {
             let next = |log: Builder| log.consumers().open("behind").unwrap().next_seq();
             assert_eq!(next(promoted), next(builder(root.path(), log)));
         }
@@ -222,15 +229,23 @@ fn a_replica_that_has_resumed_repeats_a_later_truncation() {
 
 #[test]
 fn a_replica_with_a_history_repeats_a_truncation_before_it_has_resumed() {
-    let root = copies(4, &["cut"]);
-    builder(root.path(), "cut").open().unwrap().truncate_after(Seq::new(11)).unwrap();
-    append(root.path(), "cut", 14);
-    catch_up(root.path(), "cut", "replica");
+    for release in WITH_HISTORY {
+        let root = copies(release, &["cut"]);
+        builder(root.path(), "cut").open().unwrap().truncate_after(Seq::new(11)).unwrap();
+        append(root.path(), "cut", 14);
+        catch_up(root.path(), "cut", "replica");
+    }
 }
 
 #[test]
 fn a_failover_is_completed_and_then_reversed() {
-    let root = copies(4, &["demoted", "promoted"]);
+    for release in WITH_HISTORY {
+        complete_and_reverse_failover(release);
+    }
+}
+
+fn complete_and_reverse_failover(release: u8) {
+    let root = copies(release, &["demoted", "promoted"]);
     let old = || builder(root.path(), "demoted");
     let new = || builder(root.path(), "promoted");
     let stored = epochs(new());

@@ -1,7 +1,8 @@
-//! The archive, its log and its standby as releases 3 and 4 of ringwal wrote them.
+//! The archive, its log and its standby as releases 3 to 5 of ringwal wrote them.
 //!
 //! The log was cut after record 3, so the archive has two timelines. The standby ends at record 5,
-//! the archive at 6 and the log at 7. Release 4 also wrote `packed`, whose archive has a pack.
+//! the archive at 6 and the log at 7. Releases 4 and 5 also wrote `packed`, whose archive has a
+//! pack.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,7 +34,7 @@ async fn restored(archive: &Archive, timeline: u64) -> Vec<u64> {
 
 #[tokio::test]
 async fn a_released_archive_is_restored_followed_and_continued() {
-    for release in [3, 4] {
+    for release in [3, 4, 5] {
         restore_follow_and_continue(release).await;
     }
 }
@@ -69,7 +70,7 @@ async fn restore_follow_and_continue(release: u8) {
 
 #[tokio::test]
 async fn a_released_archive_is_continued_from_the_files_of_its_closed_log() {
-    for release in [3, 4] {
+    for release in [3, 4, 5] {
         continue_from_files(release).await;
     }
 }
@@ -89,7 +90,13 @@ async fn continue_from_files(release: u8) {
 
 #[tokio::test]
 async fn a_released_pack_is_verified_restored_and_continued() {
-    let root = copies(4, &["packed"]);
+    for release in [4, 5] {
+        verify_restore_and_continue_pack(release).await;
+    }
+}
+
+async fn verify_restore_and_continue_pack(release: u8) {
+    let root = copies(release, &["packed"]);
     let archive = archive(root.path(), "packed-archive");
     let dir = root.path().join("packed");
     assert!(!root.path().join(format!("packed-archive/log/{:020}", 512)).exists());
