@@ -2,12 +2,15 @@
 # Static checks: format, clippy and documentation for each set of features, the public API,
 # linters for scripts, and the files that only long runs use. `ci/check.sh full` also lints the tests
 # with fewer features, everything for macOS, and the library and the command for Windows.
+# `ci/check.sh scripts` checks only what needs no Rust.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 targets=--lib
 [ "${1:-}" != full ] || targets=--all-targets
 linters=$PWD/target/linters
-PATH=$PATH:$linters/python/bin:$linters/actionlint/bin
+# shellcheck source=ci/python.sh
+. ci/python.sh
+for name in python actionlint mypy ruff shellcheck; do PATH=$PATH:$linters/$name/bin; done
 
 say() { printf '\n== %s\n' "$*"; }
 
@@ -16,8 +19,9 @@ install_linter() {
     case $1 in
         shellcheck) dir=$(ci/debian-packages.sh shellcheck shellcheck) && PATH=$PATH:$dir/usr/bin ;;
         ruff | mypy) python3 -m venv "$linters/python" && "$linters/python/bin/pip" install -q "$1" ;;
-        actionlint) micromamba create -qy -p "$linters/actionlint" -c conda-forge actionlint ;;
-    esac
+        actionlint) false ;;
+        *) return 1 ;;
+    esac || micromamba create -qy -p "$linters/$1" -c conda-forge "$1"
 }
 
 # lint 'LINTER [OPTION...]' PATHSPEC...: lints the matching files, and installs the linter if needed.
@@ -38,9 +42,6 @@ lint() {
     fi
 }
 
-say "format"
-cargo fmt --all --check
-
 # These files are older than the linters.
 exempt=(':!scripts/dashboard/check.py'
     ':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts,sanitize}.sh)
@@ -54,6 +55,10 @@ lint actionlint '.github/workflows/*.yml'
 
 say "each mutation matches the source exactly once"
 scripts/mutate.py check
+[ "${1:-}" != scripts ] || exit 0
+
+say "format"
+cargo fmt --all --check
 
 # These packages are workspaces of their own, and their scripts build them with --locked.
 for package in fuzz scripts/compare-peers scripts/datawal-import scripts/power-cuts; do

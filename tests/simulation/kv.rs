@@ -139,12 +139,14 @@ fn compaction_that_is_cut_off_at_any_call_leaves_the_same_store() {
     let blows = once.map(|fault| (fault, false)).into_iter();
     let blows = blows.chain(for_good.map(|fault| (fault, true)));
     let mut cuts = 0;
-    for (seed, blow) in (0..2).flat_map(|seed| blows.clone().map(move |blow| (seed, blow))) {
+    let stride = crate::seeds::call_stride();
+    let cases = (0..2).flat_map(|seed| blows.clone().map(move |blow| (seed, blow)));
+    for ((seed, blow), nth) in cases.zip(0..) {
         let (disk, store, _) = prepared(seed);
         let before = disk.calls();
         let done = store.compact().unwrap();
         assert!(done.freed_segments > 2 && done.copied.records > 0, "{done:?}");
-        for at in 0..disk.calls() - before {
+        for at in ((nth + seed) % stride..disk.calls() - before).step_by(stride as usize) {
             // A permanently failing operation has no effect, so this equals a kill at that call.
             cut_off(seed, at, blow, false);
             cuts += 1;
@@ -155,7 +157,7 @@ fn compaction_that_is_cut_off_at_any_call_leaves_the_same_store() {
         }
     }
     println!("{cuts} compactions were cut off");
-    assert!(cuts > 500, "{cuts}");
+    assert!(cuts > 500 / stride, "{cuts}");
 }
 
 #[test]

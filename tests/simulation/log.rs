@@ -133,12 +133,11 @@ fn assert_lives_break_no_promise(live: Live) {
     assert!(total.crashes > 0, "nothing crashed");
 }
 
-/// Injects transient and permanent faults at every call of every scenario. A long run tries each
-/// fault at each call; otherwise each fault meets every fourth call.
+/// Injects transient and permanent faults at every call of every scenario. The gate and a long run
+/// try each fault at each call; otherwise each fault meets every fourth call.
 #[track_caller]
 fn assert_faults_are_told(seed: u64) {
-    let is_long = number("RINGWAL_SIM_SECONDS").or(number("RINGWAL_SIM_SEEDS")).is_some();
-    let stride = if is_long { 1 } else { 4 };
+    let stride = seeds::call_stride();
     let (mut runs, mut struck) = (0u64, 0u64);
     let cases = SCENARIOS.iter().flat_map(|s| FAULTS.map(|fault| (s, fault)));
     for ((scenario, fault), nth) in cases.zip(seed..) {

@@ -32,6 +32,13 @@ pub(crate) fn seeds(default: u64) -> impl Iterator<Item = u64> {
     })
 }
 
+/// The distance between the calls at which a slow test injects one fault. The gate and long runs
+/// try each fault at every call.
+pub(crate) fn call_stride() -> u64 {
+    let thorough = ["RINGWAL_SIM_EVERY_CALL", "RINGWAL_SIM_SECONDS", "RINGWAL_SIM_SEEDS"];
+    if thorough.into_iter().any(|name| number(name).is_some()) { 1 } else { 4 }
+}
+
 /// Runs each seed. If one panics, fails with the command that replays it.
 pub(crate) fn assert_each_seed(default: u64, mut run: impl FnMut(u64) + Send) {
     for seed in seeds(default) {
