@@ -10,6 +10,8 @@ say() { printf '\n== %s\n' "$*"; }
 say "clippy and documentation"
 cargo clippy "${members[@]}" --all-targets -- -D warnings
 RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps -p ringwal-openraft
+say "the public API"
+scripts/interface.sh --openraft
 say "tests"
 # Optimizing openraft would take longer than these tests do.
 cargo test --profile dev "${members[@]}"

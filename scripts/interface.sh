@@ -2,6 +2,7 @@
 # Checks and records the snapshots in tests/interface.
 #
 #   scripts/interface.sh             compiles a program that uses every recorded item of the API
+#   scripts/interface.sh --openraft  does the same for the openraft integration
 #   scripts/interface.sh --complete  also fails if cargo-public-api finds an unrecorded item
 #   scripts/interface.sh --record    adds what is new in the API, the command and the metrics
 #
@@ -12,24 +13,29 @@ cd "$(dirname "$0")/.."
 export LC_ALL=C
 mode=${1:-}
 case $mode in
-    "" | --complete | --record) ;;
-    *) echo "usage: $0 [--complete | --record]" >&2 && exit 2 ;;
+    "" | --openraft | --complete | --record) ;;
+    *) echo "usage: $0 [--openraft | --complete | --record]" >&2 && exit 2 ;;
 esac
+# shellcheck source=ci/python.sh
+. ci/python.sh
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 work=$target/interface
 snapshots=tests/interface
 PATH=$PATH:$work/bin
 mkdir -p "$work"
 
-# compile FEATURE_OPTION SNAPSHOT...: checks the snapshots against the library.
+# compile 'CARGO_OPTION...' SNAPSHOT...: checks the snapshots against the libraries.
 compile() {
-    local externs=() file name
-    # ci/check.sh runs clippy with the same options, so this reuses its result.
-    cargo clippy --locked --quiet --lib "$1" --message-format json-render-diagnostics \
+    local externs=() options file name
+    read -ra options <<<"$1"
+    # ci/check.sh and ci/raft.sh run clippy with the same options, so this reuses their results.
+    cargo clippy --locked --quiet "${options[@]}" --message-format json-render-diagnostics \
         -- -D warnings >"$work/artifacts.json"
     shift
-    for name in ringwal anyhow futures_core; do
-        file=$(grep -o "[^\"]*/lib$name-[0-9a-f]*\.rmeta" "$work/artifacts.json" | tail -n 1) &&
+    for name in ringwal anyhow futures_core openraft ringwal_openraft; do
+        # A library's unit tests have an artifact of the same name, which is empty.
+        file=$(grep -v '"test":true},"features"' "$work/artifacts.json" |
+            grep -o "[^\"]*/lib$name-[0-9a-f]*\.rmeta" | tail -n 1) &&
             externs+=(--extern "$name=$file" -L "$(dirname "$file")")
     done
     python3 scripts/interface/api.py program "$@" >"$work/program.rs"
@@ -44,20 +50,26 @@ compile() {
 }
 
 check() {
-    compile --no-default-features $snapshots/api.txt
-    compile --all-features $snapshots/api.txt $snapshots/api-features.txt
+    compile '--lib --no-default-features' $snapshots/api.txt
+    compile '--lib --all-features' $snapshots/api.txt $snapshots/api-features.txt
 }
 
-# facts FEATURES: prints today's API. rustdoc's JSON output is unstable, hence RUSTC_BOOTSTRAP.
+check_openraft() {
+    compile '-p ringwal-openraft -p ringwal-raft-kv --all-targets' $snapshots/api-openraft.txt
+}
+
+# facts FEATURES [PACKAGE]: prints today's API.
+# rustdoc's JSON output is unstable, hence RUSTC_BOOTSTRAP.
 facts() {
+    local package=${2:-ringwal}
     RUSTC_BOOTSTRAP=1 cargo rustdoc --locked --quiet --lib --target-dir "$work" --features "$1" \
-        -- -Z unstable-options --output-format json --cap-lints allow
-    cargo-public-api --rustdoc-json "$work/doc/ringwal.json" --omit blanket-impls |
+        --package "$package" -- -Z unstable-options --output-format json --cap-lints allow
+    cargo-public-api --rustdoc-json "$work/doc/${package//-/_}.json" --omit blanket-impls |
         python3 scripts/interface/api.py facts
 }
 
-if [ -z "$mode" ] && ! command -v python3 >/dev/null; then
-    echo "SKIPPED the public API: python3 is missing"
+if [ "$mode" = --openraft ]; then
+    check_openraft
     exit
 fi
 check
@@ -72,15 +84,17 @@ facts datawal,machine,metrics,sim,stream,tracing | comm -23 - "$work/unstable.tx
     sed -E 's/ringwal::io::(sim::)?(SimDisk|SimFault)/ringwal::\2/g' |
     grep -vE 'ringwal::(io::|format::machine)' |
     sort -u >"$work/api-features.txt"
+facts "" ringwal-openraft >"$work/api-openraft.txt"
 
 if [ "$mode" = --record ]; then
-    for name in api.txt api-features.txt; do
+    for name in api.txt api-features.txt api-openraft.txt; do
         sort -u -o $snapshots/$name $snapshots/$name "$work/$name"
     done
     check
+    check_openraft
     RINGWAL_RECORD_INTERFACE=1 cargo test --locked --all-features --test cli interface::
     git diff --stat -- $snapshots
-elif sort -u "$work"/api{,-features}.txt | comm -23 - <(sort -u $snapshots/api*.txt) | grep .; then
+elif sort -u "$work"/api*.txt | comm -23 - <(sort -u $snapshots/api*.txt) | grep .; then
     echo "These items are not recorded; run scripts/interface.sh --record"
     exit 1
 fi

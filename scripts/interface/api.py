@@ -15,6 +15,13 @@ from pathlib import Path
 UNSTABLE_TRAITS = re.compile(r"std::marker::(Freeze|UnsafeUnpin|StructuralPartialEq)\b")
 # rustdoc names the private modules in which the standard library defines its items.
 STD_PATH = re.compile(r"\b(?:core|alloc|std)::(\w+)(?:::[a-z_]+)*::([A-Z]\w*)")
+# It does the same for other crates. These are the public names of such modules.
+PUBLIC_MODULES = {
+    r"futures_core::stream::": "futures_core::",
+    r"\bopenraft::(type_config|config::config)::(?=[A-Z])": "openraft::",
+    r"\bopenraft::storage::([a-z0-9_]+::)+": "openraft::storage::",
+    r"\bringwal::streams::handle::": "ringwal::streams::",
+}
 PRELUDE = (
     "#![allow(warnings)] use std::marker::PhantomData as Is; "
     "fn type_of<T: ?Sized>(_: &T) -> Is<T> { Is } "
@@ -49,13 +56,16 @@ def facts(listing: Iterable[str]) -> Iterator[str]:
     header, owner = "", None
     for raw in listing:
         line = STD_PATH.sub(r"std::\1::\2", raw.strip())
-        line = line.replace("futures_core::stream::", "futures_core::")
+        for private, public in PUBLIC_MODULES.items():
+            line = re.sub(private, public, line)
         if line.startswith("impl"):
             sides = split(split(line, " where ")[0], " for ")
             header, owner = line, sides[1] if len(sides) == 2 else None
             if owner and " !" not in sides[0] and not UNSTABLE_TRAITS.search(line):
                 yield line
-        elif owner and (member := re.match(rf"pub (fn|type) {re.escape(owner)}::(.*)", line)):
+        elif owner and (
+            member := re.match(rf"pub (async fn|fn|type) {re.escape(owner)}::(.*)", line)
+        ):
             if member[1] == "type":
                 yield f"{header} {{ type {member[2]} }}"
         else:
@@ -75,6 +85,8 @@ def function(declared: str, rest: str, qualifier: str = "") -> str:
         # The listing omits the bounds of a type's own parameter.
         own = [part for part in own if part.split(":")[0] != "S"]
         own.append("S: ringwal::machine::StateMachine")
+    if "::GroupLog<C>" in rest and own == ["C"]:
+        own = ["C: openraft::RaftTypeConfig"]
     if "::CommandCommit<R>" in rest and "R" not in [part.split(":")[0] for part in own]:
         own.append("R")
     used = set(re.findall(r"'[a-z]\w*", declared + rest)) - {"'static"}
