@@ -8,14 +8,19 @@ cd "$(dirname "$0")/.."
 target="${CARGO_TARGET_DIR:-target}"
 export RUST_BACKTRACE="${RUST_BACKTRACE:-0}"
 
+# For as few schedules as the gate tries, optimizing the crate takes longer than it saves.
+opt_level=1
+[ "${RINGWAL_SHUTTLE_ITERATIONS:-6000}" -gt 1000 ] || opt_level=0
+
 run_tests() {
     local said=$target/model-$1.txt
     mkdir -p "$target"
-    # Most of the time is spent in the model checker, so dependencies are optimized too.
+    # Most of the time is spent in the model checker, so dependencies are always optimized.
     CARGO_TARGET_DIR="$target/model" RINGWAL_MODEL=$1 \
         RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
         cargo test --locked --config 'profile.test.package."*".opt-level=1' --lib "${@:2}" \
-        handover 2>&1 | tee "$said" || return 1
+        --config "profile.test.package.ringwal.opt-level=$opt_level" handover 2>&1 |
+        tee "$said" || return 1
     grep -qE '^test result: ok\. [1-9]' "$said" || { echo "no test ran" >&2; return 1; }
 }
 
