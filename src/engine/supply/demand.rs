@@ -139,5 +139,10 @@ impl Supply {
             self.refusals.cause = None;
             self.grown_bytes = 0;
         }
+        // Without emergency segments, a blocked append does not try a smaller spare by itself. The
+        // active segment cannot be freed, so a spare of the refused size may never fit.
+        if !self.has_emergency_segments() && self.refusals.is_full && self.refusals.was_by_disk {
+            self.grown_bytes = 0;
+        }
     }
 }

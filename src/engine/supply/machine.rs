@@ -324,6 +324,7 @@ impl Supply {
         *context.wake_waiters = true;
         self.state = State::Idle;
         self.refusals.count += 1;
+        self.refusals.was_by_disk = matches!(cause, Error::NoSpace { .. });
         self.refusals.cause = Some(cause);
         self.refusals.was_on_demand = self.is_on_demand;
         Step::Nothing

@@ -134,6 +134,8 @@ struct Refusals {
     offered_class: Purpose,
     /// No normal spare has been prepared since.
     is_full: bool,
+    /// The disk was the cause, and not the quota. This outlasts `cause`, which a caller may take.
+    was_by_disk: bool,
 }
 
 #[derive(Debug)]

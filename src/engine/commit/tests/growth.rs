@@ -35,3 +35,19 @@ fn a_first_record_that_is_longer_gets_its_segment() {
     assert!(matches!(push(&mut queue, 5000), Err(Blocked::Segment)));
     assert_eq!(queue.supply.prepare_due(), 5000 + HEADER_SIZE as u64);
 }
+
+#[test]
+fn segments_start_small_again_only_if_a_truncation_follows_a_full_disk() {
+    let config = SupplyConfig { first_segment_bytes: 8192, ..segments_of(1 << 20) };
+    let mut queue = WriteQueue::new(limits(), Supply::new(config), 1);
+    assert!(matches!(push(&mut queue, 8), Err(Blocked::Segment)));
+    queue.supply.prepare_due();
+    push(&mut queue, 8).unwrap();
+    queue.supply.space_freed(Vec::new());
+    assert_eq!(queue.supply.start_if_due(true), Some(4 * 8192));
+
+    queue.supply.run_out_of_space();
+    queue.supply.take_refusal();
+    queue.supply.space_freed(Vec::new());
+    assert_eq!(queue.supply.prepare_due(), 8192);
+}
