@@ -13,3 +13,4 @@ mod history;
 #[cfg(feature = "machine")]
 mod machine;
 mod releases;
+mod replica;
