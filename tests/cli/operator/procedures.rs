@@ -52,6 +52,19 @@ fn the_steps_for_a_corrupt_log_leave_one_that_opens() {
 }
 
 #[test]
+fn salvage_advises_the_option_that_leaves_a_replay_without_a_gap() {
+    let root = tempfile::tempdir().unwrap();
+    let [dir, saved] = ["log", "saved"].map(|name| root.path().join(name));
+    raw_log(&dir, 9);
+    damage_the_middle(&dir);
+
+    let report = String::from_utf8(run(&["salvage", "--dry-run"], &dir).stdout).unwrap();
+    assert!(report.contains("salvage with --up-to-damage"), "{report}");
+    assert_exit(&run(&["salvage", "--up-to-damage", "--to", saved.to_str().unwrap()], &dir), 1);
+    assert_eq!(json(&run(&["verify", "--json"], &saved))["first_seq"], 1);
+}
+
+#[test]
 fn the_steps_for_a_restore_bring_back_the_backup() {
     let root = tempfile::tempdir().unwrap();
     let dir = root.path().join("log");

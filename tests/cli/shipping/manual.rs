@@ -157,6 +157,15 @@ fn the_failover_keeps_what_only_the_old_leader_has_in_a_backup() {
 }
 
 #[test]
+fn a_corrupt_leader_is_replaced_by_its_standby_and_gets_a_fresh_copy() {
+    let (hosts, [fetch, promote, _, _, copy]) = (Hosts::new(), blocks("### Failing over"));
+    std::fs::write(hosts.log("db1").join("wal-00000000000000000001.seg"), "garbage").unwrap();
+    assert!(hosts.run(fetch).unwrap_err().contains("damaged"));
+    hosts.run(&[promote, copy].concat()).unwrap();
+    hosts.assert_swapped("");
+}
+
+#[test]
 fn a_mistyped_path_stops_the_switchover_and_the_failover_and_creates_nothing() {
     let (hosts, [switch]) = (Hosts::new(), blocks("### Switching over"));
     let [fetch, ..] = blocks::<5>("### Failing over");

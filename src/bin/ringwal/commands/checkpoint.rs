@@ -33,7 +33,7 @@ pub(crate) struct CheckpointArgs {
     /// Set a checkpoint: declare that every record up to SEQ is safe elsewhere.
     #[arg(long, value_name = "SEQ", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) set: Option<u64>,
-    /// The payload of the new checkpoint, such as the name of a snapshot [default: empty].
+    /// The payload of the new checkpoint, such as the name of a saved file [default: empty].
     #[arg(long, value_name = "TEXT", requires = "set", value_parser = parse_payload)]
     pub(crate) payload: Option<String>,
     /// Print one JSON object.

@@ -31,7 +31,7 @@ pub(crate) fn problem(info: &ConsumerInfo) -> Option<String> {
         }
         None => return None,
     };
-    Some(format!("{risk}; run it, or raise the limit with `ringwal consumers --set`"))
+    Some(format!("{risk}; run it, or raise the limit with `ringwal consumers DIR --set NAME`"))
 }
 
 /// Warns of each consumer that retention may cut off, or that may hold too much. `said` has the

@@ -75,7 +75,7 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
         say(match copy {
             CopyKind::Salvage => {
                 "left out: the consumers; create each at its new sequence number with `ringwal \
-                 consumers --set NAME --from SEQ`"
+                 consumers DIR --set NAME --from SEQ`"
             }
             _ => "left out: the consumers; to keep their positions, copy *consumer-*.cursor",
         })?;

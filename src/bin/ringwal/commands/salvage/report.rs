@@ -232,6 +232,14 @@ impl fmt::Display for NextStep<'_> {
         let Outcome { found, cut, machine, .. } = outcome;
         let is_mended = !cut.is_empty() || outcome.discarded() > 0;
         let dir = dir.display();
+        // Records move up to close a gap, so a replay would continue past it.
+        let closes_gap = spans(&found.islands).into_iter().any(|(first, _, new)| new != first);
+        if closes_gap && outcome.kind == Some(Kind::Raw) {
+            writeln!(
+                f,
+                "replay:  if the service needs every record in order, salvage with --up-to-damage"
+            )?;
+        }
         match target {
             Some(target) => writeln!(
                 f,
