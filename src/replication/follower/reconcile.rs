@@ -103,8 +103,7 @@ impl Session<'_> {
             }
             Reply::Gap { first_seq } => {
                 // The leader had at least the records that it has freed.
-                let known = self.replica.leader_end().unwrap_or(Seq::NONE);
-                self.replica.note_leader_end(known.max(first_seq.prev()), seq);
+                self.replica.note_leader_end(first_seq.prev(), seq);
                 ReplicationError::Gap { next_seq: seq.next().min(first_seq), first_seq }
             }
             Reply::Diverged { last_common: Some(common), .. } if common < seq => {

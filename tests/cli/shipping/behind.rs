@@ -9,7 +9,8 @@ use ringwal::{Log, Result, Seq};
 use serde_json::Value;
 
 use super::pair::Pair;
-use crate::command::{assert_exit, run, stderr};
+use super::{PROGRAM, once};
+use crate::command::{assert_exit, ringwal, run, stderr};
 
 /// Writes the values up to 6, and lets the replica copy only the first of them. Returns the last
 /// records of the replica and the leader.
@@ -54,13 +55,31 @@ fn promote(replica: &Path) -> (u64, String) {
 fn a_half_copied_replica_is_promoted_with_a_warning_whose_advice_fetches_the_rest() {
     for pair in Pair::of_each_kind() {
         let (last, end) = fall_behind(&pair);
+        assert_exit(&run(&["tail", "--consumer", "reports"], &pair.replica), 0);
         let (missing, said) = promote(&pair.replica);
         assert_eq!(missing, end.get() - last.get());
         assert!(said.contains(&format!("records {} to {end};", last.next())), "{said}");
         pair.obey(&said, "demote");
         pair.obey(&said, "follow");
+        pair.obey(&said, "consumers");
         pair.follow();
         pair.assert_takes_over_with(6);
+        let reports = Log::builder(&pair.replica).consumers().open("reports").unwrap();
+        assert_eq!(reports.next_seq(), last.next());
+    }
+}
+
+#[test]
+fn fetching_from_a_copy_that_is_behind_too_keeps_the_warning() {
+    for pair in Pair::of_each_kind() {
+        for value in 2..=6 {
+            pair.open(&pair.leader).write(value);
+        }
+        let other = ["follow", "--name", "other", "--once", "--", PROGRAM, "ship"];
+        assert_exit(&ringwal(&other, &pair.copy).arg(&pair.leader).output().unwrap(), 0);
+        fall_behind(&pair);
+        assert_exit(&once(&pair.replica, &pair.copy), 0);
+        assert_eq!(promote(&pair.replica).0, 5);
     }
 }
 

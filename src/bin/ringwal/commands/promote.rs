@@ -62,6 +62,17 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
             last.next(),
             shard = shard_option(),
         ))?;
+        // A demotion hands every closed consumer to the leader, which does not know these.
+        for info in own.iter().filter(|info| of_leader.iter().all(|it| it.name != info.name)) {
+            let Some(position) = info.committed else { continue };
+            say(format_args!(
+                "ringwal: undoing the promotion removes consumer {name} unless it is running, so \
+                 create it again afterwards (ringwal consumers DIR{shard} --set {name} --from {})",
+                position.seq().next(),
+                name = info.name,
+                shard = shard_option(),
+            ))?;
+        }
     }
     let listed = consumers.list()?;
     for info in &listed {
@@ -73,8 +84,10 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         match (&info.error, info.committed) {
             (Some(error), _) => {
                 let error = Failure::from(error.clone());
+                let condition = if missing > 0 { "if you keep this promotion: " } else { "" };
                 say(format_args!(
-                    "ringwal: {error}; a follower or an archiver needs no reset, so just start it"
+                    "ringwal: {condition}{error}; a follower or an archiver needs no reset, so \
+                     just start it"
                 ))?;
             }
             (None, position) => {

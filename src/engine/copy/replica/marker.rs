@@ -14,10 +14,12 @@
 //! 1. The leader's end only serves a warning. It is never synced, and an error in writing it is
 //!    ignored. It has a block of its own, so that a torn write cannot damage the name.
 //! 2. It is valid only in its epoch. A cut or a promotion voids it, whichever release makes them.
+//!    A history that adds only opens carries it over, and a source that lags never lowers it.
 //! 3. A follower that keeps up writes it once, and again only for a new epoch.
 
 use super::{LeaderEnd, Replica};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Result};
+use crate::format::history::{EpochReason, History};
 use crate::io::{Access, StorageFile};
 use crate::segment::name::{incomplete_name, replica_name};
 use crate::seq::Seq;
@@ -71,19 +73,39 @@ impl Replica {
         if end.encode() == stored { Some(end.seq) } else { None }
     }
 
+    /// The leader's end, if it is after `last_seq` and stays valid under `history`: invariant 2.
+    pub(super) fn end_to_carry(&self, history: &History, last_seq: Seq) -> Option<Seq> {
+        let end = self.leader_end()?;
+        if end <= last_seq {
+            return None;
+        }
+        let own = self.consumers().history().ok()?;
+        for epoch in history.epochs() {
+            let is_new = own.epochs().iter().all(|it| it.id != epoch.id);
+            if is_new && epoch.reason != EpochReason::Open {
+                return None;
+            }
+        }
+        Some(end)
+    }
+
     /// Notes that the leader has the records up to `seq`, and has sent those up to `received`. The
     /// replica must have adopted the history that came with them.
     pub(crate) fn note_leader_end(&mut self, seq: Seq, received: Seq) {
         let Some(open) = &self.open else { return };
-        self.reported_end = Some(LeaderEnd { seq, epoch: open.state.current().epoch() });
+        let epoch = open.state.current().epoch();
+        let known = match self.reported_end {
+            Some(end) if end.epoch == epoch => end.seq,
+            _ => self.leader_end().unwrap_or(Seq::NONE),
+        };
+        self.reported_end = Some(LeaderEnd { seq: seq.max(known), epoch });
         self.store_leader_end(received);
     }
 
     /// Writes the reported end, unless it makes no difference to a replica that ends at `last_seq`.
     pub(super) fn store_leader_end(&mut self, last_seq: Seq) {
         let Some(end) = self.reported_end else { return };
-        // The first end is always written. It replaces that of another leader, and allocates the
-        // block before the disk is full.
+        // The first end is always written. That allocates the block before the disk is full.
         if let Some(stored) = self.stored_end
             && stored.epoch == end.epoch
             && stored.seq.max(last_seq) == end.seq.max(last_seq)

@@ -28,7 +28,8 @@ impl Builder {
     ///
     /// The log's consumers continue at the new leader. They return to this log, with their newest
     /// positions, when it is promoted again. Until then, opening one here fails with
-    /// [`OnLeader`](crate::ConsumerError::OnLeader). A consumer that is open stays.
+    /// [`OnLeader`](crate::ConsumerError::OnLeader). A consumer that is open stays. One that the
+    /// new leader does not have is forgotten here too, once this replica has followed it.
     ///
     /// # Errors
     ///
@@ -115,6 +116,7 @@ impl Replica {
             state.cuts.add(last_seq.get());
             state = State { cutting: true, clean: false, last_seq: last_seq.get(), ..state };
         }
+        let leader_end = if last_seq == max { self.end_to_carry(history, max) } else { None };
         self.change(|open, storage| {
             ballast::release_if_needed(storage)?;
             history_file::stage(storage, &mut state, history)?;
@@ -130,6 +132,9 @@ impl Replica {
         })?;
         if last_seq < max {
             self.guarded(|replica| replica.load(Skip::Everything))?;
+        }
+        if let Some(seq) = leader_end {
+            self.note_leader_end(seq, last_seq);
         }
         self.open.iter_mut().for_each(|open| open.has_history = true);
         Ok(())
