@@ -308,7 +308,7 @@ impl Session<'_> {
                 Phase::Written => {
                     let event = self.report(&mut on_progress);
                     if event == Event::Continue {
-                        self.link.make_room(self.durable(), self.replica.is_complete())?;
+                        self.link.open_window(self.durable(), self.replica.is_complete())?;
                     }
                     event
                 }

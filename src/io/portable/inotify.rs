@@ -134,7 +134,7 @@ impl Table {
 #[derive(Debug)]
 pub(super) struct Inotify {
     instance: Arc<Instance>,
-    /// Weak, because the waiter may go on reading events for a second after the end.
+    /// Weak, because the waiter may keep reading events for a second after the end.
     dir: Weak<Dir>,
     shard: ShardId,
     id: u64,

@@ -25,7 +25,7 @@ use crate::seq::Seq;
 
 /// An earlier position may waste one part in this many of each limit.
 const LIMIT_PARTS: u64 = 16;
-/// The most bytes that it may hold in vain, whatever the limit.
+/// The most bytes that it may hold needlessly, whatever the limit.
 const WASTED_BYTES_MAX: u64 = 64 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

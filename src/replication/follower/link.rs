@@ -162,7 +162,7 @@ impl<'a> Link<'a> {
     }
 
     /// Lets the leader send more, although some updates are not durable yet.
-    pub(super) fn make_room(&mut self, durable: Position, is_complete: bool) -> Result<()> {
+    pub(super) fn open_window(&mut self, durable: Position, is_complete: bool) -> Result<()> {
         // Each acknowledgement must cover more bytes than the last. One is held back, so that the
         // follower can confirm these updates even if no other arrives.
         self.acknowledge_bytes(self.streamed_bytes - 1, durable, is_complete)

@@ -9,7 +9,7 @@
 //! | `Confirmed` | waits for an update, and writes it |
 //! | `Lagging` | the same, but in a stream it waits only until the deadline |
 //! | `Gathering` | writes an update that has already arrived, so that it shares the next sync |
-//! | `Written` | reports progress, and makes room in the stream's window, without a sync |
+//! | `Written` | reports progress, and opens the stream's window, without a sync |
 //! | `Prefetched` | reports progress; the next update was requested before this one was written |
 //! | `Due` | syncs, reports progress, and confirms |
 //! | `Draining` | waits for the update that it has requested, and writes it |
