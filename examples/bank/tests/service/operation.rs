@@ -54,7 +54,7 @@ fn a_terminated_leader_takes_a_snapshot_and_can_swap_roles() {
     let records = Records::of(&pair.leader_dir);
     assert_eq!(records.snapshot.covers, records.commands);
     pair.kill_standby();
-    assert_fails(Leader::start(&pair.standby_dir, ""), "promote it");
+    assert_fails(Leader::start(&pair.standby_dir, ""), "promote the replica");
     pair.promote();
     pair.start_leader("");
     assert_fails(pair.start_standby(), "must be demoted");
@@ -86,7 +86,7 @@ fn a_standby_keeps_the_commands_that_a_restored_leader_lacks() {
     pair.take_leader().kill();
     pair.leader_dir = backup;
     pair.start_leader("");
-    assert_fails(pair.standby.take().unwrap().outcome(), "promote the replica to keep them");
+    assert_fails(pair.standby.take().unwrap().outcome(), "and promote the replica");
     pair.take_leader().kill();
     pair.promote();
     pair.start_leader("");
