@@ -25,6 +25,8 @@ fn directory_replaced(dir: &Path, backend: BackendKind) {
     let error = append_until_refused(&log);
     assert_names(&error, dir, "another directory is there now");
     let acked = log.durable_seq();
+    // The periodic check of the files reports the same error, but many segments later.
+    assert!(acked.get() - 33 <= SEGMENT_BYTES / RECORD_BYTES as u64, "{acked} is acknowledged");
     assert_failed_for_good(&log, "another directory is there now");
     drop(log);
     // Both logs are whole: no record of one is in the other.

@@ -1,6 +1,7 @@
 //! Standbys and followers whose log was promoted or restored.
 
 use futures_util::FutureExt;
+use ringwal::io::Storage;
 use ringwal::replication::{Follower, Replica, WalShipper};
 use ringwal::{ConsumerOptions, Log, ReplicationError, Seq, SimDisk};
 use support::wire::Wire;
@@ -126,4 +127,22 @@ async fn an_original_is_refused_once_its_backup_has_taken_over() {
     let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
     Writer::start(store.archive(), source, true).await.unwrap();
     assert!(matches!(start(&store, &log, "archive").await, Err(Error::Fenced)));
+}
+
+#[tokio::test]
+async fn without_a_history_the_records_tell_where_a_log_and_its_archive_differ() {
+    let disk = SimDisk::new(1);
+    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let common = log.append("common").unwrap();
+    let copy = disk.fork().kill();
+    copy.remove("history").unwrap();
+    let other = Log::builder("sim").open_sim(&copy).unwrap();
+    for _ in 0..3 {
+        log.append("archived").unwrap();
+        other.append("other").unwrap();
+    }
+    match start(&archive_of(&log).await, &other, "archive").await.map(drop) {
+        Err(Error::Diverged { last_common, .. }) => assert_eq!(last_common, Some(common)),
+        outcome => panic!("{outcome:?}"),
+    }
 }
