@@ -6,19 +6,22 @@
 #
 # The bugs are listed in scripts/mutations.toml. All of them go into one copy of the source, each
 # with a switch, so one build serves every mutation. The prefix of a name (kv_, streams_, datawal_,
-# machine_, handover_, openraft_, consumer_, retention_, replica_, archive_) selects the tests to run.
+# machine_, handover_, openraft_, consumer_, retention_, replica_, archive_) selects the suites to run.
+#
+# Whole suites take minutes, so the test that scripts/mutation-catchers.txt names runs first.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/mutations")
 export CARGO_TARGET_DIR CARGO_INCREMENTAL=0
 export RUST_BACKTRACE=0 RUST_TEST_THREADS=${RUST_TEST_THREADS:-6}
-export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1} RINGWAL_SIM_SEEDS=${RINGWAL_SIM_SEEDS:-3000}
-# Some bugs of the hand-over show in one of several thousand schedules.
-export RINGWAL_SHUTTLE_ITERATIONS=${RINGWAL_SHUTTLE_ITERATIONS:-50000}
+export RUSTC_WRAPPER=${RUSTC_WRAPPER-$PWD/ci/rustc-wrapper.sh} CARGO_PROFILE_DEV_DEBUG=false
+export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
+# Nobody reads the failing case of a mutation, and a saved one would change later runs.
+export PROPTEST_MAX_SHRINK_ITERS=0 PROPTEST_DISABLE_FAILURE_PERSISTENCE=1
 # A mutation can make a test hang. A suite counts as hung after a minute plus three times its
 # duration without a mutation, so that a slow machine does not count as a catch.
-declare -A seconds_max
+declare -A seconds_max binaries
 
 scratch=$(mktemp -d)
 chmod 755 "$scratch" # some tests switch to another user
@@ -46,70 +49,69 @@ part_of() {
 
 # binary CARGO_ARGUMENT...: builds one test binary and prints its path.
 binary() {
-    cargo test --locked --no-run --message-format=json-render-diagnostics "$@" |
+    cargo test --quiet --locked --no-run --message-format=json-render-diagnostics "$@" |
         sed -n 's/.*"test":true.*"executable":"\([^"]*\)".*/\1/p'
 }
 
-# suite TARGET [FILTER...]: prints a line with the binary of a test target and its filters.
-suite() {
-    local target=--test=$1 path
-    [ "$1" != lib ] || target=--lib
-    path=$(binary --features sim,datawal,machine "$target")
-    (IFS=$'\t' && echo "$path${2:+$'\t'}${*:2}")
-}
-
-# Prints the suites of a part, in the order in which they run.
-suites_of() {
-    local checker features path
+binary_of() {
+    local features=default
     case $1 in
-        handover)
-            for checker in loom shuttle; do
-                features=default
-                [ "$checker" = loom ] || features=machine
-                path=$(CARGO_TARGET_DIR="$CARGO_TARGET_DIR/$checker" RINGWAL_MODEL=$checker \
-                    RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
-                    binary --config 'profile.test.package."*".opt-level=1' --lib --features $features)
-                echo "$path"$'\t'handover
-            done
+        loom | shuttle)
+            [ "$1" = loom ] || features=machine
+            CARGO_TARGET_DIR="$CARGO_TARGET_DIR/model" RINGWAL_MODEL=$1 \
+                RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
+                binary --config 'profile.test.package."*".opt-level=1' --lib --features $features
             ;;
         openraft) binary --profile dev -p ringwal-openraft --test suite ;;
-        archive) binary -p ringwal-archive --no-default-features --lib ;;
+        archive) binary --profile dev -p ringwal-archive --no-default-features --lib ;;
+        lib) binary --features sim,datawal,machine --lib ;;
+        *) binary --features sim,datawal,machine --test "$1" ;;
+    esac
+}
+
+# Prints the suites of a part, in the order in which they run: a target and its filters on each line.
+suites_of() {
+    case $1 in
+        handover) printf '%s handover\n' loom shuttle ;;
+        openraft | archive) echo "$1" ;;
         replica)
-            suites_of archive
-            suite simulation shipping::
+            echo lib history::
+            echo facades failover::
+            echo archive
+            echo simulation shipping::
             ;;
         consumers)
-            suite simulation consumers::
-            suite log consumers:: retention::
-            suite lib upkeep::
-            suites_of archive
+            echo simulation consumers::
+            echo log consumers:: retention::
+            echo lib upkeep::
+            echo archive
             ;;
-        datawal) suite facades datawal:: ;;
-        machine) for target in simulation facades format; do suite "$target" machine; done ;;
-        streams) for target in lib facades simulation; do suite "$target" streams:: space::; done ;;
+        datawal) echo facades datawal:: ;;
+        machine) printf '%s machine\n' simulation facades format ;;
+        streams) printf '%s streams:: space:: batch_cache::\n' lib facades simulation ;;
         kv)
-            for target in lib facades simulation; do suite "$target" kv::; done
+            printf '%s kv::\n' lib facades simulation
             suites_of engine
             ;;
         engine)
-            suite lib
-            suite fork
-            suite log damage_reports:: edge_cases:: fast_open:: idle_watermark:: kind::
-            suite format releases::
-            suite simulation --skip machine:: --skip shipping::
-            suite limits
-            suite facades kv::
+            echo lib
+            echo fork
+            echo log api:: damage_reports:: edge_cases:: fast_open:: get:: idle_watermark:: kind::
+            echo format releases::
+            echo simulation --skip machine:: --skip shipping::
+            echo limits
+            echo facades kv:: events::damage::
             ;;
     esac
 }
 
-# run_suite MUTATION BINARY [FILTER...]: appends the tests that fail to `caught`.
+# run_suite MUTATION TARGET [FILTER...]: appends the tests that fail to `caught`.
 run_suite() {
-    local log=$scratch/log status=0 started=$SECONDS failed
+    local log=$scratch/log status=0 started=$SECONDS failed hung
     mkdir "$scratch/tmp"
     : >"$log"
-    TMPDIR=$scratch/tmp RINGWAL_MUTATION=$1 timeout "${seconds_max[${*:2}]:-3600}" "${@:2}" \
-        >"$log" 2>&1 &
+    TMPDIR=$scratch/tmp RINGWAL_MUTATION=$1 timeout "${seconds_max[${*:2}]:-3600}" \
+        "${binaries[$2]}" "${@:3}" >"$log" 2>&1 &
     running=$!
     while kill -0 "$running" 2>/dev/null; do
         [ -n "${ALL:-}" ] || ! grep -qa '^test .* FAILED$' "$log" || kill "$running" 2>/dev/null || true
@@ -120,50 +122,68 @@ run_suite() {
     [ "$1" != none ] || seconds_max[${*:2}]=$((60 + 3 * (SECONDS - started)))
     mapfile -t failed < <(sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$log")
     if [ ${#failed[@]} -gt 0 ]; then
-        caught+=("${failed[@]}")
+        caught+=("${failed[@]/#/$2 }")
     elif [ "$status" -eq 124 ]; then
-        caught+=("a hang in $(sed -n 's/^test \(.*\) has been running for over .*/\1/p' "$log" | head -1)")
+        hung=$(sed -n 's/^test \(.*\) has been running for over .*/\1/p' "$log" | head -1)
+        caught+=("a hang in $2 ${hung:-${*:3}}")
     elif [ "$status" -ne 0 ]; then
-        caught+=("a crash of ${2##*/}")
+        caught+=("a crash of ${*:2}")
     fi
     # The children of a killed test can take a moment to end.
     until rm -rf "$scratch/tmp" 2>/dev/null; do sleep 0.1; done
 }
 
-# try MUTATION PART: sets `caught` to the tests that fail.
-try() {
+# prepare TARGET [FILTER...]: builds a suite, and exits unless it passes without a mutation.
+prepare() {
+    local caught=()
+    [ -n "${binaries[$1]:-}" ] || binaries[$1]=$(binary_of "$1")
+    [ -n "${seconds_max[$*]:-}" ] || run_suite none "$@"
+    if [ ${#caught[@]} -gt 0 ]; then
+        echo "these tests fail without any mutation: ${caught[*]}" >&2
+        exit 2
+    fi
+}
+
+# try_catcher MUTATION: runs the test that caught it last, if there is one.
+try_catcher() {
+    local line target test
+    line=$(grep "^$1 " scripts/mutation-catchers.txt) || return 0
+    read -r _ target test <<<"$line"
+    prepare "$target" --exact "$test"
+    run_suite "$1" "$target" --exact "$test"
+}
+
+# try_suites MUTATION: runs the suites of its part, with more seeds and schedules than usual.
+try_suites() {
     local lines line words
-    caught=()
-    mapfile -t lines <<<"${suites[$2]}"
+    local -x RINGWAL_SIM_SEEDS=${RINGWAL_SIM_SEEDS:-3000}
+    # Some bugs of the hand-over show in one of several thousand schedules.
+    local -x RINGWAL_SHUTTLE_ITERATIONS=${RINGWAL_SHUTTLE_ITERATIONS:-50000}
+    mapfile -t lines < <(suites_of "$(part_of "$1")")
     for line in "${lines[@]}"; do
-        IFS=$'\t' read -ra words <<<"$line"
-        # Parts share suites, and one run without a mutation is enough.
-        [ "$1" != none ] || [ -z "${seconds_max[${words[*]}]:-}" ] || continue
+        read -ra words <<<"$line"
+        prepare "${words[@]}"
         run_suite "$1" "${words[@]}"
         [ -n "${ALL:-}" ] || [ ${#caught[@]} -eq 0 ] || return 0
     done
 }
 
-declare -A suites
-for part in $(for mutation in "${mutations[@]}"; do part_of "$mutation"; done | sort -u); do
-    suites[$part]=$(suites_of "$part")
-    try none "$part"
-    if [ ${#caught[@]} -gt 0 ]; then
-        echo "these tests fail without any mutation: ${caught[*]}" >&2
-        exit 2
-    fi
-done
-echo "built and passed without a mutation in $SECONDS s"
-
 survived=0
+outdated=()
 printf '%-34s %7s  %s\n' mutation seconds "caught by"
 for mutation in "${mutations[@]}"; do
     started=$SECONDS
-    try "$mutation" "$(part_of "$mutation")"
+    caught=()
+    [ -n "${ALL:-}" ] || try_catcher "$mutation"
+    if [ ${#caught[@]} -eq 0 ]; then
+        try_suites "$mutation"
+        [ -n "${ALL:-}" ] || [ ${#caught[@]} -eq 0 ] || outdated+=("$mutation")
+    fi
     by="${caught[0]:-SURVIVED}"
     [ ${#caught[@]} -gt 0 ] || survived=$((survived + 1))
     [ ${#caught[@]} -lt 2 ] || by="$by, and $((${#caught[@]} - 1)) more"
     printf '%-34s %7d  %s\n' "$mutation" $((SECONDS - started)) "$by"
 done
+[ ${#outdated[@]} -eq 0 ] || echo "update scripts/mutation-catchers.txt for: ${outdated[*]}"
 echo "${#mutations[@]} mutations, $survived survived"
 [ "$survived" -eq 0 ]
