@@ -89,10 +89,26 @@ fn run() {
     run.counter.close().unwrap();
 }
 
+fn pause() {
+    for _ in 0..=roll(150) {
+        thread::yield_now();
+    }
+}
+
 impl Run {
     fn operate(&self) {
+        let mut confirmed = Seq::NONE;
         for _ in 0..roll(4) {
-            self.confirm("old", 0);
+            confirmed = self.confirm("old", 0);
+        }
+        // A command takes so many steps that the change would nearly always come before any wait.
+        if rarely(2) {
+            let first_awaited =
+                || self.counter.shipper().acknowledge("old", Seq::NONE, confirmed, 0);
+            while self.working_clients.load(SeqCst) > 0 && first_awaited().is_none() {
+                pause();
+            }
+            pause();
         }
         if rarely(2) {
             self.allowed[1].store(u64::MAX, SeqCst);
@@ -106,14 +122,13 @@ impl Run {
         }
     }
 
-    /// After a while, the follower `name` acknowledges all durable records.
-    fn confirm(&self, name: &str, setting: usize) {
-        for _ in 0..=roll(150) {
-            thread::yield_now();
-        }
+    /// After a while, the follower `name` acknowledges all durable records. Returns the last.
+    fn confirm(&self, name: &str, setting: usize) -> Seq {
+        pause();
         let seq = self.log.durable_seq();
         self.allowed[setting].store(self.commands_up_to(seq), SeqCst);
         self.counter.shipper().acknowledge(name, Seq::NONE, seq, 0);
+        seq
     }
 
     /// The log has a single segment, so it frees no command.
