@@ -334,8 +334,9 @@ fn a_child_process_leaves_the_logs_of_its_parent_alone() {
     }
     #[cfg(not(target_os = "macos"))]
     locks::a_child_keeps_its_own_files_when_it_drops_a_handle_or_forks();
-    #[cfg(target_os = "macos")]
-    support::skipped!("locks: a forked child cannot park a thread");
+    if cfg!(target_os = "macos") {
+        support::skipped!("locks: a forked child cannot park a thread");
+    }
     handles::a_child_that_drops_a_follower_cuts_nothing();
     handles::a_child_leaves_readers_and_consumers_alone();
     handles::a_child_leaves_streams_and_snapshots_alone();
@@ -350,6 +351,7 @@ fn a_child_process_leaves_the_logs_of_its_parent_alone() {
     a_child_leaves_a_state_machine_alone(dir.path());
     #[cfg(all(feature = "datawal", not(target_os = "macos")))]
     a_child_opens_records_of_its_own(&dir.path().join("datawal"));
-    #[cfg(target_os = "macos")]
-    support::skipped!("a_child_opens_records_of_its_own: a forked child cannot park a thread");
+    if cfg!(target_os = "macos") {
+        support::skipped!("a_child_opens_records_of_its_own: a forked child cannot park a thread");
+    }
 }
