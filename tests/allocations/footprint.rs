@@ -144,7 +144,9 @@ fn the_memory_of_deleted_streams_returns_with_their_last_handle() {
     let (heap, dir) = (Heap::start(), tempfile::tempdir().unwrap());
     let open = Streams::builder(dir.path()).cache_bytes(0).open().unwrap();
     change(&open, 0..1, append);
-    let small = heap.bytes() / KIB + 256;
+    // Elsewhere batch buffers come from the heap, and the queue may keep a second one of 1 MiB.
+    let buffer_kib = if cfg!(target_os = "linux") { 0 } else { 1024 };
+    let small = heap.bytes() / KIB + 256 + buffer_kib;
     change(&open, 0..COUNT, append);
     let handles: Vec<_> = (0..COUNT / 2).map(|stream| open.find(stream).unwrap()).collect();
     change(&open, 0..COUNT, |batch, stream| _ = batch.delete(stream).unwrap());

@@ -308,7 +308,9 @@ fn a_call_between_the_last_look_and_the_sleep_brings_another_look() {
     let dir = tempfile::tempdir().unwrap();
     let _log = builder(dir.path()).open().unwrap();
     let mut tail = builder(dir.path()).tail(TailFrom::First).unwrap();
-    assert!(tail.sleep(Waker::noop()).unwrap(), "now it watches the directory");
+    // Where the system reports changes, the first sleep only begins to watch the files.
+    let can_watch = StdStorage::new(dir.path()).watch(ShardId::SINGLE).is_some();
+    assert_eq!(tail.sleep(Waker::noop()).unwrap(), can_watch);
     assert_eq!(now_there(&mut tail), Vec::<u64>::new());
     Arc::clone(&tail.sleeper).wake();
     assert!(tail.sleep(Waker::noop()).unwrap(), "what it was called for may be new");
