@@ -26,7 +26,8 @@ run() { # sanitizer, then arguments of cargo
     fi
 }
 
-tests=(io:: buf:: sys:: engine::commit engine::tests)
+# The model of the commit policy has one thread, and would take most of the time.
+tests=(io:: buf:: sys:: engine::commit engine::tests --skip commit::tests::model)
 
 address() {
     # These tests make rings fail, and a failed ring leaks on purpose the buffers that the kernel may
