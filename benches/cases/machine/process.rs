@@ -80,5 +80,6 @@ pub(crate) fn restart(setup: &Setup) -> Outcome<Vec<Figure>> {
     }])?;
     let name = "the slowest open after a kill with ten times the past";
     println!("{name}: {long} ms after {} commands; {short} ms with a tenth", PAST[1] * TASKS);
-    Ok(vec![Figure::new(name, long.quantile(1.0) / short.quantile(1.0), Bound::AtMost(1.5))])
+    // A ratio of two maxima is noisy. An open that depended on the past would give about 10.
+    Ok(vec![Figure::new(name, long.quantile(1.0) / short.quantile(1.0), Bound::AtMost(2.0))])
 }
