@@ -3,6 +3,7 @@
 //! Each variant has the operation, the path or the option, and the cause. Messages are in lower
 //! case, and name the cause and the next step.
 
+pub(crate) mod calls;
 mod consumer;
 mod corruption;
 mod machine;
@@ -335,6 +336,11 @@ impl Error {
             return true;
         }
         source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno))
+    }
+
+    /// Whether a sync failed. A second one could succeed although the data is lost.
+    pub(crate) fn is_failed_sync(&self) -> bool {
+        matches!(self, Error::Io { op: calls::SYNC | calls::SYNC_DIR | calls::SYNC_PARENT, .. })
     }
 
     /// Whether the root cause is that the process or the system has too many open files.

@@ -102,9 +102,8 @@ pub(crate) fn lend<T>(storage: &dyn Storage, steps: impl FnOnce() -> Result<T>) 
 /// Runs `step`, and repeats it with the ballast's space if the disk is full. Unlike [`lend`], this
 /// costs nothing otherwise. A failed sync is never repeated.
 pub(crate) fn retry<T>(storage: &dyn Storage, mut step: impl FnMut() -> Result<T>) -> Result<T> {
-    let may_repeat = |result: &Result<T>| {
-        is_full(result) && !matches!(result, Err(Error::Io { op: "sync" | "sync directory", .. }))
-    };
+    let may_repeat =
+        |result: &Result<T>| is_full(result) && !result.as_ref().is_err_and(Error::is_failed_sync);
     let mut result = step();
     let Some(lock) = storage.ballast_lock() else { return result };
     if !may_repeat(&result) {

@@ -5,7 +5,7 @@
 
 use std::io::ErrorKind;
 
-use crate::error::Error;
+use crate::error::{Error, calls};
 
 /// A failed file operation.
 #[derive(Debug)]
@@ -32,8 +32,10 @@ impl FailureKind {
         match *op {
             // From a create, or from the check of the log's path, this errno means that the
             // directory is gone.
-            "rename" | "open" if source.kind() == ErrorKind::NotFound => FailureKind::Deleted,
-            "rename" if error.is_shortage() => FailureKind::NotRenamed,
+            calls::RENAME | calls::OPEN if source.kind() == ErrorKind::NotFound => {
+                FailureKind::Deleted
+            }
+            calls::RENAME if error.is_shortage() => FailureKind::NotRenamed,
             _ if error.is_shortage() => FailureKind::Shortage,
             _ => FailureKind::Other,
         }

@@ -4,11 +4,10 @@
 use std::fmt;
 use std::io;
 use std::ops::Range;
-use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
-use crate::io::{Access, LockGuard, Storage, StorageFile};
+use crate::io::{Access, FileView, Storage, StorageFile, StorageView};
 use crate::sync::plain::Mutex;
 
 const EIO: i32 = 5;
@@ -50,32 +49,23 @@ impl fmt::Debug for Hooked {
     }
 }
 
-impl Storage for Hooked {
-    fn dir(&self) -> &Path {
-        self.inner.dir()
+impl StorageView for Hooked {
+    fn inner(&self) -> &dyn Storage {
+        &*self.inner
     }
 
-    fn dir_file(&self) -> Option<&std::fs::File> {
-        self.inner.dir_file()
-    }
-
-    fn list(&self) -> Result<Vec<String>> {
+    fn names(&self) -> Result<Vec<String>> {
         self.hook.lock()(Point::BeforeList);
         let names = self.inner.list();
         self.hook.lock()(Point::AfterList);
         names
     }
 
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        assert_eq!(access, Access::Read);
+    fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
         self.hook.lock()(Point::BeforeOpen(name));
-        let file = self.inner.open(name, access);
+        let file = self.inner.open(name, Access::Read);
         self.hook.lock()(Point::AfterOpen(name));
         Ok(Box::new(HookedFile { file: file?, name: name.to_owned(), storage: self.clone() }))
-    }
-
-    fn lock(&self, _name: &str) -> Result<Box<dyn LockGuard>> {
-        panic!("a reader takes no lock")
     }
 }
 
@@ -86,12 +76,12 @@ struct HookedFile {
     storage: Hooked,
 }
 
-impl StorageFile for HookedFile {
-    fn bytes(&self) -> Result<u64> {
-        self.file.bytes()
+impl FileView for HookedFile {
+    fn inner(&self) -> &dyn StorageFile {
+        &*self.file
     }
 
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         let Hooked { hook, unreadable, .. } = &self.storage;
         if offset < unreadable.end && offset + buf.len() as u64 > unreadable.start {
             return Err(Error::io("read", &self.name, io::Error::from_raw_os_error(EIO)));

@@ -226,7 +226,7 @@ fn attempt(
     match open_for_commits(&**storage, name, unit.is_some()) {
         Ok(file) => queue.adopt(PROBE_FILE, name, file),
         Err(error) => {
-            refuse("opening the test file".to_owned(), &io_error(error));
+            refuse(OPEN_STEP.to_owned(), &io_error(error));
             return None;
         }
     }
@@ -277,7 +277,7 @@ impl TimedWrites for ProbeWriter<'_> {
             Ok(took) => return Some(took),
             Err(error) => io_error(error),
         };
-        (self.refuse)(format!("an io_uring test write with the strategy {strategy}"), &error);
+        (self.refuse)(format!("{WRITE_STEP} with the strategy {strategy}"), &error);
         None
     }
 
@@ -318,9 +318,12 @@ fn io_error(error: Error) -> Arc<io::Error> {
 
 /// Whether the test write failed with `EINVAL`, as a misaligned direct write does.
 fn only_direct_was_refused(refused: &[Refusal]) -> bool {
-    let last = refused.last();
-    last.is_some_and(|last| last.step.contains("test") && last.errno == Some(libc::EINVAL))
+    let Some(Refusal { step, errno, .. }) = refused.last() else { return false };
+    (step == OPEN_STEP || step.starts_with(WRITE_STEP)) && *errno == Some(libc::EINVAL)
 }
+
+const OPEN_STEP: &str = "opening the test file";
+const WRITE_STEP: &str = "an io_uring test write";
 
 /// The id of the test file in the queue. The engine's ids count up from the bottom.
 const PROBE_FILE: FileId = FileId::MAX;

@@ -340,5 +340,5 @@ impl<S: StateMachine> Snapshots<S> {
 }
 
 fn is_damage(error: &Error) -> bool {
-    matches!(error, Error::Corrupt { .. } | Error::Io { op: "read", .. })
+    matches!(error, Error::Corrupt { .. } | Error::Io { op: crate::error::calls::READ, .. })
 }

@@ -14,6 +14,7 @@ use text::{blank, inline_modules, words};
 
 mod cycles;
 mod folders;
+mod io;
 mod source;
 mod text;
 

@@ -22,7 +22,7 @@ use crate::descriptors::REQUESTS;
 use crate::download::unpack;
 use crate::entry::{self, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
-use crate::request::Archive;
+use crate::request::{Archive, DELETE};
 use crate::store::{LARGE, LOG, PACK, SWEPT};
 use crate::{memory, pack};
 
@@ -64,7 +64,7 @@ impl Archive {
         let newest = self.dated(last).await?.stored_nanos;
         let nanos = newest.saturating_sub(SWEEP_AFTER_NANOS);
         match self.sweep(unswept..=complete, markers, floor, nanos).await {
-            Err(error @ Error::Store { op: "delete from", .. }) if !error.is_transient() => {
+            Err(error @ Error::Store { op: DELETE, .. }) if !error.is_transient() => {
                 if !self.seen.keeps_originals.swap(true, Relaxed) {
                     self.notice(format_args!("packed entries are stored twice: {error}"));
                 }

@@ -24,6 +24,9 @@ use crate::cause::{NO_BUCKET, with_sources};
 use crate::error::{Error, Result};
 use crate::{memory, pack};
 
+/// The operation in the error of a failed delete.
+pub(crate) const DELETE: &str = "delete from";
+
 /// A request may take this long, plus the time for the bytes that it uploads at the rate below.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const BYTES_PER_SECOND_MIN: u64 = 100_000;
@@ -343,7 +346,7 @@ impl Archive {
             let paths = stream::iter(left.clone()).map(Ok).boxed();
             let mut deleted = self.store.delete_stream(paths);
             let result = loop {
-                match timed("delete from", TIMEOUT, deleted.try_next()).await {
+                match timed(DELETE, TIMEOUT, deleted.try_next()).await {
                     Ok(Some(Some(path))) => drop(left.remove(&path)),
                     // The object is already gone.
                     Ok(None) => {}

@@ -4,14 +4,13 @@
 //!
 //! Threading: one thread, which sleeps between reads.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::options::{Builder, between};
 use crate::engine::recovery::Recovery;
 use crate::error::Result;
-use crate::io::{Access, StdStorage, Storage, StorageFile};
+use crate::io::{Access, FileView, StdStorage, Storage, StorageFile, StorageView};
 use crate::sync::plain::Mutex;
 
 /// The lowest rate, in bytes per second.
@@ -72,17 +71,13 @@ struct PacedStorage {
     pace: Arc<Mutex<Pace>>,
 }
 
-impl Storage for PacedStorage {
-    fn dir(&self) -> &Path {
-        self.storage.dir()
+impl StorageView for PacedStorage {
+    fn inner(&self) -> &dyn Storage {
+        &self.storage
     }
 
-    fn list(&self) -> Result<Vec<String>> {
-        self.storage.list()
-    }
-
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        let file = self.storage.open(name, access)?;
+    fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        let file = self.storage.open(name, Access::Read)?;
         Ok(Box::new(PacedFile { file, pace: Arc::clone(&self.pace) }))
     }
 }
@@ -93,16 +88,12 @@ struct PacedFile {
     pace: Arc<Mutex<Pace>>,
 }
 
-impl StorageFile for PacedFile {
-    fn bytes(&self) -> Result<u64> {
-        self.file.bytes()
+impl FileView for PacedFile {
+    fn inner(&self) -> &dyn StorageFile {
+        &*self.file
     }
 
-    fn next_data(&self, from: u64) -> Result<Option<u64>> {
-        self.file.next_data(from)
-    }
-
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         let mut done = 0;
         // A large batch is read in pieces, so that it is paced too.
         for piece in buf.chunks_mut(1 << 20) {

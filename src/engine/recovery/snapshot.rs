@@ -20,7 +20,7 @@ use crate::engine::recovery::live::TRIES_MAX;
 pub(crate) use crate::engine::recovery::live::changes_all_the_time;
 use crate::error::{Corruption, Error, Result};
 use crate::format::{State, newest, slot_of};
-use crate::io::{Access, Storage, StorageFile};
+use crate::io::{Access, FileView, Storage, StorageFile, StorageView};
 use crate::segment::name::{count_truncated, segments_among, state_name};
 use crate::shard::ShardId;
 use crate::sys;
@@ -86,7 +86,7 @@ pub(crate) struct DirSnapshot {
     files: BTreeMap<String, SnapshotFile>,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 enum SnapshotFile {
     Open(Arc<dyn StorageFile>),
     Content(Arc<[u8]>),
@@ -197,58 +197,53 @@ pub(crate) fn is_missing(error: &Error) -> bool {
     matches!(error, Error::Io { source, .. } if source.kind() == ErrorKind::NotFound)
 }
 
-impl Storage for DirSnapshot {
-    fn dir(&self) -> &Path {
-        self.storage.dir()
+impl StorageView for DirSnapshot {
+    fn inner(&self) -> &dyn Storage {
+        &*self.storage
     }
 
-    fn list(&self) -> Result<Vec<String>> {
+    fn names(&self) -> Result<Vec<String>> {
         Ok(self.names.clone())
     }
 
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        match (self.files.get(name), access) {
-            (Some(file), Access::Read) => Ok(Box::new(file.clone())),
-            (None, Access::Read) => self.storage.open(name, Access::Read).map_err(|error| {
+    fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        match self.files.get(name) {
+            Some(SnapshotFile::Open(file)) => Ok(Box::new(HeldFile(Arc::clone(file)))),
+            Some(SnapshotFile::Content(bytes)) => Ok(Box::new(FileContent(Arc::clone(bytes)))),
+            None => self.storage.open(name, Access::Read).map_err(|error| {
                 let was_there = is_missing(&error) && self.names.iter().any(|was| was == name);
                 if was_there { removed_meanwhile(self.storage.dir(), name) } else { error }
             }),
-            _ => Err(Error::ReadOnly),
         }
     }
 }
 
-impl StorageFile for SnapshotFile {
-    fn bytes(&self) -> Result<u64> {
-        match self {
-            SnapshotFile::Open(file) => file.bytes(),
-            SnapshotFile::Content(content) => Ok(content.len() as u64),
-        }
+#[derive(Debug)]
+struct HeldFile(Arc<dyn StorageFile>);
+
+impl FileView for HeldFile {
+    fn inner(&self) -> &dyn StorageFile {
+        &*self.0
     }
 
-    fn next_data(&self, from: u64) -> Result<Option<u64>> {
-        match self {
-            SnapshotFile::Open(file) => file.next_data(from),
-            SnapshotFile::Content(_) => Ok(Some(from)),
-        }
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.0.read_at(buf, offset)
+    }
+}
+
+#[derive(Debug)]
+struct FileContent(Arc<[u8]>);
+
+impl StorageFile for FileContent {
+    fn bytes(&self) -> Result<u64> {
+        Ok(self.0.len() as u64)
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        let content = match self {
-            SnapshotFile::Open(file) => return file.read_at(buf, offset),
-            SnapshotFile::Content(content) => content,
-        };
-        let from = usize::try_from(offset).ok().and_then(|at| content.get(at..)).unwrap_or(&[]);
+        let from = usize::try_from(offset).ok().and_then(|at| self.0.get(at..)).unwrap_or(&[]);
         let len = from.len().min(buf.len());
         buf[..len].copy_from_slice(&from[..len]);
         Ok(len)
-    }
-
-    fn is_renamed(&self) -> Result<bool> {
-        match self {
-            SnapshotFile::Open(file) => file.is_renamed(),
-            SnapshotFile::Content(_) => Ok(true),
-        }
     }
 }
 

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, calls};
 use crate::format::HEADER_SIZE;
 use crate::format::v1::parse_either;
 use crate::io::portable::dir::Dir;
@@ -124,7 +124,8 @@ impl Kept {
         // Otherwise the copy would overwrite another program's file, and hide the loss.
         require_same(dir, name, old)?;
         let copy = look_at(dir, temp)?;
-        dir.rename(temp, name).map_err(|it| Error::io("rename", dir.shown().join(temp), it))?;
+        dir.rename(temp, name)
+            .map_err(|it| Error::io(calls::RENAME, dir.shown().join(temp), it))?;
         if let Some(known) = self.known(name) {
             known.identity = copy.identity;
         }

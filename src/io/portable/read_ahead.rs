@@ -20,7 +20,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::error::Result;
-use crate::io::{AlignedBuf, StorageFile};
+use crate::io::{AlignedBuf, FileView, StorageFile};
 
 const CHUNK_BYTES: usize = 512 << 10;
 
@@ -162,12 +162,12 @@ impl<F> Drop for ReadAhead<F> {
     }
 }
 
-impl<F: StorageFile> StorageFile for ReadAhead<F> {
-    fn bytes(&self) -> Result<u64> {
-        self.file.bytes()
+impl<F: StorageFile> FileView for ReadAhead<F> {
+    fn inner(&self) -> &dyn StorageFile {
+        &self.file
     }
 
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         let mut stream = self.stream.lock();
         let filled = stream.read(buf, offset);
         drop(stream);
@@ -176,14 +176,6 @@ impl<F: StorageFile> StorageFile for ReadAhead<F> {
         }
         let rest = self.file.read_at(&mut buf[filled..], offset + filled as u64)?;
         Ok(filled + rest)
-    }
-
-    fn next_data(&self, from: u64) -> Result<Option<u64>> {
-        self.file.next_data(from)
-    }
-
-    fn drop_cache(&self) {
-        self.file.drop_cache();
     }
 }
 

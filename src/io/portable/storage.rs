@@ -15,7 +15,7 @@ use std::sync::{Arc, Weak};
 #[cfg(unix)]
 use std::{sync::OnceLock, time::Instant};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, calls};
 #[cfg(target_os = "linux")]
 use crate::filesystem::Filesystem;
 use crate::filesystem::copies_on_write;
@@ -93,7 +93,7 @@ impl StdStorage {
     fn open_file(&self, name: &str, access: Access) -> Result<StdFile> {
         self.dir.require_own_process()?;
         let is_new = access == Access::Create;
-        let op = if is_new { "create" } else { "open" };
+        let op = if is_new { "create" } else { calls::OPEN };
         let opened = self.dir.open(name, OpenMode::Buffered(access));
         let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
         #[cfg(unix)]
@@ -217,7 +217,9 @@ impl Storage for StdStorage {
     fn rename(&self, from: &str, to: &str) -> Result<()> {
         #[cfg(unix)]
         self.kept()?.forget(from);
-        self.dir.rename(from, to).map_err(|source| Error::io("rename", self.path(from), source))
+        self.dir
+            .rename(from, to)
+            .map_err(|source| Error::io(calls::RENAME, self.path(from), source))
     }
 
     #[cfg(unix)]
@@ -275,13 +277,13 @@ impl Storage for StdStorage {
 
     fn sync_dir(&self) -> Result<()> {
         self.dir.require_own_process()?;
-        let failed = |source| Error::io("sync directory", self.dir.shown(), source);
+        let failed = |source| Error::io(calls::SYNC_DIR, self.dir.shown(), source);
         self.dir.sync().map_err(failed)
     }
 
     fn sync_parent(&self) -> Result<()> {
         self.dir.require_own_process()?;
-        let failed = |source| Error::io("sync the directory above", self.dir.shown(), source);
+        let failed = |source| Error::io(calls::SYNC_PARENT, self.dir.shown(), source);
         self.dir.sync_parent().map_err(failed)
     }
 
@@ -308,7 +310,7 @@ impl Storage for StdStorage {
         let (file, bytes) = self
             .dir
             .open(name, OpenMode::Lock)
-            .map_err(|source| Error::io("open", &path, source))?;
+            .map_err(|source| Error::io(calls::OPEN, &path, source))?;
         #[cfg(unix)]
         super::owner::inherit_owner(&file, name, &self.dir);
         match file.try_lock() {

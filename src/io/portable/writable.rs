@@ -16,7 +16,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::sync::{Arc, Weak};
 
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, calls};
 use crate::io::portable::dir::Dir;
 use crate::io::portable::file::StdFile;
 use crate::io::portable::fs::{OpenMode, identity};
@@ -94,7 +94,7 @@ impl WritableFile {
             *lock.0.lock() = new_lock;
         }
         // The kind is hidden, because callers repeat a change that has found no space.
-        let failed = |it| Error::io("sync directory", self.dir.shown(), io::Error::other(it));
+        let failed = |it| Error::io(calls::SYNC_DIR, self.dir.shown(), io::Error::other(it));
         synced.map_err(failed).inspect_err(|error| current.failure = Some(error.clone()))
     }
 
@@ -109,6 +109,7 @@ impl WritableFile {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 impl StorageFile for WritableFile {
     fn bytes(&self) -> Result<u64> {
         self.current()?.file.bytes()
@@ -173,6 +174,10 @@ impl StorageFile for WritableFile {
 
     fn is_renamed(&self) -> Result<bool> {
         self.current()?.file.is_renamed()
+    }
+
+    fn replacement(&self) -> Result<Option<Box<dyn StorageFile>>> {
+        self.current()?.file.replacement()
     }
 
     fn drop_cache(&self) {

@@ -14,7 +14,7 @@ use super::SimDisk;
 use super::fault::{Call, SimFault};
 use super::inode::{Change, PendingChange, SECTOR_BYTES};
 use super::storage::SimFile;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, calls};
 use crate::io::backend::fills;
 use crate::io::file_worker::{Done, Shorten, execute};
 use crate::io::portable::queue::not_open;
@@ -299,7 +299,7 @@ impl SimDisk {
         call: Call,
         covered: impl Fn(&PendingChange) -> bool,
     ) -> Result<()> {
-        match self.call("sync", &open.name, call) {
+        match self.call(calls::SYNC, &open.name, call) {
             Ok(mut state) => {
                 state.inodes[open.inode].sync(covered);
                 Ok(())

@@ -6,7 +6,7 @@ use super::SimDisk;
 use super::fault::{Call, SimFault};
 use super::inode::{Change, Inode};
 use super::state::DiskState;
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, calls};
 use crate::io::file_worker::Shorten;
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 
@@ -28,7 +28,7 @@ impl Storage for SimDisk {
             let inode = state.names.get(from).copied()?;
             Some(vec![(from.to_owned(), None), (to.to_owned(), Some(inode))])
         };
-        self.change_names("rename", from, to, changes)
+        self.change_names(calls::RENAME, from, to, changes)
     }
 
     fn remove(&self, name: &str) -> Result<()> {
@@ -39,14 +39,14 @@ impl Storage for SimDisk {
     }
 
     fn sync_dir(&self) -> Result<()> {
-        let mut state = self.call("sync directory", "", Call::Other)?;
+        let mut state = self.call(calls::SYNC_DIR, "", Call::Other)?;
         state.sync_names();
         state.is_kept |= state.like_windows;
         Ok(())
     }
 
     fn sync_parent(&self) -> Result<()> {
-        let mut state = self.call("sync the directory above", "", Call::Open)?;
+        let mut state = self.call(calls::SYNC_PARENT, "", Call::Open)?;
         state.is_kept |= !state.like_windows;
         Ok(())
     }
@@ -65,7 +65,7 @@ impl Storage for SimDisk {
 
 impl SimDisk {
     pub(super) fn open_file(&self, name: &str, access: Access) -> Result<SimFile> {
-        let op = if access == Access::Create { "create" } else { "open" };
+        let op = if access == Access::Create { "create" } else { calls::OPEN };
         let mut state = match self.call(op, name, Call::Open) {
             Ok(state) => state,
             Err(mut failed) => {
@@ -241,7 +241,7 @@ impl StorageFile for SimFile {
         };
         let is_empty = left(&self.disk.state()) == 0;
         let call = if is_empty { Call::Other } else { Call::Read };
-        let (mut state, struck) = match self.disk.call("read", &self.name, call) {
+        let (mut state, struck) = match self.disk.call(calls::READ, &self.name, call) {
             Ok(state) => (state, None),
             Err(failed) => match failed.struck.filter(|struck| struck.fault.is_of_read()) {
                 None => return Err(failed.error),
@@ -288,7 +288,7 @@ impl StorageFile for SimFile {
     }
 
     fn sync(&self) -> Result<()> {
-        match self.disk.call("sync", &self.name, Call::Other) {
+        match self.disk.call(calls::SYNC, &self.name, Call::Other) {
             Ok(mut state) => {
                 state.inodes[self.inode].sync(|_| true);
                 Ok(())

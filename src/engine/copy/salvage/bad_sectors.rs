@@ -3,11 +3,11 @@
 //!
 //! Only `EIO` marks a bad block. Any other error is returned.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
-use crate::io::{Access, Storage, StorageFile};
+use crate::io::{Access, FileView, Storage, StorageFile, StorageView};
 use crate::sync::plain::Mutex;
 
 /// The size of each retry after a larger read fails.
@@ -44,24 +44,13 @@ impl FailingDisk {
     }
 }
 
-impl Storage for FailingDisk {
-    fn dir(&self) -> &Path {
-        self.storage.dir()
+impl StorageView for FailingDisk {
+    fn inner(&self) -> &dyn Storage {
+        &*self.storage
     }
 
-    fn real_path(&self, name: &str) -> PathBuf {
-        self.storage.real_path(name)
-    }
-
-    fn list(&self) -> Result<Vec<String>> {
-        self.storage.list()
-    }
-
-    fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        if access != Access::Read {
-            return Err(Error::ReadOnly);
-        }
-        let file = self.storage.open(name, access)?;
+    fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        let file = self.storage.open(name, Access::Read)?;
         let path = self.dir().join(name);
         Ok(Box::new(FailingFile { file, path, bad: Arc::clone(&self.bad) }))
     }
@@ -74,16 +63,12 @@ struct FailingFile {
     bad: Arc<Mutex<Vec<BadBlock>>>,
 }
 
-impl StorageFile for FailingFile {
-    fn bytes(&self) -> Result<u64> {
-        self.file.bytes()
+impl FileView for FailingFile {
+    fn inner(&self) -> &dyn StorageFile {
+        &*self.file
     }
 
-    fn next_data(&self, from: u64) -> Result<Option<u64>> {
-        self.file.next_data(from)
-    }
-
-    fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         match self.file.read_at(buf, offset) {
             Err(error) if is_bad_block(&error) => {}
             read => return read,
@@ -107,14 +92,6 @@ impl StorageFile for FailingFile {
             }
         }
         Ok(len)
-    }
-
-    fn pin(&self) -> Result<bool> {
-        self.file.pin()
-    }
-
-    fn is_renamed(&self) -> Result<bool> {
-        self.file.is_renamed()
     }
 }
 
