@@ -45,3 +45,12 @@ groups:
         annotations:
           summary: "Consumer {{ $labels.consumer }} cannot resume reading {{ $labels.log }}."
           description: Run `ringwal consumers` to see what it missed, and to reset it.
+
+      - alert: RingwalSnapshotsFailing
+        expr: ringwal_snapshot_failing == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The state machine in {{ $labels.log }} cannot take a snapshot."
+          description: Its log keeps growing. `snapshot_failure()` and tracing report the cause.

@@ -149,6 +149,8 @@ pub(crate) use engine::dir::target_dir;
 pub use engine::maintenance::stats::{LogStats, SegmentStats};
 pub use engine::maintenance::truncate::{Segment, Truncated};
 pub use engine::manifest::checkpoint::Checkpoint;
+#[cfg(all(feature = "metrics", feature = "machine"))]
+pub(crate) use engine::metrics::export::snapshot_gauge;
 pub use engine::metrics::stall::Stall;
 #[cfg(feature = "machine")]
 pub(crate) use engine::metrics::trace::trace_snapshot_failure;

@@ -84,3 +84,19 @@ tests:
             exp_annotations:
               summary: Consumer slow cannot resume reading /a.
               description: Run `ringwal consumers` to see what it missed, and to reset it.
+
+  - name: snapshots that keep failing fire until one succeeds
+    interval: 1m
+    input_series:
+      - { series: 'ringwal_snapshot_failing{log="/a"}', values: 0 1 1 0 1+0x9 0 }
+    alert_rule_test:
+      - { eval_time: 2m, alertname: RingwalSnapshotsFailing }
+      - { eval_time: 8m, alertname: RingwalSnapshotsFailing }
+      - eval_time: 9m
+        alertname: RingwalSnapshotsFailing
+        exp_alerts:
+          - exp_labels: { log: /a, severity: critical }
+            exp_annotations:
+              summary: The state machine in /a cannot take a snapshot.
+              description: Its log keeps growing. `snapshot_failure()` and tracing report the cause.
+      - { eval_time: 14m, alertname: RingwalSnapshotsFailing }

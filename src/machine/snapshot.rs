@@ -45,6 +45,8 @@ pub(super) struct Snapshots<S> {
     /// The growth of the log at which the next snapshot is due.
     due_bytes: AtomicU64,
     failure: Mutex<Option<Arc<Error>>>,
+    #[cfg(feature = "metrics")]
+    gauge: metrics::Gauge,
     thread: OnceLock<Thread>,
     is_stopped: AtomicBool,
 }
@@ -85,6 +87,8 @@ impl<S: StateMachine> Snapshots<S> {
             verifier: Verifier::new(encoding),
         };
         Snapshots {
+            #[cfg(feature = "metrics")]
+            gauge: crate::snapshot_gauge(&machine.log),
             machine,
             progress: Mutex::new(progress),
             options,
@@ -254,6 +258,8 @@ impl<S: StateMachine> Snapshots<S> {
     }
 
     fn report(&self, failure: Option<&Error>) {
+        #[cfg(feature = "metrics")]
+        run_callback(|| self.gauge.set(u8::from(failure.is_some())));
         let before = std::mem::replace(&mut *self.failure.lock(), failure.cloned().map(Arc::new));
         if before.is_none()
             && let Some(cause) = failure

@@ -176,6 +176,22 @@ pub(crate) fn stall_gauge(dir: &std::path::Path, shard: crate::shard::ShardId) -
     ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard.get().to_string())
 }
 
+/// Only the log of a state machine has this gauge.
+#[cfg(any(test, feature = "machine"))]
+const SNAPSHOT_GAUGE: (&str, &str) =
+    ("ringwal_snapshot_failing", "1 from a state machine's failed snapshot until one succeeds.");
+
+/// Registers [`SNAPSHOT_GAUGE`] for one log, and clears what an earlier open has left in it.
+#[cfg(all(feature = "metrics", feature = "machine"))]
+pub(crate) fn snapshot_gauge(log: &crate::Log) -> ::metrics::Gauge {
+    let (name, meaning) = SNAPSHOT_GAUGE;
+    ::metrics::describe_gauge!(name, meaning);
+    let shard = log.options().shard.get().to_string();
+    let gauge = ::metrics::gauge!(name, "log" => log.dir().display().to_string(), "shard" => shard);
+    gauge.set(0);
+    gauge
+}
+
 fn totals(histogram: &Histogram) -> (u64, u64) {
     (histogram.count(), histogram.sum())
 }
@@ -314,7 +330,7 @@ mod tests {
         let histograms = HISTOGRAMS.iter().map(|(it, _)| (it.name, it.meaning));
         let all = counters.chain(gauges).chain(CONSUMER_GAUGES).chain(histograms);
         let expected: Vec<_> = all
-            .chain([STALL_GAUGE])
+            .chain([STALL_GAUGE, SNAPSHOT_GAUGE])
             .map(|(name, meaning)| format!("| `{name}` | {meaning} |"))
             .collect();
         assert_eq!(listed, expected);

@@ -251,6 +251,21 @@ fn a_snapshot_that_fails_is_reported_and_frees_nothing() {
 }
 
 #[test]
+#[cfg(all(feature = "metrics", feature = "sim"))]
+fn a_gauge_is_set_while_snapshots_fail() {
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let open = || small::<Fragile>(Path::new("sim")).open_sim(&ringwal::SimDisk::new(1));
+    let fragile = metrics::with_local_recorder(&recorder, open).unwrap();
+    for (variant, gauge) in [(0, 0), (2, 1), (3, 1), (0, 0)] {
+        fragile.execute(&variant).unwrap();
+        assert_eq!(fragile.snapshot().is_err(), gauge == 1);
+        let line = format!(r#"ringwal_snapshot_failing{{log="/sim",shard="0"}} {gauge}"#);
+        let scraped = recorder.handle().render();
+        assert!(scraped.contains(&line), "{scraped}");
+    }
+}
+
+#[test]
 fn every_backup_during_snapshots_has_the_commands_that_were_acknowledged_before_it() {
     let parent = tempfile::tempdir().unwrap();
     let diary = small::<Diary>(&parent.path().join("log")).open().unwrap();
