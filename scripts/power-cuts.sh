@@ -2,8 +2,8 @@
 # Power cuts under real file systems, and under one that keeps no more than POSIX requires. Checks
 # after each that every acknowledged record is there. Needs root, FUSE and loop devices.
 #
-#   scripts/power-cuts.sh [KIND...]     files ext4 xfs xfs-16k xfs-64k btrfs; without KIND, all that
-#                                       are available
+#   scripts/power-cuts.sh [KIND...]     files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy;
+#                                       without KIND, all that are available
 #   scripts/power-cuts.sh --prove       deliberate bugs: fails unless each one is found
 #
 # POINTS=n tries n moments per kind (1000), SEED=n chooses others. Findings stay in SCRATCH.
@@ -62,7 +62,7 @@ can_have() {
         echo "SKIPPED $1: this kernel does not have it"
         return 1
     fi
-    if [ "$type" != "$1" ] && ! mounts_blocks_of "${1#*-}"; then
+    if [[ $1 == *k ]] && ! mounts_blocks_of "${1#*-}"; then
         echo "SKIPPED $1: this kernel mounts no blocks above a page"
         return 1
     fi
@@ -118,7 +118,7 @@ if [ "${1:-}" = --prove ]; then
     prove
     exit
 fi
-kinds=(files ext4 xfs xfs-16k xfs-64k btrfs)
+kinds=(files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy)
 for kind in "$@"; do
     [[ " ${kinds[*]} " == *" $kind "* ]] && continue
     echo "there is no kind '$kind'; the kinds are: ${kinds[*]}" >&2

@@ -20,6 +20,7 @@ use crate::engine::read::tail::{Tail, TailFrom};
 use crate::engine::record::RecordRef;
 use crate::engine::recovery::{Recovery, Skip};
 use crate::engine::stepped::Stepped;
+use crate::engine::supply::busy::BusyMode;
 use crate::error::Result;
 use crate::io::{IoQueue, SimDisk, Storage, open_queue};
 use crate::seq::Seq;
@@ -137,6 +138,14 @@ impl Builder {
     /// As [`salvage`](Builder::salvage).
     pub fn salvage_sim(self, disk: &SimDisk) -> Result<Salvage> {
         self.salvage_on(Arc::new(disk.clone()))
+    }
+
+    /// Sets the usual segment size, and lets the log become busy at any rate. Unstable.
+    #[doc(hidden)]
+    pub fn always_busy(mut self, segment_bytes: u64) -> Builder {
+        self.options.segment_bytes = segment_bytes;
+        self.options.busy_mode = BusyMode::Forced;
+        self
     }
 
     /// [`backup_to`](Builder::backup_to) from one simulated disk to an empty one. Unstable.

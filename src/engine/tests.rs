@@ -3,6 +3,8 @@
 #[cfg(not(ringwal_model))]
 mod backlog;
 mod backpressure;
+#[cfg(not(ringwal_model))]
+mod busy;
 mod cuts;
 mod deleted_spares;
 #[cfg(unix)]

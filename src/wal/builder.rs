@@ -185,9 +185,12 @@ impl WalBuilder {
         open: impl FnOnce(Builder, &mut dyn FnMut(Replayed<'_>) -> Result<()>) -> Result<Log>,
     ) -> Result<Opened> {
         self.validate()?;
-        let engine = self
-            .engine
-            .segment_bytes(self.config.segment_size)
+        let mut engine = self.engine;
+        // The field always has a value, so only another one than the default counts as set.
+        if self.config.segment_size != engine.options.segment_bytes {
+            engine = engine.segment_bytes(self.config.segment_size);
+        }
+        let engine = engine
             .batch_records(self.config.batch_size)
             .record_bytes_max(EVENT_SIZE)
             .hold_max(self.config.batch_timeout)

@@ -96,7 +96,8 @@ pub struct WalConfig {
     /// The base directory. The log is in its subdirectory `wal/`. Both are created if missing.
     pub dir: PathBuf,
     /// The segment size, from 128 bytes to 64 GiB. A segment holds at least one batch, even if the
-    /// batch is larger.
+    /// batch is larger. With the default value, a [busy log](crate::manual::retention#busy-logs)
+    /// gets larger segments.
     pub segment_size: u64,
     /// Maximum number of events in a batch, 1 to 1,048,576.
     pub batch_size: usize,

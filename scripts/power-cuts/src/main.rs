@@ -12,6 +12,7 @@
 //!   everything else, any part.
 //! - `ext4`, `xfs`, `btrfs`: a block device with that file system; it keeps what was flushed, and
 //!   of everything else any part. `xfs-16k` and `xfs-64k` have blocks larger than a page.
+//! - `ext4-busy`, `xfs-busy`: the log has the segments of a busy one, and the disk fills at times.
 //!
 //! One recording gives many moments: half of them right at an acknowledgement, the others anywhere.
 //! Some of the states go on: a writer recovers the log there, appends, and the power is cut again.
@@ -25,10 +26,11 @@ use std::time::Instant;
 use ringwal::{BackendKind, Log, Strategy};
 use support::crash::model::{Broken, Death, Found, Model};
 use support::crash::record::Ident;
-use support::crash::workload::{Life, Witness, live};
+use support::crash::workload::{Life, Pressure, Witness, live_under};
 use support::rng::Rng;
 use world::{Recording, World};
 
+mod busy;
 mod files;
 mod image;
 mod mounts;
@@ -46,7 +48,8 @@ fn main() -> ExitCode {
         std::fs::create_dir_all(&arguments.scratch).map_err(|error| error.to_string())?;
         match arguments.kind.as_str() {
             "files" => Run::new(&arguments).all(&files::Files::new(&arguments.scratch)),
-            kind => Run::new(&arguments).all(&image::Image::new(kind, &arguments.scratch)?),
+            kind => Run::new(&arguments)
+                .all(&image::Image::new(kind.trim_end_matches("-busy"), &arguments.scratch)?),
         }
     });
     match outcome {
@@ -67,6 +70,10 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn pressure(&self) -> Option<&'static dyn Pressure> {
+        if self.kind.ends_with("-busy") { Some(&busy::Busy) } else { None }
+    }
+
     fn parse(arguments: &[String]) -> Result<Arguments, String> {
         let usage = "usage: power-cuts KIND [--points N] [--seed N] [--scratch DIR]";
         let (kind, options) = arguments.split_first().ok_or(usage)?;
@@ -166,7 +173,9 @@ impl Run<'_> {
             let seed = self.rng.next_u64();
             let disk = world.cut(base, &recording.operations[..cut.at], seed);
             let records = &mut self.figures.records;
-            let mut look = |dir: &Path| check(dir, &mut model, seed).map(|found| *records += found);
+            let pressure = self.arguments.pressure();
+            let mut look =
+                |dir: &Path| check(dir, &mut model, seed, pressure).map(|found| *records += found);
             if let Err(broken) = world.with(&disk, &mut look)? {
                 let Arguments { kind, seed, .. } = self.arguments;
                 let (of, at) = (recording.operations.len(), cut.at);
@@ -198,8 +207,12 @@ impl Run<'_> {
         self.lives += 1;
         self.figures.recordings += 1;
         let (life, seed) = (self.life(), self.rng.next_u64());
+        let pressure = self.arguments.pressure();
         let recording = world.record(base, before, seed, &|dir, witness: &dyn Witness| {
-            live(&Life { dir: dir.to_path_buf(), ..life.clone() }, witness);
+            if let Some(pressure) = pressure {
+                pressure.free_disk(dir);
+            }
+            live_under(pressure, &Life { dir: dir.to_path_buf(), ..life.clone() }, witness);
         })?;
         match recording.lines.iter().find(|(_, line)| line.starts_with("failed")) {
             Some((_, failed)) => Err(format!("{life:?}: {failed}")),
@@ -239,7 +252,12 @@ impl Run<'_> {
 
 /// Compares the log in `dir` with the model, read-only and then opened; and it goes on. Gives the
 /// number of records.
-fn check(dir: &Path, model: &mut Model, seed: u64) -> Result<u64, Broken> {
+fn check(
+    dir: &Path,
+    model: &mut Model,
+    seed: u64,
+    pressure: Option<&dyn Pressure>,
+) -> Result<u64, Broken> {
     let found = Found::read(dir)?;
     model.check(&found, Death::PowerCut)?;
     let kind = if seed.is_multiple_of(4) { BackendKind::Auto } else { BackendKind::Std };
@@ -252,6 +270,9 @@ fn check(dir: &Path, model: &mut Model, seed: u64) -> Result<u64, Broken> {
     }
     let again = Found::open(&log)?;
     model.clone().check(&again, Death::PowerCut)?;
+    if let Some(pressure) = pressure {
+        pressure.free_disk(dir);
+    }
     let ident =
         Ident { life: u32::MAX, burst: 0, thread: 0, index: 0, place: 0, batch: 1, bytes: 300 };
     let seq = log.append(ident.content()).map_err(|error| format!("append: {error}"))?;

@@ -94,7 +94,7 @@ impl OpenLog {
         self.shared.control(Control::Stop);
         self.run_until(|| false);
         let joined = running.thread.take().map_or(Ok(()), JoinHandle::join);
-        let recycled = std::mem::take(&mut self.shared.queue().supply.recycled);
+        let recycled = self.shared.queue().supply.take_recycled();
         let marked = quiesced.and_then(|()| {
             for name in recycled {
                 match self.storage.remove(&name) {

@@ -1,7 +1,7 @@
 //! Counts a log's files against the byte limit of its retention.
 //!
 //! 1. The limit counts every file of the log except the ballast, and space for the next spare. A
-//!    recycled file takes that space.
+//!    recycled file takes that space. A busy log keeps more of them only in space that is unused.
 //! 2. A quota is renewed under the `state` lock, when every freed file is gone or recycled.
 //! 3. A round of retention takes time in proportion to the number of segments, so a long log frees
 //!    space for a proportional number of spares in each round.
@@ -95,15 +95,20 @@ impl Log {
         self.shared().segments().len() as u64 >= AHEAD_PART
     }
 
+    /// The disk space of the next full segment.
+    fn full_segment_bytes(&self) -> u64 {
+        padded(self.backend(), self.shared().queue().supply.sizing().segment_bytes)
+    }
+
     /// Under the committer's lock, each file is either sealed or the committer's.
     fn usage(&self, committer: &Committer) -> Usage {
-        let segment_bytes = padded(self.backend(), self.options().segment_bytes);
+        let segment_bytes = self.full_segment_bytes();
         let granted = self.shared().queue().supply.granted_bytes();
         let segments = self.shared().segments();
         let sealed: u64 = segments.iter().map(|it| padded(self.backend(), it.bytes)).sum();
         // Segments can be far smaller or larger than `segment_bytes`, so both measures must agree.
         let whole = (segments.len() as u64).min(sealed / segment_bytes);
-        let unsealed = granted + committer.unsealed_sizes(segment_bytes).sum::<u64>();
+        let unsealed = granted + committer.unsealed_sizes(true).sum::<u64>();
         Usage { used_bytes: sealed + unsealed, ahead_bytes: whole / AHEAD_PART * segment_bytes }
     }
 
@@ -111,9 +116,10 @@ impl Log {
     /// not fit. That spare has `unmet_bytes` if it is larger than a segment.
     pub(super) fn excess_before(&self, budget: Budget, unmet_bytes: Option<u64>) -> (Seq, bool) {
         let padded = |bytes: u64| padded(self.backend(), bytes);
-        let segment_bytes = padded(self.options().segment_bytes);
+        let segment_bytes = self.full_segment_bytes();
         // Nothing is freed for a spare that even an empty log has no space for.
-        let ready_bytes = segment_bytes * self.options().spare_segments as u64;
+        let ready_bytes =
+            padded(self.options().segment_bytes) * self.options().spare_segments as u64;
         let can_fit = |bytes: &u64| bytes + ready_bytes <= budget.for_segments;
         let spare_bytes = unmet_bytes.map(padded).filter(can_fit).unwrap_or(0).max(segment_bytes);
         let committer = self.shared().committer();
@@ -139,7 +145,7 @@ impl Log {
     /// Lets new spares use what is left of `budget`: invariants 2 and 3. A log that refuses
     /// appends when it is full gives the `reason` for that.
     pub(super) fn renew_quota(&self, budget: Budget, reason: Option<String>) {
-        let segment_bytes = padded(self.backend(), self.options().segment_bytes);
+        let segment_bytes = self.full_segment_bytes();
         let committer = self.shared().committer();
         let Usage { used_bytes, ahead_bytes } = self.usage(&committer);
         let bytes = match budget.for_segments.checked_sub(used_bytes + segment_bytes) {
@@ -149,10 +155,17 @@ impl Log {
             // so at the next spare too. If not, the log grows by a small part more than it had to.
             None => ahead_bytes,
         };
-        let gate = &mut self.shared().queue().supply.gate;
+        let free_bytes = budget.for_segments.saturating_sub(used_bytes);
+        let supply = &mut self.shared().queue().supply;
+        supply.gate.unused_bytes = Some(free_bytes);
+        supply.limit_recycled(0);
+        if supply.has_surplus() {
+            self.shared().wake_ring();
+        }
+        let gate = &mut supply.gate;
         gate.credit = Credit { bytes, segment_bytes };
         gate.quota = reason.map(|reason| Quota {
-            free_bytes: budget.for_segments.saturating_sub(used_bytes),
+            free_bytes,
             reason,
             ..budget.quota(self.options(), self.backend(), &[])
         });

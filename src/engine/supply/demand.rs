@@ -1,6 +1,6 @@
 //! The side of appends: taking a spare, requesting one, and learning of its refusal.
 
-use crate::engine::supply::{Purpose, Spare, State, Supply};
+use crate::engine::supply::{Purpose, Recycled, Spare, State, Supply};
 use crate::error::{Error, Result};
 
 /// The request of one waiting append for a segment.
@@ -55,7 +55,7 @@ impl Supply {
 
     /// Takes all spares, for removal at close.
     pub(crate) fn take_all(&mut self) -> Vec<Spare> {
-        std::mem::take(&mut self.ready)
+        self.ready.drain(..).chain(self.busy.surplus_spares.drain(..)).collect()
     }
 
     /// Requests a spare of at least `bytes`. The caller must wake the ring thread.
@@ -133,7 +133,7 @@ impl Supply {
 
     /// Segments were freed, and the files in `recycled` were kept. A failed allocation may now
     /// succeed. Little disk space may be free, so segment sizes start small again.
-    pub(crate) fn space_freed(&mut self, recycled: Vec<String>) {
+    pub(crate) fn space_freed(&mut self, recycled: Vec<Recycled>) {
         self.recycled.extend(recycled);
         if self.has_emergency_segments() && self.refusals.cause.is_some() {
             self.refusals.cause = None;

@@ -12,6 +12,8 @@ pub(crate) struct Gate {
     pub(crate) is_closed: bool,
     /// The disk space that spares may take before one closes the gate. Retention sets it.
     pub(crate) credit: Credit,
+    /// What the byte limit, if there is one, leaves for new spares and recycled files.
+    pub(crate) unused_bytes: Option<u64>,
     /// Set if the log refuses appends at its byte limit.
     pub(crate) quota: Option<Quota>,
     /// The size of a requested spare that exceeds the quota. Retention tries to free that much.

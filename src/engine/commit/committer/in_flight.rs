@@ -31,10 +31,10 @@ pub(super) enum InFlightOp {
     Write(BatchWrite),
     Sync { file: FileId, since: u64 },
     Install { file: FileId, first_seq: u64 },
-    Seal { first_seq: u64, last_seq: u64, bytes: u64, payload_bytes: u64 },
+    Seal { first_seq: u64, last_seq: u64, bytes: u64, payload_bytes: u64, file_bytes: u64 },
     Prepare(FileId),
     Discard,
-    // A step before a `Prepare` in a log with emergency segments.
+    // A step before a `Prepare` in a log with emergency segments or surplus files.
     Emergency,
     // The steps that replace a deleted spare.
     Replace,

@@ -56,6 +56,7 @@ impl Committer {
             Step::Prepare { spare, blocks, op } => self.submit_prepare(spare, blocks, op),
             Step::Submit(op) => self.submit(InFlightOp::Emergency, op),
             Step::Discard(file) => self.discard(file),
+            Step::Shed(file) => self.remove_spare(file, InFlightOp::Emergency),
             Step::Poison(error) => self.fail(error),
         }
     }
@@ -107,17 +108,22 @@ impl Committer {
     /// Removes a spare. After a failure it is left for recovery to remove (D2).
     pub(super) fn discard(&mut self, file: FileId) {
         if self.failure.is_none() {
-            self.files.remove(&file).expect("a spare is discarded only once");
-            let name = spare_name(self.config.shard, file);
-            self.submit(InFlightOp::Discard, FileOp::Discard { file, name });
+            self.remove_spare(file, InFlightOp::Discard);
         }
     }
 
+    fn remove_spare(&mut self, file: FileId, pending: InFlightOp) {
+        self.files.remove(&file).expect("a spare is discarded only once");
+        let name = spare_name(self.config.shard, file);
+        self.submit(pending, FileOp::Discard { file, name });
+    }
+
     /// The sizes of the spares and of the segments that are not sealed yet. A segment that is being
-    /// sealed counts as at least `sealing_bytes`.
-    pub(crate) fn unsealed_sizes(&self, sealing_bytes: u64) -> impl Iterator<Item = u64> {
+    /// sealed counts with its size before the trim if `untrimmed` is set.
+    pub(crate) fn unsealed_sizes(&self, untrimmed: bool) -> impl Iterator<Item = u64> {
         let sealing = self.ops.iter().filter_map(move |(_, op)| match op {
-            InFlightOp::Seal { bytes, .. } => Some(sealing_bytes.max(*bytes)),
+            InFlightOp::Seal { file_bytes, .. } if untrimmed => Some(*file_bytes),
+            InFlightOp::Seal { bytes, .. } => Some(*bytes),
             _ => None,
         });
         self.files.values().map(|file| file.bytes).chain(sealing)
@@ -125,6 +131,6 @@ impl Committer {
 
     /// The sizes of all segments and spares.
     pub(crate) fn sizes(&self, shared: &SharedState) -> Vec<u64> {
-        shared.segments().iter().map(|it| it.bytes).chain(self.unsealed_sizes(0)).collect()
+        shared.segments().iter().map(|it| it.bytes).chain(self.unsealed_sizes(false)).collect()
     }
 }

@@ -55,11 +55,28 @@ pub trait Witness: Sync {
     fn ended(&self, _operation: &'static str) {}
 }
 
+/// Lets a writer run on a disk that another program fills from time to time.
+pub trait Pressure {
+    fn options(&self, builder: Builder) -> Builder;
+
+    /// Takes nearly all free space of the disk that has the log `dir`.
+    fn fill_disk(&self, dir: &Path);
+
+    /// Gives that space back, if it is taken.
+    fn free_disk(&self, dir: &Path);
+}
+
 type Done = Result<(), Error>;
 
 /// Does the work of one writer.
 pub fn live(life: &Life, witness: &dyn Witness) {
-    let mut writer = Writer { life, witness, rng: Rng::new(life.seed), bursts: AtomicU32::new(0) };
+    live_under(None, life, witness);
+}
+
+/// Like [`live`], optionally on a disk that fills.
+pub fn live_under(pressure: Option<&dyn Pressure>, life: &Life, witness: &dyn Witness) {
+    let mut writer =
+        Writer { life, pressure, witness, rng: Rng::new(life.seed), bursts: AtomicU32::new(0) };
     match writer.run() {
         Ok(()) => witness.tell("end".to_owned()),
         Err(error) => witness.tell(format!("failed {error}: {error:?}").replace('\n', " ")),
@@ -68,6 +85,7 @@ pub fn live(life: &Life, witness: &dyn Witness) {
 
 struct Writer<'a> {
     life: &'a Life,
+    pressure: Option<&'a dyn Pressure>,
     witness: &'a dyn Witness,
     rng: Rng,
     bursts: AtomicU32,
@@ -84,6 +102,15 @@ impl Writer<'_> {
                 let seq = log.durable_seq().get() - LIVE_RECORDS_KEPT;
                 self.truncate_before(&log, seq)?;
             }
+            if let Some(pressure) = self.pressure
+                && self.rng.percent(10)
+            {
+                pressure.fill_disk(&self.life.dir);
+                self.append_until_full(&log)?;
+                self.alter(&log, "truncate-before")?;
+                self.append_until_full(&log)?;
+                pressure.free_disk(&self.life.dir);
+            }
             match operation {
                 "close" | "open" => {
                     self.doing("close", || log.close())?;
@@ -95,6 +122,16 @@ impl Writer<'_> {
             }
         }
         Ok(())
+    }
+
+    fn append_until_full(&mut self, log: &Log) -> Done {
+        for _ in 0..1000 {
+            match self.burst(log) {
+                Err(Error::NoSpace { .. }) => return log.flush().map(drop),
+                outcome => outcome?,
+            }
+        }
+        panic!("the disk does not fill");
     }
 
     fn choose(&mut self) -> &'static str {
@@ -117,7 +154,10 @@ impl Writer<'_> {
     }
 
     fn open(&mut self) -> Result<Log, Error> {
-        let builder = self.builder();
+        let mut builder = self.builder();
+        if let Some(pressure) = self.pressure {
+            builder = pressure.options(builder);
+        }
         let log = self.doing("open", || builder.open())?;
         let (first, last) = (log.first_seq(), log.appended_seq());
         self.witness.tell(format!("opened {first} {last}"));
@@ -289,7 +329,10 @@ impl Appender<'_> {
                 let record = self.record();
                 let tried = self.log.at(durability).try_submit(&record);
                 let commit = match tried {
-                    Err(Error::QueueFull) => self.log.at(durability).submit(&record)?,
+                    // A refusal may be from before space was freed.
+                    Err(Error::QueueFull | Error::NoSpace { .. }) => {
+                        self.log.at(durability).submit(&record)?
+                    }
                     other => other?,
                 };
                 self.keep(commit, durability);

@@ -1,0 +1,207 @@
+//! The larger segments and further recycled files of a busy log.
+
+use std::time::{Duration, Instant};
+
+use crate::engine::housekeeping::disk_space::SpaceCheck;
+use crate::engine::supply::busy::IDLE_AFTER;
+use crate::io::{Access, SimDisk, SimFault, Storage};
+use crate::wal::{WalConfig, WalHandle};
+use crate::{Builder, Error, Log, Result, Retention, Seq};
+
+const USUAL: u64 = 4096;
+const LARGE: u64 = 4 * USUAL;
+
+fn builder() -> Builder {
+    Log::builder("sim").always_busy(USUAL).batch_bytes(4096).queue_bytes(16_384)
+}
+
+/// Four of these fill a large segment.
+fn record(seq: Seq) -> [u8; 3900] {
+    [seq.get() as u8; 3900]
+}
+
+fn append(log: &Log, records: usize) -> Result<()> {
+    for _ in 0..records {
+        log.append(record(log.appended_seq().next()))?;
+    }
+    settle(log);
+    Ok(())
+}
+
+fn settle(log: &Log) {
+    assert!((0..10_000).any(|_| !log.step()));
+}
+
+fn sizes(disk: &SimDisk, prefix: &str) -> Vec<u64> {
+    let names = disk.names().into_iter().filter(|name| name.starts_with(prefix));
+    names.map(|name| disk.open(&name, Access::Read).unwrap().bytes().unwrap()).collect()
+}
+
+fn used_bytes(disk: &SimDisk) -> u64 {
+    sizes(disk, "").iter().sum()
+}
+
+/// A log with a large spare and eight large recycled files.
+fn busy_log(disk: &SimDisk) -> Log {
+    let log = builder().open_sim(disk).unwrap();
+    for _ in 0..2 {
+        append(&log, 44).unwrap();
+        log.truncate_before(log.durable_seq()).unwrap();
+    }
+    let spares = sizes(disk, "spare");
+    assert!(spares.len() == 9 && spares.iter().all(|&it| it > 3 * USUAL), "{spares:?}");
+    log
+}
+
+fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
+    SpaceCheck::default().run_if_due(log.shared(), disk, now);
+    settle(log);
+}
+
+#[test]
+fn only_a_fast_log_with_default_options_becomes_busy() {
+    let sizing_at = |log: &Log, millis_per_segment| {
+        let supply = &mut log.shared().queue().supply;
+        let start = Instant::now();
+        supply.set_free_bytes(1 << 40);
+        supply.sealed(32 << 20, start);
+        supply.sealed(32 << 20, start + Duration::from_millis(millis_per_segment));
+        (supply.sizing().segment_bytes >> 20, supply.sizing().recycled)
+    };
+    let open = |builder: Builder| builder.open_sim(&SimDisk::new(1)).unwrap();
+    let default = || Log::builder("sim");
+    let limited = |bytes| open(default().retention(Retention::new().bytes(bytes)));
+    assert_eq!(sizing_at(&open(default()), 500), (128, 8));
+    assert_eq!(sizing_at(&open(default()), 501), (32, 2));
+    assert_eq!(sizing_at(&open(default().segment_bytes(32 << 20)), 1), (32, 2));
+    assert_eq!(sizing_at(&open(default().recycle_segments(2)), 1), (32, 2));
+    assert_eq!(sizing_at(&open(default().kind(Some(crate::Kind::Machine))), 1), (32, 2));
+    assert_eq!(sizing_at(&limited(1 << 30), 1), (64, 8));
+    assert_eq!(sizing_at(&limited(256 << 20), 1), (16, 8));
+
+    for (segment_size, expected) in [(32 << 20, (128, 8)), (16 << 20, (16, 2))] {
+        let config = WalConfig { dir: "sim".into(), segment_size, ..WalConfig::default() };
+        let opened = WalHandle::builder(config).open_by(|engine, _| {
+            let log = open(engine);
+            assert_eq!(sizing_at(&log, 1), expected);
+            Ok(log)
+        });
+        opened.unwrap();
+    }
+}
+
+#[test]
+fn an_idle_log_frees_its_extra_files_except_the_spare_of_a_permit() {
+    let disk = SimDisk::new(1);
+    let log = busy_log(&disk);
+    let permit = support::executor::block_on(log.reserve(100)).unwrap();
+    check_space(&log, &disk, Instant::now() + IDLE_AFTER);
+    assert_eq!(sizes(&disk, "spare"), [LARGE]);
+    drop(permit);
+    check_space(&log, &disk, Instant::now() + IDLE_AFTER);
+    assert_eq!(sizes(&disk, "spare"), [USUAL]);
+}
+
+#[test]
+fn the_extra_files_take_at_most_a_tenth_of_the_free_space() {
+    for (free_bytes, files) in [(2 << 20, 9), (1 << 20, 6), (200_000, 1)] {
+        let disk = SimDisk::new(1);
+        let start = Instant::now();
+        let log = busy_log(&disk);
+        let capacity = used_bytes(&disk) + free_bytes;
+        log.shared().queue().supply.set_free_bytes(free_bytes);
+        check_space(&log, &disk, start);
+        let spares = sizes(&disk, "spare");
+        let extra_bytes = LARGE + spares.iter().sum::<u64>() - 4 * USUAL;
+        assert!(extra_bytes <= (capacity - used_bytes(&disk)) / 10, "{spares:?}");
+        assert_eq!(spares.len(), files);
+    }
+}
+
+#[test]
+fn a_full_disk_refuses_no_append_while_a_usual_segment_fits() {
+    for free_bytes in (0..LARGE).step_by(3000) {
+        let disk = SimDisk::new(free_bytes);
+        let log = busy_log(&disk);
+        let capacity = used_bytes(&disk) + free_bytes;
+        disk.set_capacity(Some(capacity));
+        assert!(matches!(append(&log, 100), Err(Error::NoSpace { .. })));
+        settle(&log);
+        assert_eq!(sizes(&disk, "spare"), [0; 0]);
+        assert!(capacity - used_bytes(&disk) < USUAL);
+        log.truncate_before(log.durable_seq()).unwrap();
+        append(&log, 30).unwrap();
+    }
+}
+
+#[test]
+fn a_busy_spool_stays_within_its_limit_and_can_use_all_of_it() {
+    let limit = Retention::BYTES_MIN;
+    let disk = SimDisk::new(1);
+    disk.set_capacity(Some(limit));
+    let spool = Retention::new().bytes(limit).refuse_when_full(true);
+    let log = builder().retention(spool).open_sim(&disk).unwrap();
+    for record_bytes in [3900, 40_000, 3900] {
+        let fill = |_| log.apply_retention().and_then(|_| log.append(vec![7; record_bytes])).err();
+        assert!(matches!((0..300).find_map(fill), Some(Error::LogFull { .. })));
+        assert!(limit - used_bytes(&disk) < 2 * record_bytes as u64 + LARGE);
+        assert!(log.segments().iter().any(|it| it.bytes > 3 * USUAL));
+        log.truncate_before(log.durable_seq()).unwrap();
+    }
+    assert!(sizes(&disk, "spare").len() >= 8);
+    assert_eq!(log.metrics().spares_refused, 0, "the log never exceeded its limit");
+}
+
+#[test]
+#[cfg(any(target_os = "linux", target_os = "macos"))]
+fn a_busy_log_on_a_real_disk_keeps_its_byte_limit_and_can_be_backed_up() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("log");
+    let retention = Retention::new().bytes(2 << 20).beyond_checkpoint(true);
+    let builder = Log::builder(&dir).always_busy(32 << 10).backend(crate::BackendKind::Std);
+    let log = builder.retention(retention).open().unwrap();
+    if !log.shared().queue().supply.may_become_busy() {
+        return skipped!("a busy log on a real disk: the file system is copy-on-write");
+    }
+    for _ in 0..90 {
+        drop(log.submit([7; 30_000]).unwrap());
+        assert!(support::disk_bytes(&dir) <= 2 << 20);
+    }
+    log.flush().unwrap();
+    assert!(log.segments().iter().any(|it| it.bytes > 64 << 10));
+    let copy = root.path().join("copy");
+    Log::builder(&dir).backup_to(&copy).unwrap();
+    assert_eq!(Log::builder(copy).verify().unwrap().last_seq, Seq::new(90));
+}
+
+#[test]
+fn a_power_cut_at_any_call_on_a_disk_that_fills_loses_no_acknowledged_record() {
+    for cut_at in 0..5000 {
+        let disk = SimDisk::new(cut_at);
+        let log = builder().open_sim(&disk).unwrap();
+        disk.set_capacity(Some(used_bytes(&disk) + 4 * LARGE + 2 * USUAL));
+        disk.fail_at(cut_at, SimFault::PowerCut);
+        let mut kept_from = Seq::FIRST;
+        for _ in 0..2 {
+            let refused = append(&log, 100);
+            assert!(disk.is_off() || matches!(refused, Err(Error::NoSpace { .. })));
+            assert!(disk.is_off() || log.segments().iter().any(|it| it.bytes > 3 * USUAL));
+            if !disk.is_off() {
+                kept_from = log.durable_seq();
+                assert!(log.truncate_before(kept_from).is_ok() || disk.is_off());
+            }
+            assert!(append(&log, 6).is_ok() || disk.is_off());
+        }
+        check_space(&log, &disk, Instant::now() + IDLE_AFTER);
+        if !disk.is_off() {
+            return disk.heal();
+        }
+        let reopened = builder().open_sim(&disk.crash()).unwrap();
+        assert!(reopened.first_seq() <= kept_from, "cut at {cut_at}");
+        assert!(reopened.durable_seq() >= log.durable_seq(), "cut at {cut_at}");
+        for found in reopened.reader().unwrap().map(Result::unwrap) {
+            assert!(found.data() == record(found.seq()), "cut at {cut_at}");
+        }
+    }
+    panic!("the run has more calls than were tried");
+}
