@@ -26,7 +26,21 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $labels.log }} cannot create a segment."
-          description: Free disk space, or raise the limit on open files. Appends then resume.
+          description: >-
+            Free disk space, or raise the limit on open files. Appends then resume.
+            A spool also resumes when its consumers catch up; make its limit fit the disk.
+
+      - alert: RingwalLogFull
+        expr: >-
+          increase(ringwal_appends_refused_total[5m]) > 0
+          unless increase(ringwal_spares_refused_total[5m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.log }} refuses appends at its byte limit."
+          description: >-
+            Run `ringwal consumers`, and let the one that lags catch up, or raise the limit.
+            If none lags, the error of the append names the cause. No stored record is lost.
 
       - alert: RingwalConsumerLagging
         expr: ringwal_consumer_limit_used_ratio > 0.75 unless ringwal_consumer_lost == 1
@@ -36,7 +50,9 @@ groups:
           summary: >-
             Consumer {{ $labels.consumer }} of {{ $labels.log }} has used
             {{ $value | humanizePercentage }} of its limit.
-          description: It loses records if it exceeds its limit. Check that it is running.
+          description: >-
+            Check that it and its sink are running. Near 90%, a spool refuses appends.
+            Above 100%, any other log may free the records that it has not read.
 
       - alert: RingwalConsumerLost
         expr: ringwal_consumer_lost == 1

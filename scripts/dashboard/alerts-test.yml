@@ -57,8 +57,30 @@ tests:
           - exp_labels: { log: /a, severity: critical }
             exp_annotations:
               summary: /a cannot create a segment.
-              description: Free disk space, or raise the limit on open files. Appends then resume.
+              description: >-
+                Free disk space, or raise the limit on open files. Appends then resume.
+                A spool also resumes when its consumers catch up; make its limit fit the disk.
       - { eval_time: 20m, alertname: RingwalDiskFull }
+
+  - name: a full spool fires while it refuses appends, unless its disk is the cause
+    interval: 1m
+    input_series:
+      - { series: 'ringwal_appends_refused_total{log="/a"}', values: 0+0x4 1+3x5 16+0x10 }
+      - { series: 'ringwal_spares_refused_total{log="/a"}', values: 0+0x21 }
+      - { series: 'ringwal_appends_refused_total{log="/b"}', values: 0+9x21 }
+      - { series: 'ringwal_spares_refused_total{log="/b"}', values: 0+1x21 }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RingwalLogFull }
+      - eval_time: 5m
+        alertname: RingwalLogFull
+        exp_alerts:
+          - exp_labels: { log: /a, severity: critical }
+            exp_annotations:
+              summary: /a refuses appends at its byte limit.
+              description: >-
+                Run `ringwal consumers`, and let the one that lags catch up, or raise the limit.
+                If none lags, the error of the append names the cause. No stored record is lost.
+      - { eval_time: 20m, alertname: RingwalLogFull }
 
   - name: lag fires before the limit, and stops when the consumer is lost
     interval: 1m
@@ -74,7 +96,9 @@ tests:
           - exp_labels: { log: /a, consumer: slow, severity: warning }
             exp_annotations:
               summary: Consumer slow of /a has used 80% of its limit.
-              description: It loses records if it exceeds its limit. Check that it is running.
+              description: >-
+                Check that it and its sink are running. Near 90%, a spool refuses appends.
+                Above 100%, any other log may free the records that it has not read.
       - { eval_time: 15m, alertname: RingwalConsumerLost }
       - { eval_time: 20m, alertname: RingwalConsumerLagging }
       - eval_time: 20m

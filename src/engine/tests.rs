@@ -9,6 +9,8 @@ mod cuts;
 mod deleted_spares;
 #[cfg(unix)]
 mod file_check;
+#[cfg(not(ringwal_model))]
+mod full_spool;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 pub(crate) mod handover;
 #[cfg(not(ringwal_model))]

@@ -188,10 +188,10 @@ fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
     assert!(said.contains("or use --beyond-checkpoint"), "{said}");
     let said = stderr(&expect(1, &format!("{spool} 30 --beyond-checkpoint"), &dir));
     assert!(said.contains("consumer audit has not committed"), "{said}");
-    assert!(!said.contains("warning: consumer"), "{said}");
+    assert!(said.contains("of the log's byte limit") && !said.contains("--set"), "{said}");
 
     let listed = &json(0, "consumers", &dir)["consumers"][0];
-    assert!(listed["status"] == "ok" && listed["lag_bytes_max"].is_null(), "{listed}");
+    assert!(listed["status"] == "near_limit" && listed["lag_bytes_max"].is_null(), "{listed}");
     let said = stderr(&expect(0, "consumers --set audit --lag-bytes-max 1", &dir));
     assert!(said.contains("ignores it"), "{said}");
     expect(0, "recover", &dir);
@@ -204,4 +204,5 @@ fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
 
     expect(0, "tail --consumer audit", &dir);
     expect(0, &format!("{spool} 5 --beyond-checkpoint"), &dir);
+    assert_eq!(json(0, "consumers", &dir)["consumers"][0]["status"], "ok");
 }

@@ -214,6 +214,7 @@ impl<'a> Admission<'a> {
             Err(Blocked::Capacity) => Err(Error::QueueFull),
             Err(Blocked::Segment) => {
                 let refusal = queue.supply.take_refusal();
+                shared.metrics().appends_refused += u64::from(refusal.is_some());
                 drop(queue);
                 shared.wake_ring();
                 Err(refusal.unwrap_or(Error::QueueFull))

@@ -42,7 +42,7 @@ impl<'a> Waiter<'a> {
     }
 
     /// Tries `take` without blocking. If a segment is needed, requests one, and fails only on a
-    /// refusal that is newer than that request.
+    /// refusal that is newer than the first attempt.
     #[inline(always)]
     pub(super) fn attempt<T>(
         &mut self,
@@ -59,9 +59,13 @@ impl<'a> Waiter<'a> {
             }
             Err(Blocked::Ended(ended)) => return Attempt::Done(Err(ended.into())),
             Err(Blocked::SeqsExhausted) => return Attempt::Done(Err(seqs_exhausted(&queue))),
-            Err(Blocked::Capacity) => queue.flush_for_capacity(),
+            Err(Blocked::Capacity) => {
+                queue.supply.queue_up(&mut self.request);
+                queue.flush_for_capacity()
+            }
             Err(Blocked::Segment) => {
                 if let Err(refusal) = queue.supply.may_wait(&mut self.request, wanted_by_others) {
+                    self.shared.metrics().appends_refused += 1;
                     return Attempt::Done(Err(refusal));
                 }
                 // Every attempt requests a spare again, and the ring thread may be asleep.

@@ -69,6 +69,9 @@ pub struct ConsumerInfo {
     /// How much of the nearer of these two limits the consumer has used. Above 1, the log no longer
     /// keeps its records, and the next truncation may free them. For a consumer that has yet to
     /// pass a state machine's snapshot, the lag limit includes a low estimate of the allowance.
+    ///
+    /// In a log that refuses appends when it is full, this is the lag as a share of the log's byte
+    /// limit, and at most 1. Refusals begin at about 0.9.
     pub limit_used: f64,
     /// Why the consumer cannot resume: it is lost or has diverged, or its cursor cannot be read.
     pub error: Option<Error>,
@@ -198,6 +201,7 @@ impl Consumers {
         let view = self.0.view(TailFrom::First)?;
         let spans = view.tail.spans()?;
         let is_unlimited = self.0.is_unlimited()?;
+        let spool_bytes = if is_unlimited { self.0.spool_bytes() } else { None };
         let earliest = cursors.iter().filter_map(|(_, read)| Some(read.as_ref().ok()?.seq)).min();
         let snapshot = earliest.and_then(|seq| hold::known_allowance(&view, Seq::new(seq), &spans));
         let info = |(name, read): (String, Result<Cursor>)| {
@@ -220,15 +224,21 @@ impl Consumers {
             let lag_bytes_max = limits.lag_bytes_max.saturating_add(allowance.map_or(0, |it| it.1));
             let applied = Cursor { idle_nanos_max, lag_bytes_max, ..limits };
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
+            let lag_bytes = bytes_after(kept, &spans);
+            let limit_used = match spool_bytes {
+                // More than 1 would mean that its records may be freed.
+                Some(limit) => (lag_bytes as f64 / limit as f64).min(1.0),
+                None => view.limit_used(&applied, kept, &spans),
+            };
             ConsumerInfo {
                 name,
                 committed: stored.as_ref().map(position_of),
                 committed_nanos: stored.map(|cursor| cursor.committed_nanos),
                 lag_records: view.tail.written_seq().get().saturating_sub(kept.get()),
-                lag_bytes: bytes_after(kept, &spans),
+                lag_bytes,
                 lag_bytes_max: finite(limits.lag_bytes_max),
                 idle_max: finite(limits.idle_nanos_max).map(Duration::from_nanos),
-                limit_used: view.limit_used(&applied, kept, &spans),
+                limit_used,
                 error,
             }
         };
@@ -250,6 +260,11 @@ impl Consumers {
     /// Whether the log has a consumer.
     pub(crate) fn exist(&self) -> Result<bool> {
         Ok(self.0.last_holder().is_some() || !self.0.dir.names()?.is_empty())
+    }
+
+    /// See [`ConsumedLog::last_holder`].
+    pub(crate) fn last_holder(&self) -> Option<(String, Cursor)> {
+        self.0.last_holder()
     }
 
     /// Why a cursor file cannot be read, if there is such a file.

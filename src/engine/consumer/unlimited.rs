@@ -1,10 +1,14 @@
-//! The empty file `consumers.unlimited`, which suspends the limits of all consumers (C7).
+//! The file `consumers.unlimited`, which suspends the limits of all consumers (C7).
 //!
 //! A log does not store its retention, but other processes list and truncate the log too. The file
 //! tells them that its writer refuses appends instead of freeing uncommitted records.
+//!
+//! Only the file's existence decides what is kept. It contains the byte limit as a line of decimal
+//! digits, which serves only for warnings. With any other content, the limit is unknown.
 
 use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::options::LogOptions;
+use crate::engine::options::retention::Retention;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::Result;
 use crate::io::{Access, Storage};
@@ -15,20 +19,44 @@ use crate::shard::ShardId;
 pub(crate) fn store(storage: &dyn Storage, options: &LogOptions) -> Result<()> {
     let retention = options.retention;
     // Tools open a log without any retention, and must not change what it keeps.
-    if !retention.has_limit() || exists(storage, options.shard)? == retention.refuse_when_full {
+    if !retention.has_limit() {
         return Ok(());
     }
     let name = unlimited_name(options.shard);
-    if retention.refuse_when_full {
-        match storage.open(&name, Access::Create) {
-            // A log must open on a full disk. Its writer does not depend on the file.
-            Err(error) if error.is_shortage() => return Ok(()),
-            created => created?.sync()?,
+    if exists(storage, options.shard)? != retention.refuse_when_full {
+        if retention.refuse_when_full {
+            match storage.open(&name, Access::Create) {
+                // A log must open on a full disk. Its writer does not depend on the file.
+                Err(error) if error.is_shortage() => return Ok(()),
+                created => created?.sync()?,
+            }
+        } else {
+            storage.remove(&name)?;
         }
-    } else {
-        storage.remove(&name)?;
+        storage.sync_dir()?;
     }
-    storage.sync_dir()
+    if retention.refuse_when_full
+        && let Some(limit) = retention.bytes
+        && read_limit(storage, options.shard) != Some(limit)
+    {
+        // A warning is worth neither a failed open nor a sync. The next open tries again.
+        let _unknown = write_limit(storage, &name, limit);
+    }
+    Ok(())
+}
+
+fn write_limit(storage: &dyn Storage, name: &str, limit: u64) -> Result<()> {
+    let file = storage.open(name, Access::Write)?;
+    file.set_bytes(0)?;
+    file.write_at(format!("{limit}\n").as_bytes(), 0)
+}
+
+fn read_limit(storage: &dyn Storage, shard: ShardId) -> Option<u64> {
+    let file = storage.open(&unlimited_name(shard), Access::Read).ok()?;
+    let mut text = [0; 32];
+    let len = file.read_at(&mut text, 0).ok()?;
+    let limit = str::from_utf8(&text[..len]).ok()?.strip_suffix('\n')?.parse().ok()?;
+    (limit >= Retention::BYTES_MIN).then_some(limit)
 }
 
 fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
@@ -39,6 +67,14 @@ fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
 }
 
 impl ConsumedLog {
+    /// The byte limit at which the log refuses appends, if it is known.
+    pub(super) fn spool_bytes(&self) -> Option<u64> {
+        match self.log.as_ref().map(|log| log.options().retention) {
+            Some(retention) if retention.refuse_when_full => retention.bytes,
+            _ => read_limit(&*self.dir.storage, self.dir.shard),
+        }
+    }
+
     /// Whether every consumer holds its records, whatever its limits are.
     pub(super) fn is_unlimited(&self) -> Result<bool> {
         let refuses = self.log.as_ref().is_some_and(|it| it.options().retention.refuse_when_full);

@@ -10,6 +10,7 @@ use crate::engine::maintenance::budget::{Budget, NOT_APPLIED};
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::Result;
+use crate::format::Cursor;
 use crate::io::Access;
 use crate::segment::headers::Headers;
 use crate::segment::name::segment_filename;
@@ -28,6 +29,16 @@ pub(super) struct Findings {
     pub(super) budget: Option<Budget>,
     /// Nothing waits for this round, so a recent listing of the directory will do.
     pub(super) is_routine: bool,
+    /// What kept the last round from freeing anything in a full log, and its outcome.
+    held: Option<(Holder, Truncated)>,
+}
+
+/// A consumer that holds the oldest segment, and the log's cut count.
+#[derive(PartialEq)]
+struct Holder {
+    name: String,
+    cursor: Cursor,
+    cuts: u64,
 }
 
 /// What earlier rounds found out about the age of segments.
@@ -65,7 +76,20 @@ impl Log {
     pub(super) fn retain(&self, found: &mut Findings) -> Result<Retained> {
         let mut file = self.inner.state();
         let unmet_bytes = self.shared().queue().supply.gate.unmet_bytes;
+        // Read before the round, so that a commit during it counts as a change.
+        let holder = self.holder_if_full(&file);
+        // Refused appends ask for round after round, and one cursor is enough to answer them.
+        if let (Some((before, freed)), Some(budget)) = (&found.held, found.budget)
+            && holder.as_ref() == Some(before)
+        {
+            self.renew_quota(budget, Some(self.why_held()));
+            return Ok(Retained { freed: *freed, needs_seal: false });
+        }
+        found.held = None;
         let retained = self.retain_in(&mut file, found, unmet_bytes)?;
+        if retained.freed.segments == 0 && retained.freed.held_segments > 0 {
+            found.held = holder.map(|holder| (holder, retained.freed));
+        }
         // Sealing would take away the space that permits have reserved.
         if !retained.needs_seal || unmet_bytes.is_none() || self.shared().queue().has_permits() {
             return Ok(retained);
@@ -79,11 +103,23 @@ impl Log {
         Ok(again)
     }
 
+    /// The last known holder, if the log is refusing appends. No limit of its own can release its
+    /// records then.
+    fn holder_if_full(&self, file: &StateFile) -> Option<Holder> {
+        let queue = self.shared().queue();
+        if queue.supply.gate.unmet_bytes.is_none() && !queue.supply.gate.is_disk_full {
+            return None;
+        }
+        drop(queue);
+        let (name, cursor) = self.consumers().last_holder()?;
+        Some(Holder { name, cursor, cuts: file.current().cuts.count() })
+    }
+
     /// Frees the segments that exceed the limits, and frees space for a spare of `unmet_bytes`.
     fn retain_in(
         &self,
         file: &mut StateFile,
-        Findings { ages, budget, is_routine }: &mut Findings,
+        Findings { ages, budget, is_routine, .. }: &mut Findings,
         unmet_bytes: Option<u64>,
     ) -> Result<Retained> {
         let retention = self.options().retention;
@@ -112,7 +148,9 @@ impl Log {
         }
         let (by_bytes, is_over) =
             budget.map_or((Seq::NONE, false), |it| self.excess_before(it, unmet_bytes));
-        let seq = by_age.max(by_bytes).min(max).min(self.durable_seq().next());
+        let is_disk_full = self.shared().queue().supply.gate.is_disk_full;
+        let by_disk = if is_disk_full { self.one_segment_later() } else { Seq::NONE };
+        let seq = by_age.max(by_bytes).max(by_disk).min(max).min(self.durable_seq().next());
         let freed = self.truncate_before_in(file, seq)?;
         if retention.age.is_some() && freed.first_seq <= self.appended_seq() {
             // Without the note, records only stay longer.
@@ -122,7 +160,24 @@ impl Log {
             let why_full = || self.why_full(&freed, by_bytes, unmet_bytes);
             self.renew_quota(budget, retention.refuse_when_full.then(why_full));
         }
-        Ok(Retained { freed, needs_seal: is_over && freed.first_seq >= by_bytes })
+        let active_fills_disk = is_disk_full && by_disk == Seq::NONE && unmet_bytes.is_some();
+        let needs_seal = is_over && freed.first_seq >= by_bytes || active_fills_disk;
+        Ok(Retained { freed, needs_seal })
+    }
+
+    /// The first record to keep so that about a full segment is freed; [`Seq::NONE`] if none is
+    /// sealed. If that is too little, the disk refuses the spare again, and another round follows.
+    fn one_segment_later(&self) -> Seq {
+        let mut first_kept = Seq::NONE;
+        let mut bytes = 0;
+        for segment in self.shared().segments().iter() {
+            if bytes > self.options().segment_bytes / 2 || segment.last_seq == Seq::NONE {
+                break;
+            }
+            bytes += segment.bytes;
+            first_kept = segment.last_seq.next();
+        }
+        first_kept
     }
 
     /// Why the next spare may not fit, after a round that should have freed the records before
@@ -138,12 +193,7 @@ impl Log {
             };
         }
         if freed.held_segments > 0 {
-            let name = self.inner.holder.lock().clone();
-            let who = name.map_or("a consumer".to_owned(), |name| format!("consumer {name}"));
-            return format!(
-                "{who} has not committed the oldest records; retry when it has, or reset or \
-                 remove it"
-            );
+            return self.why_held();
         }
         match self.options().retention.beyond_checkpoint {
             true => "it has no consumer; create one, and retry when it has committed records",
@@ -153,6 +203,14 @@ impl Log {
             }
         }
         .to_owned()
+    }
+
+    fn why_held(&self) -> String {
+        let name = self.inner.holder.lock().clone();
+        let who = name.map_or("a consumer".to_owned(), |name| format!("consumer {name}"));
+        format!(
+            "{who} has not committed the oldest records; retry when it has, or reset or remove it"
+        )
     }
 
     /// The record after the expired segments that end before `max`. Seals the active segment if it

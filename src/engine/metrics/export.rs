@@ -36,7 +36,7 @@ const fn named<T>(
     Named { name, meaning, read }
 }
 
-pub(crate) const COUNTERS: [Named<u64>; 20] = [
+pub(crate) const COUNTERS: [Named<u64>; 21] = [
     named("ringwal_records_total", "Records in completed batches.", |r| r.metrics.records),
     named("ringwal_record_bytes_total", "Bytes of records in completed batches.", |r| {
         r.metrics.record_bytes
@@ -77,6 +77,11 @@ pub(crate) const COUNTERS: [Named<u64>; 20] = [
         "ringwal_spares_refused_total",
         "Spares that failed for lack of disk space or descriptors.",
         |r| r.metrics.spares_refused,
+    ),
+    named(
+        "ringwal_appends_refused_total",
+        "Appends refused at the byte limit or on a full disk.",
+        |r| r.metrics.appends_refused,
     ),
     named("ringwal_notes_total", "Watermark writes on a timer or for a waiter.", |r| {
         r.metrics.notes

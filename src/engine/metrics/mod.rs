@@ -68,6 +68,10 @@ pub struct Metrics {
     pub spares_reserved: u64,
     /// Spares that could not be prepared for lack of disk space or file descriptors.
     pub spares_refused: u64,
+    /// Attempts to append or reserve that failed with [`LogFull`](crate::Error::LogFull) or
+    /// [`NoSpace`](crate::Error::NoSpace). That includes those which a store, streams or a state
+    /// machine repeat after they have freed space.
+    pub appends_refused: u64,
     /// Stalled waiters that were skipped. Such a waiter was woken for free queue capacity, but did
     /// not retry while the log was idle. The usual cause is a future that is not being polled.
     #[doc(alias = "stalled_waiters")]

@@ -75,7 +75,7 @@ impl Retention {
 
     /// Refuses appends with [`Error::LogFull`] instead of exceeding the [`bytes`](Self::bytes)
     /// limit, which must be set; false by default. They succeed again once the consumers have
-    /// committed the oldest records.
+    /// committed the oldest records. If the disk fills first, the log frees the same records.
     ///
     /// The consumers' own limits then do not apply: no record is freed before all of them have
     /// committed it. While there is no consumer, [`beyond_checkpoint`](Self::beyond_checkpoint) has
@@ -87,7 +87,7 @@ impl Retention {
     ///   briefly by 128 KiB.
     /// - While the log checks whether it can free a segment, [`try_submit`](crate::Log::try_submit)
     ///   returns [`Error::QueueFull`]. The next call gets the result.
-    /// - The empty file `consumers.unlimited` makes other processes respect this option.
+    /// - The file `consumers.unlimited` makes other processes respect this option.
     ///
     /// ```
     /// use ringwal::{Error, Log, Retention};

@@ -8,6 +8,8 @@ use crate::error::{Error, Result};
 pub(crate) struct Request {
     /// The number of refusals that do not concern it (S2).
     refusals_before: Option<u64>,
+    /// The same number when it began to wait for capacity, or behind other appends.
+    refusals_before_queued: Option<u64>,
     /// The size to which it has raised the merged request.
     raised_to: Option<u64>,
 }
@@ -60,6 +62,7 @@ impl Supply {
 
     /// Requests a spare of at least `bytes`. The caller must wake the ring thread.
     pub(crate) fn want(&mut self, bytes: u64) {
+        self.last_need = bytes;
         self.wanted = self.wanted.max(Some(bytes));
     }
 
@@ -84,6 +87,27 @@ impl Supply {
         self.state != State::Idle || self.wanted.is_some()
     }
 
+    /// The number of refusals that do not concern an append that arrives now. That includes the
+    /// spare in preparation, because its allocation may predate freed disk space.
+    fn refusals_so_far(&self) -> u64 {
+        self.refusals.count + u64::from(self.state != State::Idle)
+    }
+
+    /// Records that an append waits, although it has not asked for a segment yet.
+    pub(crate) fn queue_up(&self, request: &mut Request) {
+        request.refusals_before_queued.get_or_insert(self.refusals_so_far());
+    }
+
+    /// Whether the refusal of another append's spare also answers the latest request (S2).
+    fn shares_refusal(&self, request: &Request) -> bool {
+        let refusals = &self.refusals;
+        request.refusals_before_queued.is_some_and(|before| before < refusals.count)
+            && refusals.was_on_demand
+            && refusals.need_min <= self.last_need
+            // An emergency segment that was too small for one write may fit another.
+            && refusals.offered_class == Purpose::Keep
+    }
+
     /// Decides whether an append that has just found no segment may wait for one (S2).
     /// `wanted_by_others` is what [`wanted`](Self::wanted) returned before that attempt.
     pub(crate) fn may_wait(
@@ -91,6 +115,12 @@ impl Supply {
         request: &mut Request,
         wanted_by_others: Option<u64>,
     ) -> Result<()> {
+        if let Some(cause) = &self.refusals.cause
+            && self.shares_refusal(request)
+        {
+            self.wanted = wanted_by_others;
+            return Err(cause.clone());
+        }
         if self.wanted != wanted_by_others {
             request.raised_to = self.wanted;
         }
@@ -105,12 +135,8 @@ impl Supply {
                 }
                 return Err(cause.clone());
             }
-            // The request is new, or its refusal is gone. The spare in preparation does not count,
-            // because its allocation may predate freed disk space.
-            _ => {
-                let in_preparation = u64::from(self.state != State::Idle);
-                request.refusals_before = Some(self.refusals.count + in_preparation);
-            }
+            // The request is new, or its refusal is gone.
+            _ => request.refusals_before = Some(self.refusals_so_far()),
         }
         Ok(())
     }
@@ -135,13 +161,15 @@ impl Supply {
     /// succeed. Little disk space may be free, so segment sizes start small again.
     pub(crate) fn space_freed(&mut self, recycled: Vec<Recycled>) {
         self.recycled.extend(recycled);
+        let was_disk_full = std::mem::take(&mut self.gate.is_disk_full)
+            || self.refusals.is_full && self.refusals.was_by_disk;
         if self.has_emergency_segments() && self.refusals.cause.is_some() {
             self.refusals.cause = None;
             self.grown_bytes = 0;
         }
         // Without emergency segments, a blocked append does not try a smaller spare by itself. The
         // active segment cannot be freed, so a spare of the refused size may never fit.
-        if !self.has_emergency_segments() && self.refusals.is_full && self.refusals.was_by_disk {
+        if !self.has_emergency_segments() && was_disk_full {
             self.grown_bytes = 0;
         }
     }

@@ -16,8 +16,10 @@ pub(crate) struct Gate {
     pub(crate) unused_bytes: Option<u64>,
     /// Set if the log refuses appends at its byte limit.
     pub(crate) quota: Option<Quota>,
-    /// The size of a requested spare that exceeds the quota. Retention tries to free that much.
+    /// The size of a requested spare that does not fit. Retention tries to free that much.
     pub(crate) unmet_bytes: Option<u64>,
+    /// The disk has refused a spare within the quota, and no segment has been freed since (S5).
+    pub(crate) is_disk_full: bool,
 }
 
 /// Disk space that needs no further round of retention.

@@ -23,9 +23,17 @@ pub(crate) fn status(info: &ConsumerInfo) -> &'static str {
 
 /// The cause and the next step, unless the status is `ok`.
 pub(crate) fn problem(info: &ConsumerInfo) -> Option<String> {
+    let has_own_limit = info.lag_bytes_max.is_some() || info.idle_max.is_some();
     let risk = match &info.error {
         Some(error) => return Some(error.to_string()),
         None if info.limit_used > 1.0 => "the next truncation may free its records".to_owned(),
+        None if info.limit_used > NEAR_LIMIT && !has_own_limit => {
+            return Some(format!(
+                "it holds {:.0} % of the log's byte limit, and appends are refused from about \
+                 90 %; run it, or open the log with a higher limit",
+                100.0 * info.limit_used
+            ));
+        }
         None if info.limit_used > NEAR_LIMIT => {
             format!("it has used {:.0} % of a limit", 100.0 * info.limit_used)
         }
