@@ -1,27 +1,46 @@
-//! A disk spool in front of an unreliable downstream.
+//! A disk spool in front of an unreliable sink.
 //!
 //! ```sh
 //! seq 1000 | cargo run --example spool -- produce /tmp/spool
 //! cargo run --example spool -- forward /tmp/spool /tmp/delivered.txt
 //! ```
 //!
-//! The producer stores each line of its input, and prints it once it is durable. The forwarder
-//! sends the lines downstream, and commits them once they have arrived. Either process may be
-//! killed at any time: every line that the producer printed arrives at least once. While the
-//! spool is full, the producer waits and reads no more input.
+//! Each line of the producer's input stands for a request. A task answers it with `stored` once the
+//! line is durable, or with `refused` while the spool is full. The forwarder gathers lines and
+//! sends them to the sink. Either process may be killed at any time: every stored line arrives
+//! exactly once.
+//!
+//! The forwarder can also be a thread of the producer, with `log.consumer` and `log.tail_after`. It
+//! then sees each line as soon as it is durable.
 
-use std::fs::OpenOptions;
 use std::io::{self, Write};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use ringwal::{Error, Log, Record, Retention};
+use ringwal::{Consumer, Error, Log, Record, Retention};
+use tokio::task::JoinSet;
 
-type Outcome = Result<(), Box<dyn std::error::Error>>;
+use crate::sink::Sink;
 
-const CONSUMER: &str = "downstream";
-/// The most disk space that the spool uses. A line that is appended by itself takes a whole block.
-const SPOOL_BYTES: u64 = if cfg!(test) { Retention::BYTES_MIN } else { 1 << 30 };
+#[path = "spool/sink.rs"]
+mod sink;
+
+type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+const CONSUMER: &str = "sink";
+const REQUESTS_MAX: usize = 1000;
+/// One transaction of the sink has about this many lines, or those that arrive in this time.
+const GATHER_RECORDS: usize = 1000;
+const GATHER_TIME: Duration = Duration::from_millis(10);
+
+/// The peak rate of `ringwal_written_bytes_total`. It includes padding: a line that is committed by
+/// itself takes a whole block.
+const BYTES_PER_SECOND: u64 = 200 << 10;
+/// How long the sink may be down.
+const OUTAGE_SECONDS: u64 = 3600;
+/// Such an outage fills three quarters of the spool, which is where the alert fires.
+const SPOOL_BYTES: u64 =
+    if cfg!(test) { Retention::BYTES_MIN } else { BYTES_PER_SECOND * OUTAGE_SECONDS * 4 / 3 };
 
 fn produce(dir: &Path) -> Outcome {
     let retention = Retention::new()
@@ -30,60 +49,75 @@ fn produce(dir: &Path) -> Outcome {
         .beyond_checkpoint(true)
         .refuse_when_full(true);
     let log = Log::builder(dir).retention(retention).open()?;
+    let runtime = tokio::runtime::Runtime::new()?;
+    let mut requests = JoinSet::new();
     for line in io::stdin().lines() {
-        let line = line?;
-        append(&log, &line)?;
-        writeln!(io::stdout(), "{line}")?;
+        requests.spawn_on(answer(log.clone(), line?), runtime.handle());
+        while let Some(answered) = requests.try_join_next() {
+            answered??;
+        }
+        if requests.len() == REQUESTS_MAX {
+            runtime.block_on(requests.join_next()).expect("the set is not empty")??;
+        }
+    }
+    for answered in runtime.block_on(requests.join_all()) {
+        answered?;
     }
     Ok(log.close()?)
 }
 
-/// Appends a line, and waits for the forwarder if the spool is full.
-#[allow(clippy::disallowed_methods, reason = "it pauses before it retries")]
-fn append(log: &Log, line: &str) -> Outcome {
-    let mut pause = Duration::from_millis(1);
-    loop {
-        match log.append(line) {
-            Ok(_) => return Ok(()),
-            Err(full @ Error::LogFull { .. }) => eprintln!("{full}; trying again in {pause:?}"),
-            Err(error) => return Err(error.into()),
-        }
-        std::thread::sleep(pause);
-        pause = (2 * pause).min(Duration::from_secs(5));
-    }
+async fn answer(log: Log, line: String) -> Outcome {
+    let status = match log.append_async(line.as_str()).await {
+        Ok(_) => "stored",
+        // Nothing was written, so the client may try again. An HTTP server would answer 503.
+        Err(Error::LogFull { .. } | Error::NoSpace { .. }) => "refused",
+        Err(error) => return Err(error.into()),
+    };
+    Ok(writeln!(io::stdout(), "{status} {line}")?)
 }
 
-#[allow(clippy::disallowed_methods, reason = "it pauses before it retries")]
 fn forward(dir: &Path, target: &Path) -> Outcome {
     let mut consumer = Log::builder(dir).consumer(CONSUMER)?;
-    while let Some(mut records) = consumer.next_batch()? {
-        // Add what is already waiting, so that one request and one commit cover many lines.
-        while records.len() < 100
-            && let Some(batch) = consumer.next_batch_timeout(Duration::ZERO)?
-        {
-            records.extend(batch);
-        }
-        let mut pause = Duration::from_millis(1);
-        while let Err(error) = send(target, &records) {
-            eprintln!("downstream: {error}; trying again in {pause:?}");
-            std::thread::sleep(pause);
-            pause = (2 * pause).min(Duration::from_secs(5));
-        }
+    let sink = Sink::new(target);
+    if let Some(position) = retry(|| sink.position()) {
+        // This fails if the spool was restored, so that its numbers belong to other records.
+        Log::builder(dir).tail_after(position)?;
+    }
+    while let Some(records) = gather(&mut consumer)? {
+        retry(|| {
+            // After a crash or a lost reply, the sink is ahead of the consumer.
+            let stored_seq = sink.position()?.map(|position| position.seq());
+            let stored = records.partition_point(|record| Some(record.seq()) <= stored_seq);
+            sink.store(&records[stored..])
+        });
         consumer.commit(records[records.len() - 1].position())?;
     }
     Ok(())
 }
 
-/// Stands for a network service: appends the lines to a file, and fails one request in four.
-fn send(target: &Path, records: &[Record]) -> io::Result<()> {
-    if getrandom::u32().unwrap_or(1).is_multiple_of(4) {
-        return Err(io::ErrorKind::ConnectionReset.into());
+/// Waits for records, and then briefly for more, so that one transaction and one commit cover many.
+fn gather(consumer: &mut Consumer) -> Outcome<Option<Vec<Record>>> {
+    let Some(mut records) = consumer.next_batch()? else { return Ok(None) };
+    let deadline = Instant::now() + GATHER_TIME;
+    while records.len() < GATHER_RECORDS {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let Some(batch) = consumer.next_batch_timeout(left)? else { break };
+        records.extend(batch);
     }
-    // The newline comes first, so that a request that was cut short cannot spoil the next one.
-    let request: Vec<u8> = records.iter().flat_map(|it| [b"\n", it.data()].concat()).collect();
-    let mut file = OpenOptions::new().create(true).append(true).open(target)?;
-    file.write_all(&request)?;
-    file.sync_data()
+    Ok(Some(records))
+}
+
+#[allow(clippy::disallowed_methods, reason = "it pauses before it retries")]
+fn retry<T>(request: impl Fn() -> io::Result<T>) -> T {
+    let mut pause = Duration::from_millis(1);
+    loop {
+        match request() {
+            Ok(reply) => return reply,
+            Err(error) => eprintln!("sink: {error}; trying again in {pause:?}"),
+        }
+        std::thread::sleep(pause);
+        pause = (2 * pause).min(Duration::from_secs(5));
+    }
 }
 
 fn main() -> Outcome {

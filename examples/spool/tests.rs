@@ -4,13 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Lines, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use ringwal::Log;
+use ringwal::{Error, Log, Seq, TailFrom};
 use support::rng::Rng;
 
-const TEST: &str = "tests::every_acknowledged_line_arrives_although_both_sides_are_killed";
+const TEST: &str = "tests::every_stored_line_arrives_exactly_once_although_both_sides_are_killed";
 const ROLE: &str = "RINGWAL_SPOOL_ROLE";
 const DIR: &str = "RINGWAL_SPOOL_DIR";
 
@@ -19,22 +19,45 @@ struct Side(Child, Lines<BufReader<ChildStdout>>);
 
 impl Side {
     fn start(role: &str, dir: &Path) -> Side {
-        Side::start_with(role, dir, Stdio::null())
-    }
-
-    fn start_with(role: &str, dir: &Path, stderr: Stdio) -> Side {
         let [program, args @ ..] = support::subprocess::program(TEST);
         let mut command = Command::new(program);
         command.args(args).arg("--quiet").env(ROLE, role).env(DIR, dir);
-        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr);
+        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = command.spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         Side(child, lines)
     }
 
-    /// The next line that the producer has acknowledged.
-    fn acknowledged(&mut self) -> Option<String> {
-        self.1.by_ref().map(Result::unwrap).find(|line| line.starts_with("line "))
+    fn send(&mut self, line: &str) {
+        writeln!(self.0.stdin.as_mut().unwrap(), "{line}").unwrap();
+    }
+
+    /// Reads up to `count` of the producer's answers, and returns the lines that it has stored.
+    fn stored_of(&mut self, count: u64) -> Vec<String> {
+        let answers = self.1.by_ref().map(Result::unwrap).filter(|it| it.contains(" line "));
+        let stored = |answer: String| answer.strip_prefix("stored ").map(str::to_owned);
+        answers.take(count as usize).filter_map(stored).collect()
+    }
+
+    fn stores(&mut self, line: &str) -> bool {
+        self.assert_running();
+        self.send(line);
+        self.stored_of(1) == [line]
+    }
+
+    /// Waits until the forwarder has committed every record, and returns the sink's lines.
+    fn delivered(mut self, dir: &Path) -> Vec<String> {
+        let (spool, target) = paths(dir);
+        support::poll_until(|| {
+            self.assert_running();
+            Log::builder(&spool).consumers().list().unwrap().iter().any(|it| it.lag_records == 0)
+        });
+        std::fs::read_to_string(target).unwrap().lines().map(str::to_owned).collect()
+    }
+
+    fn finish(mut self) {
+        drop(self.0.stdin.take());
+        assert!(self.0.wait().unwrap().success());
     }
 
     fn assert_running(&mut self) {
@@ -48,9 +71,12 @@ impl Drop for Side {
     }
 }
 
+fn paths(dir: &Path) -> (PathBuf, PathBuf) {
+    (dir.join("spool"), dir.join("delivered"))
+}
+
 #[test]
-fn every_acknowledged_line_arrives_although_both_sides_are_killed() {
-    let paths = |dir: &Path| (dir.join("spool"), dir.join("delivered"));
+fn every_stored_line_arrives_exactly_once_although_both_sides_are_killed() {
     if let (Ok(role), Some(dir)) = (std::env::var(ROLE), std::env::var_os(DIR)) {
         let (spool, target) = paths(dir.as_ref());
         let run = if role == "produce" {
@@ -62,59 +88,67 @@ fn every_acknowledged_line_arrives_although_both_sides_are_killed() {
     }
     let kills = std::env::var("RINGWAL_SPOOL_KILLS").map_or(12, |kills| kills.parse().unwrap());
     let (dir, mut rng) = (tempfile::tempdir().unwrap(), Rng::new(kills));
-    let (spool, target) = paths(dir.path());
     let (mut producer, mut forwarder) = (Side::start("produce", dir.path()), None::<Side>);
-    let mut acknowledged = BTreeSet::new();
+    let mut stored = BTreeSet::new();
     for round in 0..kills {
-        let input = producer.0.stdin.as_mut().unwrap();
-        (0..40).for_each(|n| writeln!(input, "line {round} {n}").unwrap());
-        for _ in 0..rng.between(1, if round == 0 { 2 } else { 40 }) {
-            acknowledged.insert(producer.acknowledged().unwrap());
+        for line in (0..25).map(|n| format!("line {round} {n}")) {
+            support::poll_until(|| producer.stores(&line));
+            stored.insert(line);
         }
-        // Without a forwarder, the spool would fill up and the producer would wait for ever.
+        (25..45).for_each(|n| producer.send(&format!("line {round} {n}")));
+        let answered = rng.below(20);
+        stored.extend(producer.stored_of(answered));
+        // The first round starts the forwarder.
         if round > 0 && rng.percent(50) {
             producer.0.kill().unwrap();
-            acknowledged.extend(std::iter::from_fn(|| producer.acknowledged()));
+            stored.extend(producer.stored_of(20 - answered));
             drop(producer);
             producer = Side::start("produce", dir.path());
         } else {
             forwarder.take().iter_mut().for_each(Side::assert_running);
             forwarder = Some(Side::start("forward", dir.path()));
+            stored.extend(producer.stored_of(20 - answered));
         }
     }
-    drop(producer.0.stdin.take());
-    acknowledged.extend(std::iter::from_fn(|| producer.acknowledged()));
-    assert!(producer.0.wait().unwrap().success());
-    let mut forwarder = forwarder.unwrap();
-    support::poll_until(|| {
-        forwarder.assert_running();
-        Log::builder(&spool).consumers().list().unwrap().iter().any(|it| it.lag_records == 0)
-    });
-    let delivered = std::fs::read_to_string(target).unwrap();
-    let delivered: BTreeSet<_> = delivered.lines().map(str::to_owned).collect();
-    assert_eq!(acknowledged.difference(&delivered).next(), None);
-    assert!(Log::builder(&spool).stats().unwrap().first_seq.get() > 1, "retention freed nothing");
+    producer.finish();
+    let mut delivered = BTreeSet::new();
+    for line in forwarder.unwrap().delivered(dir.path()) {
+        assert_eq!(delivered.replace(line), None, "it arrived twice");
+    }
+    assert_eq!(stored.difference(&delivered).next(), None);
+    let stats = Log::builder(paths(dir.path()).0).stats().unwrap();
+    assert!(stats.first_seq.get() > 1, "retention freed nothing");
 }
 
 #[test]
-fn the_producer_waits_for_the_forwarder_instead_of_dropping_lines() {
+fn a_full_spool_refuses_lines_until_the_forwarder_runs() {
     let dir = tempfile::tempdir().unwrap();
-    let spool = dir.path().join("spool");
-    let mut producer = Side::start_with("produce", dir.path(), Stdio::piped());
-    let lines: BTreeSet<_> = (0..400).map(|n| format!("line {n}")).collect();
-    let mut input = producer.0.stdin.take().unwrap();
-    lines.iter().for_each(|line| writeln!(input, "{line}").unwrap());
-    drop(input);
-    let mut messages = BufReader::new(producer.0.stderr.take().unwrap()).lines();
-    assert!(messages.any(|message| message.unwrap().contains("trying again")));
-    assert!(support::disk_bytes(&spool) <= super::SPOOL_BYTES);
+    let mut producer = Side::start("produce", dir.path());
+    let mut lines: Vec<_> = (0..60).map(|n| format!("line {n:20000}")).collect();
+    let refused = lines.iter().position(|line| !producer.stores(line)).unwrap();
+    assert!(support::disk_bytes(&paths(dir.path()).0) <= super::SPOOL_BYTES);
 
-    let mut forwarder = Side::start("forward", dir.path());
-    messages.for_each(drop);
-    assert!(producer.0.wait().unwrap().success());
-    support::poll_until(|| {
-        forwarder.assert_running();
-        let delivered = std::fs::read_to_string(dir.path().join("delivered")).unwrap_or_default();
-        lines.is_subset(&delivered.lines().map(str::to_owned).collect())
-    });
+    let forwarder = Side::start("forward", dir.path());
+    support::poll_until(|| producer.stores(&lines[refused]));
+    producer.finish();
+    lines.truncate(refused + 1);
+    assert!(forwarder.delivered(dir.path()) == lines);
+}
+
+#[test]
+fn the_forwarder_skips_what_the_sink_has_unless_the_spool_has_other_records() {
+    let dir = tempfile::tempdir().unwrap();
+    let (spool, target) = paths(dir.path());
+    let lines = ["one", "two"];
+    for count in 1..=2 {
+        Log::open(&spool).unwrap().append(lines[count - 1]).unwrap();
+        assert_eq!(Side::start("forward", dir.path()).delivered(dir.path()), lines[..count]);
+        // As if the forwarder had been killed before its commit.
+        Log::builder(&spool).consumers().reset(super::CONSUMER, TailFrom::First).unwrap();
+    }
+    let log = Log::open(&spool).unwrap();
+    log.truncate_after(Seq::FIRST).and_then(|()| log.append("other")).unwrap();
+    log.close().unwrap();
+    let error = super::forward(&spool, &target).unwrap_err();
+    assert!(matches!(error.downcast_ref(), Some(Error::Diverged { .. })), "{error}");
 }
