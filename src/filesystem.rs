@@ -1,10 +1,11 @@
 //! File system properties that affect a log: copy-on-write, direct I/O, block size, locking, and
-//! mount options that make syncs ineffective.
+//! mount options that make syncs or locks ineffective.
 //!
 //! Add a quirk to `KNOWN`, by its `statfs` magic number. `io/probe/strategies.rs` lists the file
 //! systems that honour `RWF_DSYNC`.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
+use std::io::ErrorKind;
 
 use crate::sys::page_bytes;
 
@@ -23,6 +24,8 @@ pub(crate) struct Filesystem {
     pub(crate) block_bytes: u64,
     /// Why a sync does not make data durable on this mount, if that is known.
     pub(crate) warning: Option<String>,
+    /// Why a lock does not keep out other machines on this mount, if that is known.
+    pub(crate) lock_warning: Option<String>,
 }
 
 impl Filesystem {
@@ -43,6 +46,38 @@ impl Filesystem {
 /// Whether a `flock` on a file in `dir` fails I/O through other descriptors, as it does on SMB.
 pub(crate) fn has_mandatory_locks(dir: &File) -> bool {
     platform::is_smb(dir)
+}
+
+/// [`File::try_lock`], with the same result for a lock that is taken on every file system.
+pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
+    file.try_lock().map_err(|error| lock_error(error, has_mandatory_locks(file)))
+}
+
+/// SMB reports another client's lock as `EACCES`. Elsewhere, that comes from a security policy.
+fn lock_error(error: TryLockError, is_smb: bool) -> TryLockError {
+    match error {
+        TryLockError::Error(source) if is_smb && source.kind() == ErrorKind::PermissionDenied => {
+            TryLockError::WouldBlock
+        }
+        error => error,
+    }
+}
+
+/// Asks the server whether `name` in the directory `at` has another hard link; an empty name means
+/// the file `at`. Linux's SMB client reports a single link for any file that it has opened.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_linked_on_server(at: &File, name: &str) -> bool {
+    crate::sys::uncached_links(at, name).is_some_and(|links| links > 1)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn is_linked_on_server(_at: &File, _name: &str) -> bool {
+    false
+}
+
+#[cfg(target_os = "linux")]
+pub(crate) fn is_nfs(file: &File) -> bool {
+    matches!(platform::magic_and_block_bytes(file), Some((platform::NFS, _)))
 }
 
 /// Whether the file system of `dir` is copy-on-write. This is much cheaper than [`Filesystem::of`].
@@ -152,6 +187,14 @@ mod platform {
             )),
             None => None,
         };
+        let local_locks = options.split(',').find(|option| LOCAL_LOCKS.contains(option));
+        let lock_warning = local_locks.map(|option| {
+            format!(
+                "{name} is mounted with `{option}`, so locks do not keep out a writer on another \
+                 machine, and two writers lose acknowledged records; use a mount without that \
+                 option"
+            )
+        });
         Filesystem {
             name,
             copy_on_write: class == Class::CopyOnWrite,
@@ -159,6 +202,7 @@ mod platform {
             is_remote: class == Class::Remote,
             block_bytes,
             warning,
+            lock_warning,
         }
     }
 
@@ -179,6 +223,20 @@ mod platform {
         "nostrictsync",
     ];
 
+    /// Mount options with which other machines do not see a `flock`.
+    const LOCAL_LOCKS: [&str; 6] = [
+        // NFS
+        "nolock",
+        "local_lock=all",
+        "local_lock=flock",
+        // SMB
+        "nobrl",
+        // Lustre
+        "localflock",
+        // gfs2, ocfs2
+        "localflocks",
+    ];
+
     #[derive(Clone, Copy, PartialEq, Eq)]
     enum Class {
         Journaling,
@@ -190,6 +248,7 @@ mod platform {
 
     const NINE_P: u32 = 0x0102_1997;
     pub(super) const XFS: u32 = 0x5846_5342;
+    pub(super) const NFS: u32 = 0x6969;
     const CIFS: u32 = 0xff53_4d42;
     const SMB2: u32 = 0xfe53_4d42;
 
@@ -205,7 +264,7 @@ mod platform {
         (0x8584_58f6, "ramfs", Class::Memory),
         (0x794c_7630, "overlayfs", Class::Other),
         (0x6573_5546, "fuse", Class::Remote),
-        (0x6969, "nfs", Class::Remote),
+        (NFS, "nfs", Class::Remote),
         (NINE_P, "9p", Class::Remote),
         (CIFS, "cifs", Class::Remote),
         (SMB2, "smb2", Class::Remote),
@@ -313,6 +372,35 @@ mod tests {
             (0x1234, 1 << 20, page),
         ] {
             assert_eq!(platform::describe(magic, block_bytes, "").cached_unit(), unit, "{magic:x}");
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn mountinfo_reveals_options_that_keep_locks_local() {
+        for (options, warns) in [
+            ("rw,vers=3,hard,nolock,proto=tcp,local_lock=all", true),
+            ("rw,vers=4.1,local_lock=flock", true),
+            ("rw,cache=strict,nobrl", true),
+            ("rw,vers=3,local_lock=posix", false),
+            ("rw,vers=4.2,local_lock=none", false),
+        ] {
+            let mount = format!("36 25 0:31 / /nolock rw - nfs server:/ {options}");
+            let found = platform::describe(platform::NFS, 4096, &mount);
+            assert_eq!(found.lock_warning.is_some(), warns, "{options}");
+            assert_eq!(found.warning, None, "syncs work there");
+        }
+    }
+
+    #[test]
+    fn a_denied_lock_is_another_writers_only_on_smb() {
+        for (kind, is_smb, is_taken) in [
+            (ErrorKind::PermissionDenied, true, true),
+            (ErrorKind::PermissionDenied, false, false),
+            (ErrorKind::TimedOut, true, false),
+        ] {
+            let error = lock_error(TryLockError::Error(kind.into()), is_smb);
+            assert_eq!(matches!(error, TryLockError::WouldBlock), is_taken, "{kind}, {is_smb}");
         }
     }
 

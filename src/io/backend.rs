@@ -101,6 +101,10 @@ pub struct Backend {
     /// `fsync_mode=nobarrier`, `checkpoint=disable`, `journal_flush_disabled` and `nostrictsync`.
     /// Detected only on Linux, with `/proc` mounted.
     pub warnings: Vec<String>,
+    /// Why the log's lock does not keep out a writer on another machine: one of the mount options
+    /// `nolock`, `local_lock=all`, `local_lock=flock`, `nobrl`, `localflock` and `localflocks`.
+    /// Detected only on Linux, with `/proc` mounted.
+    pub lock_warning: Option<String>,
     /// The median latency of a small durable write, for each strategy that was measured.
     pub measured: Vec<(Strategy, Duration)>,
     /// Why this strategy was chosen.
@@ -122,6 +126,7 @@ impl Backend {
             ring_flags: String::new(),
             refused: Vec::new(),
             warnings: on.warning.iter().cloned().collect(),
+            lock_warning: on.lock_warning.clone(),
             measured: Vec::new(),
             reason: why.to_owned(),
         }
@@ -181,7 +186,7 @@ impl fmt::Display for Backend {
         for refusal in &self.refused {
             write!(f, "\n{refusal}")?;
         }
-        for warning in &self.warnings {
+        for warning in self.warnings.iter().chain(&self.lock_warning) {
             write!(f, "\nwarning: {warning}")?;
         }
         Ok(())

@@ -262,9 +262,12 @@ pub(crate) fn execute<F>(
         }
         FileOp::Install { file, from, to } => {
             storage.check_place()?;
-            storage.rename(&from, &to)?;
-            storage.sync_dir()?;
+            // The other link may be the spare of another log, which would write the same file.
+            remove_if_shared(storage, &from)?;
+            storage.install(&from, &to)?;
+            // Before the sync, during which another program could replace the file unnoticed.
             storage.must_keep(&to)?;
+            storage.sync_dir()?;
             Ok(Done::Installed { file, name: to })
         }
         FileOp::Seal { name, bytes, sync, .. } => {
@@ -383,8 +386,11 @@ fn prepare<F>(
         let wrote_zeros = had < bytes && never_written.is_none();
         if !is_recycled || wrote_zeros {
             file.sync().map_err(made)?;
+        } else {
+            // The trim of the seal has left a dirty page, which cannot be evicted.
+            file.write_back().map_err(made)?;
         }
-        // The cached zeros will never be read.
+        // While a file has any cached page, Linux completes its direct writes on another thread.
         file.drop_cache();
     }
     drop(file);

@@ -82,6 +82,14 @@ impl<V: StorageView> Storage for V {
         Err(Error::ReadOnly)
     }
 
+    fn register_spare(&self, _name: &str, _file: &File) -> Result<()> {
+        Err(Error::ReadOnly)
+    }
+
+    fn install(&self, _from: &str, _to: &str) -> Result<()> {
+        Err(Error::ReadOnly)
+    }
+
     fn is_shared(&self, name: &str) -> bool {
         self.inner().is_shared(name)
     }
@@ -186,6 +194,10 @@ impl<V: FileView> StorageFile for V {
     fn replacement(&self) -> Result<Option<Box<dyn StorageFile>>> {
         // A view stays with the file that it was opened on.
         Ok(None)
+    }
+
+    fn write_back(&self) -> Result<()> {
+        Err(Error::ReadOnly)
     }
 
     fn drop_cache(&self) {

@@ -1,4 +1,4 @@
-//! A file with another hard link, and no space for its copy.
+//! A file with another hard link, and limits on making its copy.
 
 use super::*;
 
@@ -37,4 +37,28 @@ fn no_space_for_a_copy(dir: &Path, backend: BackendKind) {
     drop(log);
     assert_goes_on(dir, backend, cut);
     assert!(support::snapshot(&copy) == before);
+}
+
+#[test]
+fn a_service_that_must_not_call_fchown_survives_links_and_backups() {
+    run_case("a_service_that_must_not_call_fchown_survives_links_and_backups", no_fchown, None);
+}
+
+fn no_fchown(dir: &Path, backend: BackendKind) {
+    if let Err(error) = resource::filter_call(libc::SYS_fchown, libc::SECCOMP_RET_KILL_PROCESS) {
+        return skip(format!("no system call filter: {error}"));
+    }
+    let link = |copy: PathBuf| {
+        fs::create_dir(&copy).unwrap();
+        for name in ["state", "history", "lock"] {
+            fs::hard_link(dir.join(name), copy.join(name)).unwrap();
+        }
+    };
+    append(&builder(dir, backend).open().unwrap(), 1);
+    link(dir.with_extension("closed"));
+    let log = builder(dir, backend).open().unwrap();
+    link(dir.with_extension("open"));
+    log.checkpoint(Seq::FIRST, "").unwrap();
+    assert_eq!(log.backup_to(dir.with_extension("backup")).unwrap().records, 1);
+    log.close().unwrap();
 }

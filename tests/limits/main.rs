@@ -26,6 +26,7 @@ mod hard_links;
 mod large_blocks;
 mod many;
 mod mounts;
+mod page_cache;
 mod process;
 mod renames;
 mod resource;

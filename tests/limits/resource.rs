@@ -1,4 +1,5 @@
-//! System calls without a safe wrapper: resource limits, users, leases and file system shutdown.
+//! System calls without a safe wrapper: resource limits, users, leases, system call filters, the
+//! page cache and file system shutdown.
 
 #![allow(unsafe_code)]
 
@@ -113,4 +114,35 @@ pub(crate) fn take_read_lease(path: &Path) -> io::Result<JoinHandle<()>> {
             thread::yield_now();
         }
     }))
+}
+
+/// Answers a system call with a seccomp `action`, on this thread and those that it starts.
+pub(crate) fn filter_call(call: libc::c_long, action: u32) -> io::Result<()> {
+    let step = |code: u32, jf: u8, k: u32| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+    let mut steps = [
+        step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+        step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, call as u32),
+        step(libc::BPF_RET | libc::BPF_K, 0, action),
+        step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW),
+    ];
+    let filter = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+    // SAFETY: the call takes only numbers.
+    unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1_usize, 0_usize, 0_usize, 0_usize) };
+    let mode = libc::SECCOMP_MODE_FILTER as usize;
+    // SAFETY: the kernel copies the filter and its steps, which outlive the call.
+    let done = unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const filter) };
+    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
+/// The number of pages that the page cache has of a file. Needs Linux 6.5.
+pub(crate) fn cached_pages(path: &Path) -> io::Result<u64> {
+    const CACHESTAT: libc::c_long = 451;
+    let file = File::open(path)?;
+    let whole_file = [0_u64; 2];
+    let mut counts = [0_u64; 5];
+    // SAFETY: the descriptor is open. The kernel reads two numbers, and writes five.
+    let done = unsafe {
+        libc::syscall(CACHESTAT, file.as_raw_fd(), whole_file.as_ptr(), counts.as_mut_ptr(), 0)
+    };
+    if done == 0 { Ok(counts[0]) } else { Err(io::Error::last_os_error()) }
 }

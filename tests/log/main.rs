@@ -15,6 +15,8 @@ mod idle_watermark;
 mod kind;
 mod model;
 mod outliving;
+#[cfg(unix)]
+mod replaced_spares;
 mod replay;
 mod retention;
 mod segment_waits;

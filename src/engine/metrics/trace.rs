@@ -88,7 +88,7 @@ mod events {
         for refused in &backend.refused {
             warn!(%log, "refused: {refused}");
         }
-        for warning in &backend.warnings {
+        for warning in backend.warnings.iter().chain(&backend.lock_warning) {
             warn!(%log, "{warning}");
         }
     }

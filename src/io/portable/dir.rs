@@ -39,7 +39,6 @@ pub(crate) struct Dir {
     #[cfg(unix)]
     location: Option<Location>,
     /// A lock on a file blocks I/O through other descriptors.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix locks `state` and segments"))]
     pub(super) has_mandatory_locks: bool,
 }
 

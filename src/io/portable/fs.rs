@@ -10,6 +10,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use crate::filesystem::{has_mandatory_locks, is_linked_on_server};
 use crate::io::{Access, LockGuard};
 use crate::sys::{self, ProcessFile};
 
@@ -227,7 +228,9 @@ impl FileLock {
 
     /// Whether the file has another hard link, and so must not be written.
     pub(crate) fn is_shared(&self) -> bool {
-        self.file().and_then(File::metadata).is_ok_and(|found| is_shared(&found))
+        let Ok(file) = self.file() else { return false };
+        file.metadata().is_ok_and(|found| is_shared(&found))
+            || has_mandatory_locks(file) && is_linked_on_server(file, "")
     }
 
     /// Fails in a forked child.

@@ -14,6 +14,8 @@ mod owner;
 pub(crate) mod queue;
 #[cfg(target_os = "linux")]
 mod read_ahead;
+#[cfg(unix)]
+mod spares;
 mod storage;
 #[cfg(unix)]
 mod writable;
@@ -22,5 +24,7 @@ mod writable;
 pub(crate) use dir::LISTED;
 #[cfg(feature = "datawal")]
 pub(crate) use fs::FileLock;
+#[cfg(unix)]
+pub(crate) use owner::try_set_owner;
 pub use queue::StdQueue;
 pub use storage::StdStorage;

@@ -29,3 +29,15 @@ pub(super) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
         let _ = fchown(file, Some(owner.uid), Some(owner.gid));
     }
 }
+
+/// Gives `file` this user and this group, as far as the process may. It calls `fchown` only for an
+/// id that differs, because a service's system call filter may kill the process for that call.
+pub(crate) fn try_set_owner(file: &File, user: u32, group: u32) {
+    let Ok(found) = file.metadata() else { return };
+    if found.gid() != group {
+        let _group = fchown(file, None, Some(group));
+    }
+    if found.uid() != user {
+        let _user = fchown(file, Some(user), None);
+    }
+}

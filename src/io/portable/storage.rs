@@ -18,7 +18,7 @@ use std::{sync::OnceLock, time::Instant};
 use crate::error::{Error, Result, calls};
 #[cfg(target_os = "linux")]
 use crate::filesystem::Filesystem;
-use crate::filesystem::copies_on_write;
+use crate::filesystem::{self, copies_on_write, is_linked_on_server};
 #[cfg(target_os = "linux")]
 use crate::io::DirWatch;
 use crate::io::portable::dir::Dir;
@@ -30,6 +30,8 @@ use crate::io::portable::inotify::Inotify;
 use crate::io::portable::kept::{self, Kept};
 #[cfg(unix)]
 use crate::io::portable::listing::SharedListing;
+#[cfg(unix)]
+use crate::io::portable::spares::Spares;
 #[cfg(unix)]
 use crate::io::portable::writable::{WritableFile, replace_lock_file};
 use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
@@ -46,6 +48,8 @@ pub struct StdStorage {
     /// The files that must keep their names; see [`Storage::must_keep`].
     #[cfg(unix)]
     kept: Arc<Mutex<Kept>>,
+    #[cfg(unix)]
+    spares: Spares,
     #[cfg(unix)]
     listing: OnceLock<Arc<SharedListing>>,
     /// The oldest lock that is held, which is the log's. The headroom is past its file's end.
@@ -67,6 +71,8 @@ impl StdStorage {
             #[cfg(unix)]
             kept: Arc::default(),
             #[cfg(unix)]
+            spares: Spares::default(),
+            #[cfg(unix)]
             listing: OnceLock::new(),
             first_lock: Mutex::default(),
         }
@@ -77,6 +83,14 @@ impl StdStorage {
     fn kept(&self) -> Result<MutexGuard<'_, Kept>> {
         self.dir.require_own_process()?;
         Ok(self.kept.lock())
+    }
+
+    /// Call this before the log itself removes or renames a file.
+    #[cfg(unix)]
+    fn forget(&self, name: &str) -> Result<()> {
+        self.kept()?.forget(name);
+        self.spares.forget(name);
+        Ok(())
     }
 
     fn replaced(&self) -> Error {
@@ -202,11 +216,35 @@ impl Storage for StdStorage {
     }
 
     fn open_for_commits(&self, name: &str) -> Result<Box<dyn StorageFile>> {
-        Ok(Box::new(self.open_file(name, Access::Write)?))
+        let file = self.open_file(name, Access::Write)?;
+        self.register_spare(name, file.file()?)?;
+        Ok(Box::new(file))
+    }
+
+    #[cfg(unix)]
+    fn register_spare(&self, name: &str, file: &File) -> Result<()> {
+        self.dir.require_own_process()?;
+        // Once its lease has expired, an NFSv4 client fails the writes through a descriptor that
+        // had a lock, but reopens any other and continues. The lock is shared, like a reader's pin.
+        #[cfg(target_os = "linux")]
+        if filesystem::is_nfs(file) {
+            let _best_effort = file.try_lock_shared();
+        }
+        self.spares.register(name, file).map_err(|it| Error::io("stat", self.path(name), it))
+    }
+
+    #[cfg(unix)]
+    fn install(&self, from: &str, to: &str) -> Result<()> {
+        self.dir.require_own_process()?;
+        let installed = self.spares.install(&self.dir, from, to);
+        installed.map_err(|source| Error::io(calls::RENAME, self.path(from), source))
     }
 
     fn is_shared(&self, name: &str) -> bool {
-        self.dir.entry(name).is_ok_and(|entry| entry.is_file && entry.is_shared)
+        let Ok(entry) = self.dir.entry(name) else { return false };
+        let is_hidden = self.dir.has_mandatory_locks
+            && self.dir.file().is_some_and(|dir| is_linked_on_server(dir, name));
+        entry.is_file && (entry.is_shared || is_hidden)
     }
 
     #[cfg(unix)]
@@ -216,7 +254,7 @@ impl Storage for StdStorage {
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
         #[cfg(unix)]
-        self.kept()?.forget(from);
+        self.forget(from)?;
         self.dir
             .rename(from, to)
             .map_err(|source| Error::io(calls::RENAME, self.path(from), source))
@@ -271,7 +309,7 @@ impl Storage for StdStorage {
 
     fn remove(&self, name: &str) -> Result<()> {
         #[cfg(unix)]
-        self.kept()?.forget(name);
+        self.forget(name)?;
         self.dir.remove(name).map_err(|source| Error::io("remove", self.path(name), source))
     }
 
@@ -313,7 +351,7 @@ impl Storage for StdStorage {
             .map_err(|source| Error::io(calls::OPEN, &path, source))?;
         #[cfg(unix)]
         super::owner::inherit_owner(&file, name, &self.dir);
-        match file.try_lock() {
+        match filesystem::try_lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 return Err(Error::Locked { pid: read_pid(&file), path });

@@ -8,19 +8,23 @@
 //! 2. If the handle holds the file's lock, the copy is locked before it gets the name. The old
 //!    file is unlocked last, so the other directory's writer cannot change it too early.
 //! 3. If there is no space for the copy, the change fails as on a full disk, and has no effect.
+//! 4. On SMB, no copy is made, and the change fails in the same way. The client replaces an open
+//!    file by deleting it first, which breaks invariant 1.
 //!
 //! Threading: any thread may call any method. Only one handle at a time may change a file.
 
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::sync::{Arc, Weak};
 
 use crate::error::{Error, Result, calls};
+use crate::filesystem::is_linked_on_server;
 use crate::io::portable::dir::Dir;
 use crate::io::portable::file::StdFile;
 use crate::io::portable::fs::{OpenMode, identity};
 use crate::io::portable::kept::{self, Kept};
+use crate::io::portable::owner::try_set_owner;
 use crate::io::{Access, LockGuard, StorageFile, UNSHARE_SUFFIX};
 use crate::sync::plain::{Mutex, MutexGuard};
 
@@ -66,6 +70,8 @@ impl WritableFile {
         if let Some(failure) = &current.failure {
             return Err(failure.clone());
         }
+        // With any other kind, a link would poison an open log at its next write of `state`.
+        self.refuse_link_on_smb(&current.file, ErrorKind::StorageFull)?;
         let found = current.file.metadata()?;
         if found.nlink() > 1 {
             let unshared = self.unshare(&mut current, &found, found.len().min(bytes_max));
@@ -76,6 +82,22 @@ impl WritableFile {
             })?;
         }
         Ok(current)
+    }
+
+    /// Invariant 4.
+    fn refuse_link_on_smb(&self, file: &StdFile, kind: ErrorKind) -> Result<()> {
+        if !self.dir.has_mandatory_locks {
+            return Ok(());
+        }
+        if file.metadata()?.nlink() <= 1 && !is_linked_on_server(file.file()?, "") {
+            return Ok(());
+        }
+        let name = &self.name;
+        let why = format!(
+            "`{name}` has another hard link, and SMB cannot replace it safely; delete the other \
+             links, or use a full copy of the directory"
+        );
+        Err(Error::io("change", self.dir.shown().join(name), io::Error::new(kind, why)))
     }
 
     fn unshare(&self, current: &mut Current, old: &Metadata, bytes: u64) -> Result<()> {
@@ -145,6 +167,7 @@ impl StorageFile for WritableFile {
     }
 
     fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
+        self.refuse_link_on_smb(&self.current()?.file, ErrorKind::Other)?;
         let Some(lock) = self.current()?.file.lock()? else { return Ok(None) };
         let lock = Arc::new(MovableLock(Mutex::new(Some(lock))));
         self.current()?.lock = Arc::downgrade(&lock);
@@ -178,6 +201,10 @@ impl StorageFile for WritableFile {
 
     fn replacement(&self) -> Result<Option<Box<dyn StorageFile>>> {
         self.current()?.file.replacement()
+    }
+
+    fn write_back(&self) -> Result<()> {
+        self.current()?.file.write_back()
     }
 
     fn drop_cache(&self) {
@@ -218,8 +245,7 @@ fn create_like(dir: &Dir, temp: &str, old: &Metadata) -> io::Result<File> {
     let (file, _) = dir.open(temp, OpenMode::Buffered(Access::Create))?;
     // Best effort: not every file system has modes, and only root can give a file away.
     let _mode = file.set_permissions(Permissions::from_mode(old.mode() & 0o777));
-    let _group = fchown(&file, None, Some(old.gid()));
-    let _owner = fchown(&file, Some(old.uid()), None);
+    try_set_owner(&file, old.uid(), old.gid());
     Ok(file)
 }
 

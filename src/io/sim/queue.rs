@@ -104,6 +104,7 @@ impl SimQueue {
             ring_flags: String::new(),
             refused: Vec::new(),
             warnings: Vec::new(),
+            lock_warning: None,
             measured: Vec::new(),
             reason: "simulated".to_owned(),
         };

@@ -205,10 +205,17 @@ impl SegmentWriter {
         if !active.is_named {
             let name = segment_filename(self.shard, active.place.segment);
             self.storage.rename(&spare_name(self.shard, active.place.segment), &name)?;
-            self.storage.sync_dir()?;
             active.file.set_name(&name);
+            if active.file.replacement()?.is_some() {
+                self.storage.remove(&name)?;
+                let why = "another program replaced the file before it became a segment; open the \
+                           replica again";
+                let path = self.storage.dir().join(name);
+                return Err(Error::io("find", path, io::Error::other(why)));
+            }
             active.is_named = true;
             self.storage.must_keep(self.kept.insert(name))?;
+            self.storage.sync_dir()?;
         }
         let is_packed = active.unit == 1;
         self.check_files()?;

@@ -12,7 +12,7 @@
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 
 const ROOT: u32 = 0;
@@ -159,11 +159,9 @@ impl CopyPermissions {
 
     /// Sets the user and the group as far as this process may. Returns the new metadata.
     fn set_owner(&self, file: &File) -> io::Result<Metadata> {
-        if let Some((user, group)) = self.owner
-            && fchown(file, Some(user), Some(group)).is_err()
-        {
-            // If this fails as well, the caller restricts the mode: invariant 4.
-            let _ = fchown(file, None, Some(group));
+        if let Some((user, group)) = self.owner {
+            // If the group stays, the caller restricts the mode: invariant 4.
+            crate::io::try_set_owner(file, user, group);
         }
         file.metadata()
     }

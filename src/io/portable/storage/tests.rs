@@ -200,3 +200,23 @@ fn sealed_files_are_checked_without_haste_while_the_directory_is_unchanged() {
     std::fs::write(dir.path().join("a"), "").unwrap();
     assert!(storage.check_present(1).unwrap_err().to_string().contains("0 of its 5 bytes"));
 }
+
+#[cfg(unix)]
+#[test]
+fn on_smb_a_linked_file_is_not_changed_until_the_other_link_is_deleted() {
+    let (dir, mut storage) = storage();
+    Arc::get_mut(&mut storage.dir).unwrap().has_mandatory_locks = true;
+    let file = storage.open("a", Access::Create).unwrap();
+    file.write_at(b"old", 0).unwrap();
+    let link = dir.path().join("link");
+    std::fs::hard_link(dir.path().join("a"), &link).unwrap();
+    let at_open = file.lock().unwrap_err();
+    assert!(at_open.to_string().contains("delete the other links"), "{at_open}");
+    for refused in [file.write_at(b"new", 0), file.set_bytes(1)] {
+        assert!(refused.unwrap_err().is_shortage(), "it must not poison an open log");
+    }
+    assert_eq!(std::fs::read(&link).unwrap(), b"old");
+    std::fs::remove_file(link).unwrap();
+    file.lock().unwrap();
+    file.write_at(b"new", 0).unwrap();
+}
