@@ -404,3 +404,37 @@ fn a_scrub_finds_the_damage_that_a_fast_open_skips() {
     assert_exit(&refused, 2);
     assert!(stderr(&refused).contains("at least 64KiB"));
 }
+
+#[test]
+fn a_store_that_had_two_writers_is_reported_and_salvaged() {
+    let (_parent, first) = new_dir();
+    let (_other_parent, dir) = new_dir();
+    let open = |dir: &Path| {
+        let builder = DataWal::builder(dir).durability(Durability::Synced);
+        builder.first_segment_bytes(support::first_segment_bytes()).open().unwrap()
+    };
+    let store = open(&first);
+    store.put("both", "value").unwrap();
+    store.backup_to(&dir).unwrap();
+    open(&dir).put("second", "value").unwrap();
+    store.put("late", "value").unwrap();
+    store.put("later", "value").unwrap();
+    fs::copy(&segments(&first)[0], &segments(&dir)[0]).unwrap();
+
+    let saved = dir.with_extension("saved");
+    for (args, text) in [
+        (&["verify"][..], "two writers had the log open"),
+        (&["inspect", "--damage"], "after it had lost its lock"),
+        (&["salvage", "--dry-run"], "two writers have used the numbers from 2 on"),
+        (&["salvage", "--to", saved.to_str().unwrap()], "lost:    2 records"),
+    ] {
+        let output = run(args, &dir);
+        assert_exit(&output, 1);
+        let said = String::from_utf8_lossy(&output.stdout);
+        assert!(said.contains(text), "{said}");
+    }
+    assert!(stderr(&run(&["salvage", "--dry-run", "--up-to-damage"], &dir)).contains("omit"));
+    let saved = open(&saved);
+    let found = ["both", "second", "late"].map(|key| saved.get(key).unwrap().is_some());
+    assert_eq!(found, [true, true, false]);
+}

@@ -24,3 +24,4 @@ mod silent_loss;
 mod spool;
 mod strategy;
 mod tasks;
+mod two_writers;

@@ -41,6 +41,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod torn;
+mod two_writers;
 
 pub use lost::Loss;
 pub use report::{Recovery, RecoveryPolicy, Verdict};
@@ -52,3 +53,4 @@ pub(crate) use recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list
 pub(crate) use scan::known;
 pub(crate) use segment_end::sealed_damage;
 pub(crate) use skip::Skip;
+pub(crate) use two_writers::are_rivals;

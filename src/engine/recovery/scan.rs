@@ -29,6 +29,7 @@ use super::segment_end::{SegmentEnd, checkpoint_seq, end_of};
 use super::skip::{Skip, unread};
 use super::table::{DirAction, DirFacts, End, SegmentsSeen, StateSeen, TailAction};
 use super::torn::saved_among;
+use super::two_writers::two_writers;
 use crate::engine::manifest::identity::{Identity, Mode};
 
 /// How far [`Mode::ReadAgain`] searches through zeros for a batch: enough to skip one lost batch of
@@ -315,6 +316,16 @@ impl<'a> DirScan<'a> {
             } else if next.is_none() {
                 self.plan.remove_last = Some(name.clone());
             }
+            if let Some(next) = live.get(index + 1)
+                && let Some(damage) =
+                    two_writers(self.storage, &self.state, self.origin, &tail, next)?
+            {
+                if self.report.verdict != Verdict::Corrupt {
+                    self.report.rule = "R-C8";
+                }
+                self.refuse(damage)?;
+                break;
+            }
             if next != Some(next_seq) && !self.classify(&tail, next)? {
                 break;
             }
@@ -396,11 +407,7 @@ impl<'a> DirScan<'a> {
             tail.overlap = None;
             return Ok(tail);
         }
-        // The name of the next segment claims these records, but no recorded cut removed them.
-        while let Scan::Batch(batch) = scanner.next_batch()? {
-            tail.overlap.get_or_insert(batch.header().last_seq());
-            tail.beyond.last = Some((batch.offset(), *batch.header()));
-        }
+        examine_overlap(&mut tail, &mut scanner)?;
         Ok(tail)
     }
 
@@ -511,6 +518,35 @@ impl<'a> DirScan<'a> {
     fn path(&self, name: &str) -> PathBuf {
         self.storage.dir().join(name)
     }
+}
+
+/// Records in `tail` the batches that the name of the next segment claims, although no recorded cut
+/// removed them.
+fn examine_overlap(tail: &mut SegmentEnd, scanner: &mut SegmentScanner) -> Result<()> {
+    let mut durable_seq = 0;
+    let stop = loop {
+        let batch = match scanner.next_batch()? {
+            Scan::Batch(batch) => batch,
+            Scan::End(stop) => break stop,
+        };
+        tail.overlap.get_or_insert(batch.header().last_seq());
+        tail.beyond.last = Some((batch.offset(), *batch.header()));
+        durable_seq = batch.header().durable_seq;
+    };
+    if scanner.segment() < scanner.origin().v1_before {
+        return Ok(());
+    }
+    // If a second writer trims the segment while the first one appends, that leaves a hole.
+    if matches!(stop.kind, StopKind::Damaged | StopKind::Stale)
+        && let Beyond { batch: Some(later), last, .. } = scanner.search_beyond(&stop)?
+        && later.durable_seq > tail.limit
+    {
+        tail.overlap.get_or_insert(later.last_seq);
+        tail.beyond.last = last;
+        durable_seq = later.durable_seq;
+    }
+    tail.is_overlap_durable = durable_seq > tail.limit;
+    Ok(())
 }
 
 /// Returns `state` with any pending cut applied.

@@ -35,6 +35,8 @@ pub(super) struct SegmentEnd {
     pub(super) beyond: Beyond,
     /// The last record of this segment, if the name of the next segment claims some of its records.
     pub(super) overlap: Option<u64>,
+    /// A valid batch of the current format shows one of those records as durable.
+    pub(super) is_overlap_durable: bool,
     /// The previous segment's `overlap`, if this segment has no batch to back its name.
     pub(super) voided: Option<u64>,
     /// The last record of another log's batch at this offset; 0 if there is none.
@@ -55,6 +57,7 @@ impl SegmentEnd {
             cuts: None,
             beyond: Beyond::default(),
             overlap: None,
+            is_overlap_durable: false,
             voided: None,
             other_log_seq: 0,
         }

@@ -30,6 +30,8 @@
 //! (*) Strict, or there is something valid: an unproven later batch after the damage, or a
 //!     segment of another log. `any` end of R-B3 is any but OtherLog.
 //! ```
+//!
+//! Rule R-C8 is not about a tail; see [`super::two_writers`].
 
 use crate::error::Witness;
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ringwal::replication::ShardId;
-use ringwal::{Checkpoint, Corruption, Error, Log, LostRecords};
+use ringwal::{Checkpoint, Corruption, Error, Log, LostRecords, Recovery};
 use serde_json::{Value, json};
 
 use crate::options::log_dir::log_dir;
@@ -20,6 +20,11 @@ pub(crate) fn damage_to_json(damage: &Corruption) -> Value {
         "last_seq": damage.last_seq.get(),
         "message": damage.to_string(),
     })
+}
+
+/// Whether the first damage is that two writers have used the same sequence numbers.
+pub(crate) fn has_two_writers(recovery: &Recovery) -> bool {
+    recovery.rule == "R-C8"
 }
 
 /// A range of missing records.

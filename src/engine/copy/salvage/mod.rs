@@ -27,7 +27,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use crate::engine::copy::salvage::bad_sectors::FailingDisk;
-use crate::engine::copy::salvage::plan::{Bounds, DamagedBatch, Plan, Run};
+use crate::engine::copy::salvage::plan::{Bounds, DamagedBatch, Plan, Run, displaced, merged};
 use crate::engine::copy::salvage::survey::{Found, Survey, first_batch, first_header};
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
@@ -78,7 +78,9 @@ pub struct Salvage {
     pub recovery: Recovery,
     /// The ranges of records that can be saved, ascending.
     pub islands: Vec<Island>,
-    /// The records that are known to be lost, ascending. All are after the last checkpoint.
+    /// The records that are known to be lost, ascending. All are after the last checkpoint, unless
+    /// [two writers](crate::manual::recovery#two-writers) have used the same numbers. Such a number
+    /// is lost for one of them, and may be in an island for the other.
     pub lost: Vec<LostRecords>,
     /// The records up to the last checkpoint that the new log will not have, ascending. They are
     /// not a loss, because the checkpoint says that they are safe elsewhere.
@@ -103,6 +105,8 @@ pub struct Salvage {
     runs: Vec<Run>,
     /// The damaged batches whose intact records were rescued, ascending.
     damaged: Vec<Arc<DamagedBatch>>,
+    /// The records whose numbers a second writer has used too.
+    displaced: Vec<RangeInclusive<u64>>,
 }
 
 impl Builder {
@@ -147,7 +151,7 @@ impl Builder {
             found.search(&damage)?;
         }
         let given = found.runs.last().map(|run| Seq::new(run.last_seq));
-        let given = given.max(found.lost.last().or(found.covered.last()).map(|it| it.last_seq));
+        let given = given.max(found.lost.iter().chain(&found.covered).map(|it| it.last_seq).max());
         found.next_seq = given.unwrap_or(found.recovery.last_seq).next();
         found.islands = islands(found.storage.dir(), &found.runs, found.next_seq);
         found.bad_blocks = disk.bad();
@@ -180,6 +184,7 @@ impl Salvage {
             lost: Vec::new(),
             covered: Vec::new(),
             damaged: Vec::new(),
+            displaced: Vec::new(),
             next_seq: Seq::NONE,
             is_state_lost: false,
             bad_blocks: Vec::new(),
@@ -203,6 +208,10 @@ impl Salvage {
     /// Do not use this for key-value logs and streams, whose compaction copies old records to the
     /// end of the log.
     pub fn up_to_first_loss(mut self) -> Salvage {
+        if let Some(lost) = self.lost.first() {
+            // Only displaced records can precede covered ones.
+            self.covered.retain(|covered| covered.last_seq < lost.first_seq);
+        }
         if let Some(last) = self.covered.last().map(|covered| covered.last_seq) {
             let first = self.runs.first().map_or(last.get(), |run| run.first_seq);
             let first = first.min(self.covered[0].first_seq.get());
@@ -260,14 +269,17 @@ impl Salvage {
         self.is_state_lost = self.state.is_none();
         self.runs = plan.runs;
         let checkpoint = self.checkpoint_seq().get();
+        // A checkpoint may be the other writer's, so it covers no displaced record.
+        let mut lost = self.displaced.clone();
         for (first, last) in plan.lost.into_iter().map(RangeInclusive::into_inner) {
             if first <= checkpoint {
                 self.covered.push(LostRecords::of(&(first..=last.min(checkpoint)), &self.runs));
             }
             if last > checkpoint {
-                self.lost.push(LostRecords::of(&(first.max(checkpoint + 1)..=last), &self.runs));
+                lost.push(first.max(checkpoint + 1)..=last);
             }
         }
+        self.lost = merged(lost).iter().map(|range| LostRecords::of(range, &self.runs)).collect();
         Ok(())
     }
 
@@ -305,6 +317,7 @@ impl Salvage {
                 batch.header.last_seq().min(cuts.end_of(batch.segment).unwrap_or(u64::MAX));
             bounds.proven_seq = bounds.proven_seq.max(last_seq);
         }
+        self.displaced = displaced(&runs, &bounds, origin.v1_before);
         let plan = Plan::of(runs, &bounds);
         self.damaged = damaged;
         Ok(plan)

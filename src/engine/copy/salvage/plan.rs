@@ -5,11 +5,14 @@
 //! 2. A gap is a loss if its records were provably durable, by the name of a later segment, the
 //!    watermark in a later batch, or `state`. Otherwise the log ends there in a torn write, and
 //!    what follows was never acknowledged.
+//! 3. If two writers have used the same numbers, rule 1 keeps the later segment's records. Those of
+//!    the earlier segment are *displaced*, which is a loss too.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::engine::recovery::are_rivals;
 use crate::format::{BatchHeader, CutHistory, RECORD_HEAD_SIZE, RecordHead};
 
 /// Consecutive valid batches of one segment, or consecutive intact records of one damaged batch.
@@ -116,6 +119,40 @@ impl Plan {
         }
         plan
     }
+}
+
+/// The ranges of records that are displaced by rule 3. They may overlap.
+pub(super) fn displaced(
+    found: &[Run],
+    bounds: &Bounds<'_>,
+    v1_before: u64,
+) -> Vec<RangeInclusive<u64>> {
+    let salts: BTreeMap<u64, u64> = found.iter().map(|run| (run.segment, run.salt)).collect();
+    let mut ranges = Vec::new();
+    for run in found.iter().filter(|run| run.segment >= v1_before) {
+        let Some((&next, &next_salt)) = salts.range(run.segment..).nth(1) else { continue };
+        let is_cut = bounds.cuts.end_of(run.segment).is_some_and(|cut| cut < next);
+        let is_live = !is_cut && next > bounds.first_seq;
+        if is_live && run.durable_seq >= next && are_rivals(run.salt, next_salt) {
+            ranges.push(next..=run.last_seq);
+        }
+    }
+    ranges
+}
+
+/// The union of ranges, ascending and disjoint.
+pub(super) fn merged(mut ranges: Vec<RangeInclusive<u64>>) -> Vec<RangeInclusive<u64>> {
+    ranges.sort_by_key(|range| *range.start());
+    let mut merged: Vec<RangeInclusive<u64>> = Vec::new();
+    for range in ranges {
+        match merged.last_mut() {
+            Some(last) if range.start() <= last.end() => {
+                *last = *last.start()..=*last.end().max(range.end());
+            }
+            _ => merged.push(range),
+        }
+    }
+    merged
 }
 
 /// Clips a run by rule 1.

@@ -57,11 +57,13 @@ impl LostRecords {
     pub(super) fn of(range: &RangeInclusive<u64>, runs: &[Run]) -> LostRecords {
         let after = runs.partition_point(|run| run.first_seq < *range.start());
         let before = after.checked_sub(1).and_then(|at| runs.get(at));
+        // A run inside the range is another writer's, and tells nothing about the time.
+        let after = runs.get(after).filter(|run| run.first_seq > *range.end());
         LostRecords {
             first_seq: Seq::new(*range.start()),
             last_seq: Seq::new(*range.end()),
             after_nanos: before.map(|run| run.last_time_nanos),
-            before_nanos: runs.get(after).map(|run| run.first_time_nanos),
+            before_nanos: after.map(|run| run.first_time_nanos),
         }
     }
 }

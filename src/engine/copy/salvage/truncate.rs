@@ -81,7 +81,7 @@ impl Salvage {
     pub fn freed_before(&self, seq: Seq) -> Result<Truncated> {
         let shard = self.options.shard;
         let Some(state) = &self.state else { return Err(self.damage()) };
-        if self.recovery.has_older_state() {
+        if self.recovery.has_older_state() || !self.displaced.is_empty() {
             return Err(self.damage());
         }
         let missing = self.covered.iter().chain(&self.lost).map(|it| it.last_seq);

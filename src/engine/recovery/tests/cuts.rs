@@ -134,9 +134,38 @@ fn a_state_that_replaces_a_lost_one_is_not_taken_for_an_older_one() {
 
 #[test]
 fn batches_that_the_next_segment_replaces_without_a_cut_are_saved() {
-    let first = begun(1, 0).batch(2).batch(2).batch(2).bytes;
+    // Both were in flight when their writer was killed, and landed after the next recovery.
+    let first = begun(1, 0).batch(2).batch(2).durable(2).batch(2).bytes;
     let memory = log(no_state, &[(1, first.clone()), (3, begun(3, 0).batch(1).bytes)]);
     let saved = &repair(&memory).report.torn_tails[0];
     let saved = memory.get(saved.file_name().unwrap().to_str().unwrap()).unwrap();
     assert_eq!(saved, first[UNIT as usize..]);
+}
+
+#[test]
+fn durable_batches_that_the_next_segment_replaces_are_another_writers_r_c8() {
+    let whole = begun(1, 0).batch(2).batch(2).batch(2).bytes;
+    let mut trimmed_meanwhile = whole.clone();
+    trimmed_meanwhile[UNIT as usize..2 * UNIT as usize].fill(0);
+    for first in [whole, trimmed_meanwhile] {
+        let memory = log(no_state, &[(1, first.clone()), (3, begun(3, 0).batch(1).bytes)]);
+        let expected = (CorruptionKind::Missing, Witness::LaterBatch, UNIT, 3, 6);
+        assert_eq!(strict_corruption(&memory, "R-C8"), expected);
+        corruption(&memory, RecoveryPolicy::TolerateTail, "R-C8");
+        // The second writer was killed before its first batch.
+        strict_corruption(&log(no_state, &[(1, first), (3, vec![0; 512])]), "R-C2");
+    }
+}
+
+#[test]
+fn an_overlap_that_a_cut_or_a_copy_explains_is_no_second_writer() {
+    let first = begun(1, 0).batch(2).batch(2).batch(2);
+    let with = |next: SegmentBytes| [(1, first.bytes.clone()), (3, next.batch(4).bytes)];
+    let recorded_cut = log(cut_at(&[2], 6), &with(begun(3, 1)));
+    let forgotten_cut = log(known_to(6), &with(begun(3, 1)));
+    let copy = log(no_state, &with(SegmentBytes::new(3, first.salt)));
+    for memory in [recorded_cut, forgotten_cut, copy] {
+        assert_eq!(repair(&memory).next_seq, Seq::new(7));
+        is_settled(&memory, 7);
+    }
 }

@@ -20,7 +20,7 @@ use super::hex::Hex;
 use crate::options::log_dir::{segment_files, segment_number};
 use crate::options::old_kind::read_state;
 use crate::output::advice::log_arguments;
-use crate::output::damage::{damage_to_json, lost_to_json};
+use crate::output::damage::{damage_to_json, has_two_writers, lost_to_json};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::print;
@@ -111,7 +111,13 @@ impl<'a> SiteFinder<'a> {
         let segment = segment_number(self.shard, &name_of(path)).unwrap_or_default();
         let place = format::Place { log: self.state.map(State::log_tag), segment };
         let site = DamageSite { offset, bytes: &bytes, place, segments: &segments, expected_seq };
-        let likely = read.map(|_| site.cause());
+        let recovery = &self.found.recovery;
+        let is_first = recovery.corruption.as_ref().is_some_and(|it| it.path == path);
+        let likely = if is_first && has_two_writers(recovery) {
+            Ok("a writer continued here after it had lost its lock".to_owned())
+        } else {
+            read.map(|_| site.cause())
+        };
         bytes.truncate(SHOWN_BYTES);
         Place { path: path.to_path_buf(), offset, expected_seq, bytes, likely }
     }

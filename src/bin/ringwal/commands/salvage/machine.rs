@@ -6,6 +6,7 @@ use ringwal::format::machine::{Body, Encoding, Entry, Survey};
 use ringwal::{Result, Salvage, Seq};
 use serde_json::{Value, json};
 
+use crate::output::damage::has_two_writers;
 use crate::util::text::count;
 
 /// Whether the records of a log without `state` are those of a state machine.
@@ -69,7 +70,9 @@ impl StateLeft {
             Ok(())
         })?;
         let has_lost_end = found.lost.last().is_some_and(|it| it.last_seq > last_command_seq);
-        left.may_lack_commands = has_lost_end || !survey.is_whole(found.recovery.first_seq);
+        left.may_lack_commands = has_lost_end
+            || has_two_writers(&found.recovery)
+            || !survey.is_whole(found.recovery.first_seq);
         Ok(left)
     }
 

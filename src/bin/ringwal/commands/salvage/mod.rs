@@ -94,7 +94,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         && let Some(kind) = found.recovery.kind
         && knows_what_it_needs(kind)
         && let (Some(lost), Some(last)) = (found.lost.first(), found.islands.last())
-        && lost.first_seq < last.first_seq
+        && lost.first_seq <= last.first_seq
     {
         return Err(Failure::Request(format!(
             "{} is {kind}, which copies old data to its end, so --up-to-damage would \

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use crate::commands::salvage::effects::{Effects, LISTED_MAX, fmt_more};
 use crate::commands::salvage::machine::StateLeft;
-use crate::output::damage::{damage_to_json, lost_to_json};
+use crate::output::damage::{damage_to_json, has_two_writers, lost_to_json};
 use crate::output::json::{cut_stream_to_json, exact, stream_to_json};
 use crate::util::text::{count, span};
 use crate::util::time;
@@ -122,6 +122,11 @@ fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt:
     };
     let (path, first_seq) = (damage.path.display(), damage.first_seq);
     match damage.kind {
+        _ if has_two_writers(&found.recovery) => writeln!(
+            f,
+            "damage:  two writers have used the numbers from {first_seq} on\n         \
+             The first writer's records count as lost, and are in {path}"
+        ),
         CorruptionKind::StateUnreadable => writeln!(f, "damage:  {path} cannot be read"),
         CorruptionKind::OlderState => writeln!(
             f,

@@ -1,0 +1,60 @@
+//! Detects that two writers have acknowledged different records under the same numbers.
+//!
+//! A writer that has lost its lock continues its segment, while the next writer begins another one.
+//! But a single writer can also leave records beyond the name of the next segment:
+//!
+//! 1. The writes of a killed process may land after the next recovery. That recovery has seen every
+//!    durable record, so none of these batches has a watermark that reaches the next segment.
+//! 2. `state` may have forgotten a cut. The next segment then counts more cuts in its salt. Format 1
+//!    has no such count, so its segments are never reported.
+//! 3. An interrupted `truncate_damaged` leaves a copy of the end of a segment, with the same salt.
+//!
+//! So the proof is a valid batch whose watermark reaches the next segment, if the two segments have
+//! different salts with the same cut count. Anything less is a torn tail.
+
+use std::sync::Arc;
+
+use super::segment_end::SegmentEnd;
+use crate::error::{Corruption, CorruptionKind, Result, Witness};
+use crate::format::State;
+use crate::io::{Access, Storage};
+use crate::segment::reader::{Origin, Scan, SegmentScanner};
+use crate::seq::Seq;
+
+/// Whether neither a cut nor a copy explains that segments with these salts overlap.
+pub(crate) fn are_rivals(salt: u64, next_salt: u64) -> bool {
+    let is_stand_alone = salt == 0 || next_salt == 0;
+    !is_stand_alone && salt != next_salt && salt as u16 == next_salt as u16
+}
+
+/// Returns the damage if the segment that ends in `tail` and the next one have different writers'
+/// records. For a healthy log, this reads nothing.
+pub(super) fn two_writers(
+    storage: &dyn Storage,
+    state: &State,
+    origin: Origin,
+    tail: &SegmentEnd,
+    (next, next_name): &(u64, String),
+) -> Result<Option<Corruption>> {
+    let (Some(name), Some((_, last))) = (&tail.name, tail.beyond.last) else { return Ok(None) };
+    if !tail.is_overlap_durable {
+        return Ok(None);
+    }
+    let file = Arc::from(storage.open(next_name, Access::Read)?);
+    let scanner = SegmentScanner::new(file, state.shard, origin, *next)?;
+    let mut scanner = scanner.with_cuts(&state.cuts);
+    let Scan::Batch(first) = scanner.next_batch()? else { return Ok(None) };
+    if !are_rivals(last.salt, first.header().salt) {
+        return Ok(None);
+    }
+    let last_seq = last.last_seq();
+    let remedy = format!(
+        "two writers had the log open, and {next_name} has displaced records {next} to \
+         {last_seq} of this file; nothing was changed: stop both writers, then salvage the log"
+    );
+    let path = storage.dir().join(name);
+    let range = (Seq::new(*next), Seq::new(last_seq));
+    let kind = CorruptionKind::Missing;
+    let damage = Corruption::new(path, tail.offset, range, kind, Witness::LaterBatch);
+    Ok(Some(Corruption { remedy: Some(Arc::new(remedy)), ..damage }))
+}
