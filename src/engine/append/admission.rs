@@ -118,7 +118,7 @@ impl Log {
 
 impl<'a> Admission<'a> {
     /// Tries once, without waiting. `waits` says that the thread will call [`wait`](Self::wait).
-    // Inlined for the reason given at `At::admit`.
+    // Inlined for the reason given at `At::submit_if_capacity`.
     #[inline(always)]
     pub(crate) fn attempt(&mut self, payload: &Payload<'_>, waits: bool) -> Result<Attempted<'a>> {
         if !matches!(self.mode, AdmissionMode::Permit(_))
