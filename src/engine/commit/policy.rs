@@ -109,11 +109,7 @@ impl CommitPolicy {
             // The batch that this one has joined reports their flush.
             return;
         }
-        if self.typical_flush.is_zero() {
-            self.typical_flush = took;
-        }
-        let sample = took.min(self.typical_flush * FLUSH_FACTOR_MAX);
-        self.typical_flush = (self.typical_flush * (SMOOTHING - 1) + sample) / SMOOTHING;
+        self.typical_flush = smoothed(self.typical_flush, took);
 
         let had_company = queued.appends + in_flight.flushes > 0;
         self.overlap.completed(took, self.typical_flush, had_company, now);
@@ -159,4 +155,12 @@ impl CommitPolicy {
         };
         self.delay.plan(expected, now);
     }
+}
+
+/// Adds a sample to a moving average of flush latencies, which is zero before the first.
+fn smoothed(average: Duration, took: Duration) -> Duration {
+    if average.is_zero() {
+        return took;
+    }
+    (average * (SMOOTHING - 1) + took.min(average * FLUSH_FACTOR_MAX)) / SMOOTHING
 }

@@ -14,7 +14,8 @@
 //! head start, and costs them the time by which it is slower than a flush alone:
 //!
 //! ```text
-//!   gain = head start / 2 − (latency − latency alone)
+//!   head start = latency alone − time since the previous start
+//!   gain       = head start / 2 − (latency − latency alone)
 //! ```
 //!
 //! Flushes overlap until the sum of their gains is negative. Then the log [backs
@@ -24,6 +25,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::owner::Due;
 use crate::engine::commit::policy::backoff::Backoff;
+use crate::engine::commit::policy::smoothed;
 
 /// A disk is *fast* if one of its last `FAST_MEMORY` flushes took less than `FAST_FLUSH`. The
 /// typical latency would not show that, because it includes waits for a busy CPU.
@@ -62,8 +64,9 @@ pub(crate) struct Overlap {
     depth: u32,
     interval: Duration,
     is_suspended: bool,
-    /// The latency of a flush that starts alone: an estimate, and the last sample.
+    /// The latency of a flush that starts alone: an estimate, the average and the last sample.
     alone: Duration,
+    average_alone: Duration,
     last_alone: Duration,
     /// The sum of the gains.
     credit: Duration,
@@ -72,6 +75,8 @@ pub(crate) struct Overlap {
     streak: u32,
     lone_flushes: u32,
     slow_flushes: u32,
+    /// The time between the last two starts.
+    spacing: Duration,
     last_start: Option<Instant>,
     last_end: Option<Instant>,
 }
@@ -84,12 +89,14 @@ impl Overlap {
             interval: Duration::ZERO,
             is_suspended: false,
             alone: Duration::ZERO,
+            average_alone: Duration::ZERO,
             last_alone: Duration::ZERO,
             credit: Duration::ZERO,
             backoff: Backoff::default(),
             streak: 0,
             lone_flushes: LONE_FLUSHES,
             slow_flushes: FAST_MEMORY,
+            spacing: Duration::ZERO,
             last_start: None,
             last_end: None,
         }
@@ -134,7 +141,9 @@ impl Overlap {
     }
 
     pub(crate) fn started(&mut self, now: Instant) {
-        self.last_start = Some(now);
+        if let Some(last_start) = self.last_start.replace(now) {
+            self.spacing = now - last_start;
+        }
     }
 
     /// Learns from a flush. `had_company` says that other appends are queued or in flight.
@@ -147,24 +156,22 @@ impl Overlap {
     ) {
         self.lone_flushes = if had_company { 0 } else { self.lone_flushes.saturating_add(1) };
         self.slow_flushes = if took < FAST_FLUSH { 0 } else { self.slow_flushes.saturating_add(1) };
-        let head_start = match self.last_end.replace(now) {
-            Some(last_end) => took.saturating_sub(now - last_end),
-            None => Duration::ZERO,
-        };
-        if head_start.is_zero() {
-            self.completed_alone(took, typical);
+        let was_early = self.last_end.replace(now).is_some_and(|last_end| now - last_end < took);
+        if !was_early {
+            self.completed_alone(took);
         } else if self.pays() {
-            self.completed_early(took, head_start);
+            self.completed_early(took);
         }
         self.interval = typical / self.depth;
     }
 
-    fn completed_alone(&mut self, took: Duration, typical: Duration) {
-        // The typical latency still reflects earlier flushes that queued, or were larger. By that
-        // standard, a disk that blocks would seem to overlap. So the last two samples cap it; a
-        // single one is too often low by chance.
+    fn completed_alone(&mut self, took: Duration) {
+        // The estimate takes only flushes that started alone. The others may have queued, and by
+        // their standard a disk that blocks or throttles would seem to overlap. So it would after
+        // large batches, which is why the last two samples cap it; a single one is too often low.
         let recent = took.max(std::mem::replace(&mut self.last_alone, took));
-        self.alone = typical.min(recent + recent / 8);
+        self.average_alone = smoothed(self.average_alone, took);
+        self.alone = self.average_alone.min(recent + recent / 8);
         self.streak = 0;
         let Depth::Measured(depth_max) = self.depth_max else { return };
         if self.is_disk_fast() {
@@ -175,11 +182,12 @@ impl Overlap {
         }
     }
 
-    fn completed_early(&mut self, took: Duration, head_start: Duration) {
+    fn completed_early(&mut self, took: Duration) {
         self.streak += 1;
         let credit_max = self.alone * CREDIT_MAX;
-        // A longer head start than planned only means that the flush before this one was slow.
-        let head_start = head_start.min(self.alone - self.alone / self.depth);
+        // Appends wait less only if flushes start more often. On a volume at its limit of IOPS,
+        // two flushes overlap for long, but only because both are slow.
+        let head_start = self.alone.saturating_sub(self.spacing.max(self.alone / self.depth));
         let break_even = self.alone + head_start / 2;
         let took = took.min(break_even + credit_max / 2);
         match (self.credit.min(credit_max) + break_even).checked_sub(took) {

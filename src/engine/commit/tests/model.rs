@@ -143,6 +143,14 @@ fn independent_appends_are_level_and_add_few_writes_where_the_disk_blocks_or_thr
     }
 }
 
+/// One flush at a time needs 2,000 IOPS of this volume, and two need 4,000.
+#[test]
+fn independent_appends_are_level_at_any_limit_of_iops() {
+    for iops in (1600..=4400).step_by(200) {
+        check(&[steady(Disk::limited_to(iops), &[Arrivals(10.0)])], LEVEL);
+    }
+}
+
 #[test]
 fn no_other_load_is_behind() {
     for load in OTHERS {

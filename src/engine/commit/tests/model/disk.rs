@@ -35,6 +35,11 @@ pub(super) const NOISY_FLUSH: Disk =
 const BURST: f64 = 10_000.0;
 
 impl Disk {
+    /// A volume that takes 0.5 ms for a write, with a limit of IOPS.
+    pub(super) fn limited_to(iops: u32) -> Disk {
+        Disk { name: "limited", overlapping: 500.0, write_gap: 1e6 / f64::from(iops), ..CLOUD }
+    }
+
     /// The mean time of a small write and its sync.
     pub(super) fn sync(&self) -> f64 {
         self.blocking + self.overlapping
