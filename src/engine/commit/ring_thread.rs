@@ -39,6 +39,10 @@ use crate::io::{Completion, IoQueue, LockGuard};
 use crate::sync::channel::{Receiver, Sender, bounded};
 use crate::sync::now;
 
+/// Fewer records than this are acknowledged before the next write starts, because waking their
+/// appenders takes less time than sealing and submitting a batch.
+const SMALL_GROUP: u64 = 64;
+
 pub(crate) struct RingThread<Q> {
     shared: Arc<Shared>,
     io: Q,
@@ -181,9 +185,11 @@ impl<Q: IoQueue> RingThread<Q> {
             committer.complete(&shared, completion, completed_at, &self.io);
         }
         self.done = done;
+        let written = shared.watermarks.written();
         committer.conclude(&shared, completed_at);
-        // Start the next write before the wake-ups, so that the disk works meanwhile.
-        if waited.is_ok() && self.io.starts_writes() {
+        let is_small = shared.watermarks.written() - written < SMALL_GROUP;
+        // Start the next write before many wake-ups, so that the disk works meanwhile.
+        if waited.is_ok() && self.io.starts_writes() && !is_small {
             committer.dispatch(&shared);
             committer.submit_outbox(&mut self.io);
         }

@@ -304,16 +304,18 @@ fn a_queued_append_leaves_the_timer_to_the_ring_thread() {
 }
 
 #[test]
-fn the_next_write_starts_before_the_last_batch_is_acknowledged() {
-    let log = log_with_delay(Duration::ZERO);
-    let first = log.submit("of the first batch").unwrap();
-    // Submit it now, so that it is in flight when the next record arrives.
-    log.shared().committer().dispatch(log.shared());
-    drop(log.submit("of the second").unwrap());
-    let (clone, (tell, told)) = (log.clone(), std::sync::mpsc::channel());
-    first.on_done(move |_| tell.send(clone.shared().queue().is_empty()).unwrap());
-    log.wait_for(&first).unwrap();
-    assert_eq!(told.try_recv(), Ok(true));
+fn the_next_write_starts_before_a_large_group_is_acknowledged_and_after_a_small_one() {
+    for (records, has_started) in [(63, false), (64, true)] {
+        let log = log_with_delay(Duration::ZERO);
+        let first: Vec<_> = (0..records).map(|_| log.submit("first").unwrap()).collect();
+        // Submit the batch now, so that it is in flight when the next record arrives.
+        log.shared().committer().dispatch(log.shared());
+        drop(log.submit("of the second").unwrap());
+        let (clone, (tell, told)) = (log.clone(), std::sync::mpsc::channel());
+        first[0].on_done(move |_| tell.send(clone.shared().queue().is_empty()).unwrap());
+        log.wait_for(&first[0]).unwrap();
+        assert_eq!(told.try_recv(), Ok(has_started));
+    }
 }
 
 #[test]
