@@ -23,29 +23,63 @@ fn peak_in_flight(options: fn(Builder) -> Builder) -> usize {
     peak
 }
 
+/// The I/O of the std backend.
+fn portable(builder: Builder) -> Builder {
+    builder.direct_io(false).strategy(Some(Strategy::WriteThenSync))
+}
+
+const JOINING: [fn(Builder) -> Builder; 4] = [
+    |builder| builder,
+    |builder| builder.direct_io(false),
+    |builder| builder.strategy(Some(Strategy::WriteThenSync)),
+    portable,
+];
+
 #[test]
-fn only_linked_direct_writes_at_the_default_depth_are_joined() {
-    assert!(peak_in_flight(|builder| builder) > 8);
+fn writes_that_sync_the_file_are_joined_at_the_default_depth() {
+    for options in JOINING {
+        assert!(peak_in_flight(options) > 8);
+    }
     assert!(peak_in_flight(|builder| builder.queue_depth(4)) <= 4);
     assert!(peak_in_flight(|builder| builder.strategy(Some(Strategy::Dsync))) <= 4);
-    assert!(peak_in_flight(|builder| builder.direct_io(false)) <= 1);
+    assert_eq!(peak_in_flight(|builder| portable(builder).queue_depth(4)), 1);
+}
+
+#[test]
+fn joined_writes_share_one_sync() {
+    for options in JOINING {
+        let disk = SimDisk::new(1);
+        let log = open(&disk, options);
+        disk.start_trace();
+        (0..16).for_each(|_| drop(log.submit([1; 3000]).unwrap()));
+        log.flush().unwrap();
+        let trace = disk.trace();
+        let syncs = trace.iter().filter(|call| call.contains("sync") && call.contains(".seg"));
+        assert_eq!(syncs.count(), 1, "{trace:?}");
+    }
+}
+
+/// Injects `fault` into a backlog, and cuts the power. Returns how many records were acknowledged.
+fn acknowledged_before(fault: SimFault, at: u64, options: fn(Builder) -> Builder) -> usize {
+    let disk = SimDisk::new(at);
+    let log = open(&disk, options);
+    let commits: Vec<_> = (1..=40).map(|nth| log.submit([nth; 3000]).unwrap()).collect();
+    disk.fail_at(at, fault);
+    let flushed = log.flush();
+    let done = commits.iter().filter(|commit| commit.is_done()).count();
+    assert!(flushed.is_err() || done == 40);
+    let log = Log::builder("sim").open_sim(&disk.crash()).unwrap();
+    let found: Vec<_> = log.reader().unwrap().map(|it| it.unwrap().into_data()).collect();
+    assert!(found.len() > done && (0..).zip(&found).all(|(nth, it)| *it == [nth; 3000]));
+    done
 }
 
 #[test]
 fn a_failure_among_joined_writes_loses_nothing_that_was_acknowledged() {
-    let mut acknowledged = Vec::new();
-    for at in 0..60 {
-        let disk = SimDisk::new(at);
-        let log = open(&disk, |builder| builder);
-        let commits: Vec<_> = (1..=40).map(|nth| log.submit([nth; 3000]).unwrap()).collect();
-        disk.fail_at(at, SimFault::Errno(libc::EIO));
-        let flushed = log.flush();
-        let done = commits.iter().filter(|commit| commit.is_done()).count();
-        assert!(flushed.is_err() || done == 40);
-        let log = Log::builder("sim").open_sim(&disk.crash()).unwrap();
-        let found: Vec<_> = log.reader().unwrap().map(|it| it.unwrap().into_data()).collect();
-        assert!(found.len() > done && (0..).zip(&found).all(|(nth, it)| *it == [nth; 3000]));
-        acknowledged.push(done);
+    for options in [|builder| builder, portable] {
+        for fault in [SimFault::Errno(libc::EIO), SimFault::PowerCut] {
+            let done: Vec<_> = (0..60).map(|at| acknowledged_before(fault, at, options)).collect();
+            assert!(done.iter().any(|done| (1..40).contains(done)), "{done:?}");
+        }
     }
-    assert!(acknowledged.iter().any(|done| (1..40).contains(done)), "{acknowledged:?}");
 }

@@ -59,20 +59,26 @@ impl InFlight {
     }
 }
 
+/// A batch of a write. Those after the first have joined it.
+#[derive(Debug)]
+struct Piece {
+    token: u64,
+    id: u64,
+    range: Range<usize>,
+    buf: AlignedBuf,
+}
+
 #[derive(Debug)]
 enum Work {
     Write {
         open: SimFile,
-        id: u64,
-        end: usize,
-        buf: AlignedBuf,
+        pieces: Vec<Piece>,
         sync: Option<Strategy>,
     },
     /// The second half of a write.
     SyncOf {
         open: SimFile,
-        id: u64,
-        buf: AlignedBuf,
+        pieces: Vec<Piece>,
         linked: bool,
     },
     Sync {
@@ -120,43 +126,49 @@ impl SimQueue {
         self.disk.state().rng.below(bound)
     }
 
-    /// Advances one operation; returns its completion if it is done.
-    fn advance(&mut self, at: usize) -> Option<Completion> {
+    /// Advances one operation; returns its completions if it is done.
+    fn advance(&mut self, at: usize) -> Vec<Completion> {
         let InFlight { token, submitted, work, deferred_error } = self.in_flight.swap_remove(at);
-        let (result, buf) = match work {
-            Work::Write { open, id, end, buf, sync } => {
-                let written = self.disk.finish_write(&open, id, end, sync);
-                match sync {
-                    Some(strategy) if written.is_ok() && !is_own_sync(strategy) => {
-                        let linked = strategy == Strategy::LinkedFsync;
-                        let work = Work::SyncOf { open, id, buf, linked };
-                        self.in_flight.push(InFlight { token, submitted, work, deferred_error });
-                        return None;
-                    }
-                    _ => (written, Some(buf)),
+        match work {
+            Work::Write { open, pieces, sync } => {
+                let mut written = Ok(());
+                for Piece { id, range, .. } in &pieces {
+                    // As in the std backend, a failed piece does not stop the later ones.
+                    written = written.and(self.disk.finish_write(&open, *id, range.end, sync));
                 }
+                if written.is_err() || sync.is_none_or(is_own_sync) {
+                    return completions(pieces, &written);
+                }
+                let linked = sync == Some(Strategy::LinkedFsync);
+                let work = Work::SyncOf { open, pieces, linked };
+                self.in_flight.push(InFlight { token, submitted, work, deferred_error });
+                Vec::new()
             }
-            Work::SyncOf { open, id, buf, linked } => {
-                let covered = |p: &PendingChange| p.id == id || p.completed < Some(submitted);
+            Work::SyncOf { open, pieces, linked } => {
+                let covered = |p: &PendingChange| {
+                    pieces.iter().any(|piece| piece.id == p.id) || p.completed < Some(submitted)
+                };
                 let call = if linked { Call::LinkedSync } else { Call::QueueSync };
                 let synced = self.disk.finish_sync(&open, call, covered);
-                (self.share(open.inode, deferred_error.map_or(synced, Err)), Some(buf))
+                completions(pieces, &self.share(open.inode, deferred_error.map_or(synced, Err)))
             }
             Work::Sync { open } => {
                 let covered = |p: &PendingChange| p.completed < Some(submitted);
                 let synced = self.disk.finish_sync(&open, Call::QueueSync, covered);
-                (self.share(open.inode, deferred_error.map_or(synced, Err)), None)
+                let synced = self.share(open.inode, deferred_error.map_or(synced, Err));
+                vec![Completion::new(token, synced, None)]
             }
             Work::File(op, closed) => {
                 let (result, never_written) = match self.execute(op, closed) {
                     Ok(never_written) => (Ok(()), never_written),
                     Err(error) => (Err(error), None),
                 };
-                return Some(Completion { never_written, ..Completion::new(token, result, None) });
+                vec![Completion { never_written, ..Completion::new(token, result, None) }]
             }
-            Work::NotOpen(file, buf) => (Err(not_open(&self.disk, file)), buf),
-        };
-        Some(Completion::new(token, result, buf))
+            Work::NotOpen(file, buf) => {
+                vec![Completion::new(token, Err(not_open(&self.disk, file)), buf)]
+            }
+        }
     }
 
     /// With buffered I/O, the kernel may report a writeback error to a concurrent sync of the same
@@ -219,14 +231,15 @@ impl SimQueue {
         Ok(None)
     }
 
-    fn work(&mut self, op: Op) -> Work {
+    fn work(&mut self, token: u64, op: Op) -> Work {
         match op {
             Op::Write { file, offset, buf, len, sync } => {
                 let Some(open) = self.files.get(&file).cloned() else {
                     return Work::NotOpen(file, Some(buf));
                 };
                 let id = self.disk.begin_write(&open, offset as usize, &buf[..len]);
-                Work::Write { open, id, end: offset as usize + len, buf, sync }
+                let range = offset as usize..offset as usize + len;
+                Work::Write { open, pieces: vec![Piece { token, id, range, buf }], sync }
             }
             Op::Sync { file } => match self.files.get(&file).cloned() {
                 Some(open) => Work::Sync { open },
@@ -239,6 +252,10 @@ impl SimQueue {
             }
         }
     }
+}
+
+fn completions(pieces: Vec<Piece>, result: &Result<()>) -> Vec<Completion> {
+    pieces.into_iter().map(|it| Completion::new(it.token, result.clone(), Some(it.buf))).collect()
 }
 
 /// Writes and syncs of the commit path.
@@ -347,9 +364,23 @@ fn is_own_sync(strategy: Strategy) -> bool {
 
 impl IoQueue for SimQueue {
     fn submit(&mut self, token: u64, op: Op) {
-        let work = self.work(op);
+        let work = self.work(token, op);
         let submitted = self.disk.state().tick();
         self.in_flight.push(InFlight { token, submitted, work, deferred_error: None });
+    }
+
+    fn submit_joined(&mut self, token: u64, op: Op) {
+        let Work::Write { open: file, pieces: next, sync: strategy } = self.work(token, op) else {
+            panic!("only a write to an open file can join another");
+        };
+        let last = self.in_flight.iter_mut().rfind(|it| matches!(it.work, Work::Write { .. }));
+        let Some(InFlight { work: Work::Write { open, pieces, sync }, .. }) = last else {
+            panic!("a write joins one that has not started");
+        };
+        // A ring would give any other write a sync of its own.
+        let continues = pieces.last().is_some_and(|it| it.range.end == next[0].range.start);
+        assert!(continues && open.inode == file.inode && *sync == strategy, "an impossible join");
+        pieces.extend(next);
     }
 
     fn starts_writes(&self) -> bool {
@@ -375,7 +406,11 @@ impl IoQueue for SimQueue {
     }
 
     fn in_flight(&self) -> usize {
-        self.in_flight.len()
+        let count = |op: &InFlight| match &op.work {
+            Work::Write { pieces, .. } | Work::SyncOf { pieces, .. } => pieces.len(),
+            _ => 1,
+        };
+        self.in_flight.iter().map(count).sum()
     }
 
     fn waker(&self) -> Arc<dyn Wake> {

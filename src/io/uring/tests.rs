@@ -377,13 +377,14 @@ fn auto_measures_the_strategies_and_says_why_it_took_one() {
 
 #[test]
 fn joined_writes_are_one_chain_and_each_returns_its_own_buffer() {
-    for skips_success in [false, true] {
+    let [linked, blocking] = [Strategy::LinkedFsync, Strategy::WriteThenSync].map(Some);
+    for (sync, skips_success) in [(linked, false), (linked, true), (blocking, true)] {
         let Some((dir, mut queue)) = queue(4) else { return };
         queue.ring.skips_success &= skips_success;
-        write(&mut queue, 1, Some(Strategy::LinkedFsync));
+        write(&mut queue, 1, sync);
         // The last one leaves a gap.
         for token in [2, 3, 5] {
-            let (mut buf, sync) = (AlignedBuf::zeroed(8192), Some(Strategy::LinkedFsync));
+            let mut buf = AlignedBuf::zeroed(8192);
             buf.fill(token as u8);
             let op = Op::Write { file: 1, offset: token * 4096, buf, len: 4096, sync };
             queue.submit_joined(token, op);

@@ -1,4 +1,4 @@
-//! When a batch shares the linked write and sync of the batch before it.
+//! When a batch shares the write and sync of the batch before it.
 //!
 //! Batches fill up and queue while a flush is in flight. A sync for each of them would cost
 //! bandwidth: many disks, and most virtual ones, write nothing during a flush. Larger batches
@@ -11,7 +11,7 @@ use crate::io::FileId;
 const BATCHES_MAX: usize = 16;
 const BYTES_MAX: usize = 64 << 20;
 
-/// A linked write that is still in the outbox, so that more batches can join it.
+/// A synced write that is still in the outbox, so that more batches can join it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OpenWrite {
     file: FileId,
