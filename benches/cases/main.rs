@@ -74,7 +74,7 @@ const CASES: [(&str, Case); 35] = [
     ("get", reads::get),
     ("scan", reads::scan),
     ("open", reads::open),
-    ("idle-consumers", unattended::idle_consumers),
+    ("ingest-consumer", unattended::ingest_with_consumer),
     ("retention", unattended::retention),
     ("consumer", unattended::consumer),
     ("held-segments", unattended::held_segments),

@@ -1,10 +1,9 @@
 //! The cost of consumers and retention.
 
 use std::io::Read;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use ringwal::{Builder, Log, Retention, TailFrom};
+use ringwal::{Consumer, Log, Retention, Seq, TailFrom};
 
 use crate::files::evict;
 use crate::process::cpu_seconds;
@@ -15,54 +14,50 @@ const MIB: u64 = 1 << 20;
 /// The consumer commits after this many records.
 const COMMIT_EVERY: u64 = 16_384;
 
-/// Durable appends per second, of 100 bytes each.
-fn append_rate(log: &Log, threads: usize, time: Duration) -> Outcome<f64> {
-    let (start, acknowledged) = (Instant::now(), AtomicU64::new(0));
-    std::thread::scope(|scope| {
-        for _ in 0..threads {
-            scope.spawn(|| {
-                while start.elapsed() < time {
-                    log.append([7; 100]).expect("the disk works");
-                    acknowledged.fetch_add(1, Ordering::Relaxed);
-                }
-            });
+/// Checks the records up to `last`, and commits as it goes.
+fn consume(consumer: &mut Consumer, last: Seq) -> Outcome<()> {
+    while consumer.next_seq() <= last {
+        let record = checked(consumer.next().expect("the log is open")?);
+        if record.seq().get().is_multiple_of(COMMIT_EVERY) || record.seq() == last {
+            consumer.commit(record.position())?;
         }
-    });
-    let (seconds, acknowledged) = (start.elapsed().as_secs_f64(), acknowledged.into_inner());
-    assert_eq!(log.reader()?.map_while(Result::ok).count() as u64, acknowledged);
-    Ok(acknowledged as f64 / seconds)
+    }
+    Ok(())
 }
 
-/// The smallest limit that keeps the default segment size, so that both logs have the same.
-fn unattended(builder: Builder) -> Builder {
-    let retention = Retention::new().bytes(512 * MIB).age(Duration::from_hours(24));
-    let builder = builder.on_stall(Duration::from_secs(1), |_| eprintln!("the disk stalled"));
-    builder.retention(retention.beyond_checkpoint(true))
-}
-
-/// Throughput with two idle consumers, retention and `on_stall`, relative to a plain log.
-pub(crate) fn idle_consumers(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let of = |(load, threads): (&str, usize)| {
-        let rate = |is_unattended: bool| {
-            let dir = setup.new_dir()?;
-            let builder = Log::builder(dir.path());
-            let log = if is_unattended { unattended(builder) } else { builder }.open()?;
-            let names = ["billing", "audit"].into_iter().filter(|_| is_unattended);
-            let _idle = names.map(|name| log.consumer(name)).collect::<Result<Vec<_>, _>>()?;
-            if threads > 0 {
-                return append_rate(&log, threads, Duration::from_millis(300));
-            }
-            let last = setup.log_bytes >> 10;
-            let time = seconds(|| Ok(fill(&log, last).map(drop)?))?;
-            log.close()?;
-            check(dir.path(), last).map(|()| last as f64 / time)
-        };
-        let [plain, unattended] = interleave([&|_| rate(false), &|_| rate(true)])?;
-        let (name, ratio) = (format!("{load} with idle consumers"), unattended.over(&plain));
-        println!("{name}: {ratio} of {:.0} appends/s", plain.median());
-        Ok(Figure::new(format!("{name}, of a plain log"), ratio.median(), Bound::Speed(0.99)))
+/// Ingest into a spool whose consumer runs in the same process, relative to a plain log. The time
+/// includes the consumer's last commit. Afterwards, both logs are verified from their files.
+pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let last = setup.log_bytes >> 10;
+    let plain = |_| {
+        let dir = setup.new_dir()?;
+        let log = Log::open(dir.path())?;
+        let time = seconds(|| Ok(fill(&log, last).map(drop)?))?;
+        log.close()?;
+        check(dir.path(), last).map(|()| time)
     };
-    [("1 thread", 1), ("16 threads", 16), ("ingest", 0)].into_iter().map(of).collect()
+    let consumed = |_| {
+        let dir = setup.new_dir()?;
+        // Within this limit, the spool has the segments of the plain log, and frees no record.
+        let spool = Retention::new().bytes(8192 * MIB).beyond_checkpoint(true);
+        let log = Log::builder(dir.path())
+            .retention(spool.refuse_when_full(true))
+            .on_stall(Duration::from_secs(1), |_| eprintln!("the disk stalled"))
+            .open()?;
+        let mut consumer = log.consumer("sink")?;
+        let time = seconds(|| {
+            let sink = std::thread::spawn(move || consume(&mut consumer, Seq::new(last)));
+            fill(&log, last)?;
+            sink.join().expect("the records are intact")
+        })?;
+        log.close()?;
+        check(dir.path(), last).map(|()| time)
+    };
+    let [plain, consumed] = interleave_for(5, [&plain, &consumed])?;
+    let name = "ingest with a consumer, of a plain log";
+    let ratio = plain.over(&consumed);
+    println!("{name}: {ratio}, at {:.0} MiB/s", (setup.log_bytes / MIB) as f64 / consumed.median());
+    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.9))])
 }
 
 /// The peak size of a log under full-speed ingest, relative to its limit.
@@ -103,16 +98,7 @@ pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
         }
         Ok(())
     };
-    let consume = || -> Outcome<()> {
-        let mut consumer = log.consumer("billing")?;
-        while consumer.next_seq() <= last {
-            let record = checked(consumer.next().expect("the log is open")?);
-            if record.seq().get().is_multiple_of(COMMIT_EVERY) || record.seq() == last {
-                consumer.commit(record.position())?;
-            }
-        }
-        Ok(())
-    };
+    let catch_up = || consume(&mut log.consumer("billing")?, last);
     let of = |(cache, published)| {
         let time = |read: &dyn Fn() -> Outcome<()>| {
             log.consumers().reset("billing", TailFrom::First)?;
@@ -121,7 +107,7 @@ pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
             }
             seconds(read)
         };
-        let [files, consumer] = interleave([&|_| time(&read_files), &|_| time(&consume)])?;
+        let [files, consumer] = interleave([&|_| time(&read_files), &|_| time(&catch_up)])?;
         let name = format!("a consumer with a {cache} cache, of a raw read");
         let (ratio, mib) = (files.over(&consumer), (setup.log_bytes / MIB) as f64);
         println!("{name}: {ratio}, at {:.0} MiB/s", mib / consumer.median());

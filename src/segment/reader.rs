@@ -247,6 +247,8 @@ impl SegmentScanner {
     /// not to be the next batch, the file is read.
     pub(crate) fn look_in(&mut self, frame_at: impl FnOnce(u64) -> Option<Arc<Vec<u8>>>) {
         if let Some(frame) = frame_at(self.offset) {
+            // A file that is not preallocated has grown by this frame.
+            self.file_bytes = self.file_bytes.max(self.offset + frame.len() as u64);
             self.window = Window::holding(frame, self.offset);
         }
     }

@@ -19,6 +19,8 @@ mod first_release;
 #[cfg(unix)]
 mod hard_links;
 mod idle_compaction;
+#[cfg(feature = "sim")]
+mod keeping_up;
 mod kv;
 #[cfg(feature = "machine")]
 mod machine;

@@ -4,7 +4,7 @@
 //! |---|---|
 //! | `sparse_index` | where in its segment a record is |
 //! | `batch_cache` | the newest records of streams, including those that are not written yet |
-//! | `last_frames` | the last batches, while a follower is connected |
+//! | `last_frames` | the batches that the tails of this process have yet to read |
 //! | `proof` | how far the files prove that records are durable, and the requests for more |
 //! | `truncations` | the cuts since a reader was created |
 

@@ -22,6 +22,7 @@ impl Committer {
         // The queue first: a thread that sees the lower watermark must also see the truncation.
         shared.queue().reset_seq(seq + 1, cuts);
         shared.proof.cut(seq);
+        shared.last_frames.clear();
         shared.watermarks.reset(seq);
     }
 
@@ -59,6 +60,7 @@ impl Committer {
         self.stopping = true;
         // Handles and tickets may outlive the close.
         shared.release_buffers();
+        shared.last_frames.clear();
         let spares = shared.queue().supply.take_all();
         for spare in spares {
             self.discard(spare.file);

@@ -49,7 +49,9 @@ impl Source {
                 let segments = Segments::Live(Arc::clone(shared));
                 let mark = segments.mark();
                 let end = Seq::new(shared.watermarks.durable()).min(segments.left_since(mark));
-                Reader::new(Arc::clone(files), *shard, segments, next, end, mark)
+                let mut reader = Reader::new(Arc::clone(files), *shard, segments, next, end, mark);
+                reader.follows = true;
+                reader
             }
             Source::Files { proof, .. } => proof.reader(next),
         }
