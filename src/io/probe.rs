@@ -81,18 +81,35 @@ fn without_probe(
     if options.kind != BackendKind::Uring {
         return None;
     }
-    let queue = match UringQueue::new(storage.clone(), options.depth, false) {
+    let queue = new_queue(storage, options, false, refused)?;
+    let reason = "because the test file could not be created";
+    let backend = Backend::plain(BackendKind::Uring, filesystem, blocks, reason);
+    let strategy = Strategy::LinkedFsync;
+    let backend = Backend { strategy, ring_flags: queue.ring_flags(), ..backend };
+    Some((Box::new(queue), backend))
+}
+
+fn new_queue(
+    storage: &Arc<dyn Storage>,
+    options: &QueueOptions,
+    direct: bool,
+    refused: &mut Vec<Refusal>,
+) -> Option<UringQueue> {
+    let queue = match UringQueue::new(storage.clone(), options.depth, direct) {
         Ok(queue) => queue,
         Err(SetupRefused { step, source }) => {
             refused.push(Refusal::new(step, &source, advice(&source)));
             return None;
         }
     };
-    let reason = "because the test file could not be created";
-    let backend = Backend::plain(BackendKind::Uring, filesystem, blocks, reason);
-    let strategy = Strategy::LinkedFsync;
-    let backend = Backend { strategy, ring_flags: queue.ring_flags(), ..backend };
-    Some((Box::new(queue), backend))
+    // This must precede the first sync, because the kernel does not move a worker that exists.
+    if let Some(cpu) = options.worker_cpu
+        && let Err(error) = queue.pin_workers(cpu)
+    {
+        let advice = "it needs Linux 5.14; only the ring thread is pinned".to_owned();
+        refused.push(Refusal::new("pinning the io_uring workers", &error, advice));
+    }
+    Some(queue)
 }
 
 /// The reason why a ring cannot be set up, if any. Touches no file.
@@ -214,15 +231,9 @@ fn attempt(
     Trial { wanted, name, unit, synced_in }: Trial<'_>,
     refused: &mut Vec<Refusal>,
 ) -> Option<(UringQueue, Choice)> {
+    let mut queue = new_queue(storage, options, unit.is_some(), refused)?;
     let mut refuse =
         |step: String, source: &io::Error| refused.push(Refusal::new(step, source, advice(source)));
-    let mut queue = match UringQueue::new(storage.clone(), options.depth, unit.is_some()) {
-        Ok(queue) => queue,
-        Err(SetupRefused { step, source }) => {
-            refuse(step, &source);
-            return None;
-        }
-    };
     match open_for_commits(&**storage, name, unit.is_some()) {
         Ok(file) => queue.adopt(PROBE_FILE, name, file),
         Err(error) => {

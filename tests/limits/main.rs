@@ -27,6 +27,7 @@ mod large_blocks;
 mod many;
 mod mounts;
 mod page_cache;
+mod pinning;
 mod process;
 mod renames;
 mod resource;

@@ -27,6 +27,8 @@ macro_rules! engine_setters {
             gather(gather: bool);
             /// Lets a blocking appender commit a batch itself.
             inline(inline: bool);
+            /// The CPU to which the ring thread is pinned.
+            ring_cpu(cpu: Option<usize>);
             /// The maximum batch size.
             batch_bytes(bytes: usize);
             /// The queue capacity.

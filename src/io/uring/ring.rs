@@ -166,6 +166,10 @@ impl Ring {
         Ok(taken as u32)
     }
 
+    pub(super) fn pin_workers(&self, cpu: usize) -> io::Result<()> {
+        self.ring.submitter().register_iowq_aff(&crate::sys::cpus::only(cpu))
+    }
+
     /// Moves all completions into `reaped`, as user data and result.
     pub(super) fn reap(&mut self, reaped: &mut Vec<(u64, i32)>) {
         reaped.extend(self.ring.completion().map(|cqe| (cqe.user_data(), cqe.result())));

@@ -30,7 +30,7 @@ pub(crate) struct EngineArgs {
     /// Maximum number of writes in flight; unless it is given, batches may share one [default: 4].
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
-    /// Segment size [default: 32MiB].
+    /// Segment size [default: 32MiB, and up to 128MiB in a busy log].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     segment_bytes: Option<u64>,
     /// Size of the first segment after the log is opened [default: 256KiB].
@@ -39,7 +39,7 @@ pub(crate) struct EngineArgs {
     /// Number of segments to prepare ahead of the active one [default: 1].
     #[arg(long, value_name = "N")]
     spare_segments: Option<usize>,
-    /// Maximum number of truncated segments to keep for reuse [default: 2].
+    /// Maximum number of truncated segments to keep for reuse [default: 2, or 8 in a busy log].
     #[arg(long, value_name = "N")]
     recycle_segments: Option<usize>,
     /// Maximum batch size [default: 1MiB].
@@ -61,6 +61,9 @@ pub(crate) struct EngineArgs {
     /// false, the ring thread commits every batch [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     inline: Option<bool>,
+    /// Pin the ring thread and its kernel workers to this CPU, on Linux.
+    #[arg(long, value_name = "CPU")]
+    ring_cpu: Option<usize>,
     /// Queue capacity. Appends wait when unwritten batches use this much memory [default: 16MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     queue_bytes: Option<usize>,
@@ -228,6 +231,7 @@ impl EngineArgs {
                 PreallocateArg::Reserve => Some(Blocks::Reserved),
                 PreallocateArg::Never => Some(Blocks::AsTheyCome),
             })
+            .ring_cpu(self.ring_cpu)
             .fast_open(self.fast_open)
             .shard(ShardId::new(self.shard));
         builder = given(builder, self.depth, Builder::queue_depth);
@@ -283,8 +287,9 @@ pub(crate) mod tests {
         let builder = |args: &[&str]| format!("{:?}", parse(args).builder("log".as_ref()));
         let command = EngineOnly::command();
         let takes_value = command.get_arguments().filter(|arg| arg.get_action().takes_values());
-        // No value of `--depth` selects its default, in which batches share a write.
-        let takes_value = takes_value.filter(|arg| arg.get_long() != Some("depth"));
+        // No value of these selects the default, in which the log or the kernel adapts to the load.
+        let adaptive = ["depth", "ring-cpu", "segment-bytes", "recycle-segments"].map(Some);
+        let takes_value = takes_value.filter(|arg| !adaptive.contains(&arg.get_long()));
         for arg in takes_value.filter(|arg| arg.get_default_values().is_empty()) {
             let (flag, help) = (arg.get_long().unwrap(), arg.get_help().unwrap().to_string());
             let (_, default) = help.trim_end_matches(']').split_once("[default: ").expect(flag);
