@@ -8,8 +8,8 @@ use crate::seq::Seq;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MachineError {
-    /// A command or the state cannot be encoded, or does not come back equal. The command was not
-    /// applied; the snapshot was not completed.
+    /// A command or the state cannot be encoded, or comes back in another shape. The command was
+    /// not applied; the snapshot was not completed.
     Encode {
         /// The codec's message, with a path such as `$.users[*].name`.
         reason: String,
@@ -69,8 +69,8 @@ impl fmt::Display for MachineError {
             MachineError::Decode { seq, reason } => write!(
                 f,
                 "record {seq} cannot be replayed: {reason:?}; open the log with the program that \
-                 wrote it; to change the types, give new fields a #[serde(default)], and raise \
-                 VERSION to remove one"
+                 wrote it; to change the types, give new fields a #[serde(default)], and to \
+                 remove one, close the log with that program and then raise VERSION"
             ),
             MachineError::Panicked { message } => write!(
                 f,
@@ -101,7 +101,9 @@ impl fmt::Display for MachineError {
             MachineError::Nondeterministic { reason } => write!(
                 f,
                 "replaying the commands gives another state: {reason:?}; apply must not depend on \
-                 hash order, clocks, random numbers or fields that serde skips"
+                 hash order, clocks, random numbers or fields that serde skips; a Clone that \
+                 shares data, or a type that serializes equal values in several ways, can also be \
+                 the cause"
             ),
             MachineError::Reentrant => write!(
                 f,

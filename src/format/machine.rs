@@ -251,6 +251,7 @@ pub struct Survey {
 pub(crate) struct Unfinished {
     pub(crate) snapshots: u64,
     pub(crate) bytes: u64,
+    pub(crate) largest_bytes: u64,
     pub(crate) last_seq: Seq,
 }
 
@@ -269,6 +270,9 @@ impl Survey {
             Body::Discarded { .. } => {}
             Body::Chunk { offset, bytes } => {
                 self.unfinished.bytes += bytes.len() as u64;
+                // The offset is not trusted.
+                let end = offset.saturating_add(bytes.len() as u64).min(self.unfinished.bytes);
+                self.unfinished.largest_bytes = self.unfinished.largest_bytes.max(end);
                 self.unfinished.last_seq = seq;
                 if offset == 0 {
                     self.unfinished.snapshots += 1;

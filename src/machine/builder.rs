@@ -5,11 +5,8 @@ use std::marker::PhantomData;
 use std::path::Path;
 use std::time::Duration;
 
-#[cfg(doc)]
-use crate::MachineError;
 use crate::format::machine::{Body, Survey};
-use crate::machine::chunks::{CHUNK_BYTES_MIN, reserve_like};
-use crate::machine::codec::on_large_stack;
+use crate::machine::chunks::{self, CHUNK_BYTES_MIN};
 use crate::machine::confirm::NamedFollower;
 use crate::machine::replay::{Replayed, parse, replay};
 use crate::machine::snapshot::{SnapshotOptions, Snapshots};
@@ -17,7 +14,7 @@ use crate::machine::state::Machine;
 use crate::machine::{Durable, StateMachine};
 use crate::replication::check_name;
 use crate::shard::ShardId;
-use crate::{Builder, Error, Kind, Log, RecordRef, RecoveryPolicy, Result, Seq};
+use crate::{Builder, Error, Kind, Log, MachineError, RecordRef, RecoveryPolicy, Result, Seq};
 use crate::{between, engine_setters};
 
 const SNAPSHOT_AFTER_BYTES_DEFAULT: u64 = 16 << 20;
@@ -30,6 +27,7 @@ const CRASH_LOOP_SNAPSHOTS: u64 = 2;
 pub struct DurableBuilder<S> {
     engine: Builder,
     snapshots: SnapshotOptions,
+    checks_shapes: bool,
     follower: Option<NamedFollower>,
     state: PhantomData<fn() -> S>,
 }
@@ -46,6 +44,7 @@ impl<S: StateMachine> DurableBuilder<S> {
                 checks_replay: false,
                 has_threads: true,
             },
+            checks_shapes: true,
             follower: None,
             state: PhantomData,
         }
@@ -84,11 +83,19 @@ impl<S: StateMachine> DurableBuilder<S> {
     /// one, applies the commands since, and fails with [`MachineError::Nondeterministic`] if that
     /// gives another state. This adds about the time of a restart to each snapshot.
     ///
-    /// The comparison includes the order of each `Vec`, `VecDeque`, `LinkedList` and slice. A
-    /// hand-written `Serialize` that fills such a field from a hash map must sort it.
+    /// It compares numbers, strings, bytes, and the order of each `Vec`, `VecDeque`, `LinkedList`
+    /// and slice. So it also fails for a type that serializes equal values in several ways.
     pub fn check_replay(mut self, is_on: bool) -> Self {
         self.snapshots.checks_replay = is_on;
         self
+    }
+
+    /// Refuses a command or a snapshot that would come back in another shape, and a log with a
+    /// field that this program would drop; on by default. Turn it off if a refusal is harmless.
+    /// **Whatever does not come back is then lost without an error**; see the
+    /// [manual](crate::manual::machine#choosing-types).
+    pub fn check_shapes(self, is_on: bool) -> Self {
+        DurableBuilder { checks_shapes: is_on, ..self }
     }
 
     /// Returns replies and reads only once the follower `name` has every command that they depend
@@ -140,25 +147,20 @@ impl<S: StateMachine> DurableBuilder<S> {
             survey.add(at.seq(), entry);
             Ok(())
         })?;
-        if let Some(snapshot) = &survey.snapshot {
-            reserve_like(&log, snapshot);
-        }
+        let snapshot = survey.snapshot.unwrap_or_default();
+        chunks::reserve(&log, snapshot.bytes.max(survey.unfinished.largest_bytes));
         // This prepares the first segment, so that the first command does not wait for it.
         let is_full = matches!(log.block_on(log.reserve(0)), Err(Error::NoSpace { .. }));
         log.check()?;
         let is_crash_loop = survey.unfinished.snapshots >= CRASH_LOOP_SNAPSHOTS && !is_full;
         // Between earlier commands lie chunks, which must not make the next snapshot due.
-        let grown_after = if is_crash_loop {
-            survey.unfinished.last_seq
-        } else {
-            survey.snapshot.unwrap_or_default().last_seq
-        };
-        // `Default` runs on the caller's thread, whose runtime or other context it may need.
-        let default = if survey.snapshot.is_none() { Some(S::default()) } else { None };
-        let has_threads = self.snapshots.has_threads;
-        let replay = || replay(&log, &survey, default, grown_after);
-        let Replayed { state, is_made_up, encoding, growth } =
-            if has_threads { on_large_stack(&dir, replay)? } else { replay()? };
+        let grown_after =
+            if is_crash_loop { survey.unfinished.last_seq } else { snapshot.last_seq };
+        let Replayed { state, commands, is_made_up, encoding, growth } =
+            replay(&log, survey.snapshot, u64::MAX, grown_after, self.checks_shapes)?;
+        if commands != survey.commands() || !survey.is_whole(log.first_seq()) {
+            return Err(MachineError::Missing { command: commands + 1 }.into());
+        }
 
         // Only a complete snapshot frees the chunks of an interrupted one, but nothing depends on
         // those at the end. They are cut if they may have used up the space that was set aside, or
@@ -167,10 +169,17 @@ impl<S: StateMachine> DurableBuilder<S> {
         if (is_full || piles_up) && needed_seq != Seq::NONE {
             log.truncate_after(needed_seq)?;
         }
-        let machine = Machine::new(log, state, survey.commands(), growth, has_threads);
+        let machine = Machine::new(
+            log,
+            state,
+            commands,
+            growth,
+            self.checks_shapes,
+            self.snapshots.has_threads,
+        );
         let snapshots = Snapshots::new(machine, survey.snapshot, encoding, self.snapshots);
         if is_made_up {
-            snapshots.store_made_up()?;
+            snapshots.store_made_up(self.follower.is_some())?;
         } else if is_crash_loop {
             snapshots.postpone_after(survey.unfinished);
         }
@@ -200,6 +209,7 @@ impl<S> fmt::Debug for DurableBuilder<S> {
             .field("engine", &self.engine)
             .field("snapshot_after_bytes", &self.snapshots.after_bytes)
             .field("check_replay", &self.snapshots.checks_replay)
+            .field("check_shapes", &self.checks_shapes)
             .field("follower", &self.follower)
             .finish()
     }

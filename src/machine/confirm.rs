@@ -135,7 +135,7 @@ impl Confirmer {
         has_reached
     }
 
-    fn wait_for_follower(&self, seq: Seq, timeout_max: Duration) -> Result<()> {
+    pub(super) fn wait_for_follower(&self, seq: Seq, timeout_max: Duration) -> Result<()> {
         let mut started = None;
         while let Some(setting) = self.setting_to_ask(seq) {
             let left = setting.time_left(*started.get_or_insert_with(now), timeout_max);

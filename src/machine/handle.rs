@@ -99,8 +99,9 @@ impl<S: StateMachine> Durable<S> {
 
     /// The async form of [`execute`](Self::execute), for any runtime. `apply` runs on the thread
     /// that polls the future. The commands of one task are applied in the order of their futures'
-    /// first polls, as long as it keeps polling them. While the state is in use, a poll retries the
-    /// lock for up to 1 ms before it returns `Pending`.
+    /// first polls, as with `join!`, `join_all` or `buffered`. To nest those, use `submit_async`.
+    /// While the state is in use, a poll retries the lock for 1 ms, or for up to 100 ms if
+    /// thousands of commands are waiting.
     ///
     /// If the future is dropped, the command is either both applied and logged, or neither.
     ///
@@ -122,7 +123,7 @@ impl<S: StateMachine> Durable<S> {
     /// As [`execute`](Self::execute). The ticket reports the failures of the sync and the follower.
     pub fn submit(&self, command: &S::Command) -> Result<CommandCommit<S::Reply>> {
         may_block()?;
-        self.log().block_on(self.submit_as(command, Caller::Thread))
+        Ok(self.ticket(self.log().block_on(self.open.snapshots.submit(command, Caller::Thread))?))
     }
 
     /// The async form of [`submit`](Self::submit), in the same order as
@@ -133,16 +134,11 @@ impl<S: StateMachine> Durable<S> {
     ///
     /// As [`submit`](Self::submit).
     pub async fn submit_async(&self, command: &S::Command) -> Result<CommandCommit<S::Reply>> {
-        self.submit_as(command, Caller::PipeliningTask).await
+        Ok(self.ticket(self.open.snapshots.submit(command, Caller::PipeliningTask).await?))
     }
 
-    async fn submit_as(
-        &self,
-        command: &S::Command,
-        caller: Caller,
-    ) -> Result<CommandCommit<S::Reply>> {
-        let Executed { reply, mark, .. } = self.open.snapshots.submit(command, caller).await?;
-        Ok(CommandCommit::new(reply, mark, Arc::clone(&self.machine().confirmer)))
+    fn ticket(&self, executed: Executed<S::Reply>) -> CommandCommit<S::Reply> {
+        CommandCommit::new(executed.reply, executed.mark, Arc::clone(&self.machine().confirmer))
     }
 
     /// Calls `read` with the state, and returns its result once every command in that state is

@@ -76,9 +76,9 @@ pub use ticket::CommandCommit;
 ///   levels of nesting. The state has any size and 256 levels of structs and collections, each with
 ///   fewer than 2^32 elements. With enums, options and newtypes, it has at most 8,192 levels.
 /// - A string takes twice its memory while it is loaded.
-/// - A command or a snapshot that would not come back equal is refused. Only fields that the type
-///   always skips are exempt. They come back as their default, also in the command that
-///   [`apply`](Self::apply) gets. The [manual](crate::manual::machine#choosing-types) has details.
+/// - A command or a snapshot that would come back in another shape is refused. Fields that the type
+///   always skips are exempt. [`apply`](Self::apply) gets the command as it comes back. The
+///   [manual](crate::manual::machine#choosing-types) has details.
 pub trait StateMachine:
     Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
 {

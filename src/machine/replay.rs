@@ -6,8 +6,8 @@
 
 use std::path::Path;
 
-use crate::format::machine::{self, Body, Encoding, Entry, Snapshot, Survey};
-use crate::machine::codec::{Codec, Depth, Fault, Loaded, MayDrop};
+use crate::format::machine::{self, Body, Encoding, Entry, Snapshot};
+use crate::machine::codec::{Codec, Depth, Fault, Loaded, MayDrop, with_stack};
 use crate::machine::state::Growth;
 use crate::machine::{StateMachine, chunks, codec};
 use crate::{Error, Log, MachineError, Result, Seq};
@@ -22,9 +22,10 @@ pub(super) fn parse<'r>(dir: &Path, seq: Seq, record: &'r [u8]) -> Result<Entry<
     })
 }
 
-/// The state after all commands of a log.
+/// The state after the commands of a log.
 pub(super) struct Replayed<S> {
     pub(super) state: S,
+    pub(super) commands: u64,
     /// Whether the state depends on a default, which may be another one at the next start.
     pub(super) is_made_up: bool,
     /// The encoding of the snapshot.
@@ -32,16 +33,16 @@ pub(super) struct Replayed<S> {
     pub(super) growth: Growth,
 }
 
-/// Starts from `default`, which is given if there is no snapshot. The growth has the commands after
-/// record `grown_after`.
+/// Stops after `last_command`. The growth has the commands after record `grown_after`.
 pub(super) fn replay<S: StateMachine>(
     log: &Log,
-    survey: &Survey,
-    default: Option<S>,
+    snapshot: Option<Snapshot>,
+    last_command: u64,
     grown_after: Seq,
+    checks_shapes: bool,
 ) -> Result<Replayed<S>> {
     let mut encoding = Encoding::default();
-    let Loaded { value: mut state, is_made_up } = match survey.snapshot {
+    let Loaded { value: mut state, mut is_made_up } = match snapshot {
         Some(snapshot) if snapshot.version > S::VERSION => {
             return Err(other_version::<S>(snapshot.last_seq, snapshot.version));
         }
@@ -49,40 +50,28 @@ pub(super) fn replay<S: StateMachine>(
             let failed = |fault: Fault| fault.in_record(snapshot.first_seq);
             let stored = || chunks::read(log, &snapshot);
             encoding = stored().map_err(failed)?.encoding;
-            let is_older = snapshot.version < S::VERSION;
-            let may_drop = if is_older { MayDrop::Anything } else { MayDrop::Nothing };
-            Codec::load(&stored, Depth::STATE, may_drop).map_err(failed)?
+            let is_checked = checks_shapes && snapshot.version == S::VERSION;
+            let may_drop = if is_checked { MayDrop::Nothing } else { MayDrop::Anything };
+            let load = |depth| Codec::load(&stored, depth, may_drop);
+            match load(Depth::SHALLOW) {
+                Err(fault) if fault.is_too_deep() => {
+                    with_stack(true, log.dir(), || load(Depth::STATE).map_err(failed))?
+                }
+                loaded => loaded.map_err(failed)?,
+            }
         }
-        None => Loaded { value: default.expect("there is no snapshot"), is_made_up: true },
+        None => Loaded { value: S::default(), is_made_up: true },
     };
-    let applied = apply_commands(log, &mut state, survey.snapshot, u64::MAX, grown_after)?;
-    if applied.last != survey.commands() || !survey.is_whole(log.first_seq()) {
-        return Err(MachineError::Missing { command: applied.last + 1 }.into());
-    }
-    let is_made_up = is_made_up || applied.is_made_up;
-    Ok(Replayed { state, is_made_up, encoding, growth: applied.growth })
-}
-
-#[derive(Default)]
-pub(super) struct AppliedCommands {
-    last: u64,
-    is_made_up: bool,
-    growth: Growth,
-}
-
-/// Applies the commands after `snapshot`, up to `last_command`.
-pub(super) fn apply_commands<S: StateMachine>(
-    log: &Log,
-    state: &mut S,
-    snapshot: Option<Snapshot>,
-    last_command: u64,
-    grown_after: Seq,
-) -> Result<AppliedCommands> {
     // A log without a snapshot is from release 0.1.2. That applied an untagged command as the first
     // variant that fits, without its other fields, so replay must do the same.
-    let may_drop = if snapshot.is_some() { MayDrop::Nothing } else { MayDrop::Untagged };
+    let may_drop = match snapshot {
+        _ if !checks_shapes => MayDrop::Anything,
+        Some(_) => MayDrop::Flattened,
+        None => MayDrop::Untagged,
+    };
     let Snapshot { covers, needed_from, .. } = snapshot.unwrap_or_default();
-    let mut applied = AppliedCommands { last: covers, ..AppliedCommands::default() };
+    let mut commands = covers;
+    let mut growth = Growth::default();
     for record in log.reader_from(needed_from.max(log.first_seq()))? {
         let record = record?;
         let seq = record.seq();
@@ -92,8 +81,8 @@ pub(super) fn apply_commands<S: StateMachine>(
             continue;
         } else if number > last_command {
             break;
-        } else if number != applied.last + 1 {
-            return Err(MachineError::Missing { command: applied.last + 1 }.into());
+        } else if number != commands + 1 {
+            return Err(MachineError::Missing { command: commands + 1 }.into());
         } else if version != S::VERSION {
             return Err(other_version::<S>(seq, version));
         }
@@ -102,13 +91,13 @@ pub(super) fn apply_commands<S: StateMachine>(
             let reason = format!("apply panicked, perhaps on a field that serde skips: {panic}");
             return Err(MachineError::Decode { seq, reason }.into());
         }
-        applied.last = number;
-        applied.is_made_up |= command.is_made_up;
+        commands = number;
+        is_made_up |= command.is_made_up;
         if seq > grown_after {
-            applied.growth.add(record.record_ref());
+            growth.add(record.record_ref());
         }
     }
-    Ok(applied)
+    Ok(Replayed { state, commands, is_made_up, encoding, growth })
 }
 
 fn other_version<S: StateMachine>(seq: Seq, found: u32) -> Error {

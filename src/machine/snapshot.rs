@@ -12,10 +12,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use crate::format::machine::{Body, Encoding, Entry, Snapshot, Unfinished};
-use crate::machine::codec::{Fault, catching, on_large_stack};
+use crate::machine::codec::{Codec, Depth, Fault, catching, is_deep, with_stack};
 use crate::machine::state::{Caller, Executed, Machine};
-use crate::machine::verify::Verifier;
-use crate::machine::{StateMachine, chunks};
+use crate::machine::{StateMachine, chunks, verify};
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::thread::{self, Thread};
 use crate::sync::{Mutex, now, park_timeout};
@@ -62,11 +61,13 @@ struct Progress<S> {
     refuses_commands: bool,
     /// Records that a restart would read are damaged.
     is_damaged: bool,
-    verifier: Verifier,
+    /// The encoding to try first.
+    encoding: Encoding,
 }
 
 struct Partial<S> {
     snapshot: Snapshot,
+    encoding: Encoding,
     /// `None` once all chunks are durable.
     state: Option<S>,
 }
@@ -84,7 +85,7 @@ impl<S: StateMachine> Snapshots<S> {
             is_made_up: false,
             refuses_commands: false,
             is_damaged: false,
-            verifier: Verifier::new(encoding),
+            encoding,
         };
         Snapshots {
             #[cfg(feature = "metrics")]
@@ -99,11 +100,12 @@ impl<S: StateMachine> Snapshots<S> {
         }
     }
 
-    /// Stores a state that depends on a default, while the log is opened.
-    pub(super) fn store_made_up(&self) -> Result<()> {
+    /// Stores a state that depends on a default, while the log is opened. No follower can be
+    /// served yet, so with one the truncation comes later.
+    pub(super) fn store_made_up(&self, has_follower: bool) -> Result<()> {
         let progress = &mut *self.progress.lock();
         progress.is_made_up = true;
-        match self.write(progress) {
+        match self.write(progress, !has_follower) {
             // The log must still open. On a full disk, commands are refused until the snapshot is
             // complete. A state that cannot be encoded can only be corrected by a command.
             Err(Error::NoSpace { .. } | Error::Machine(MachineError::Encode { .. })) => Ok(()),
@@ -139,13 +141,13 @@ impl<S: StateMachine> Snapshots<S> {
         // The first turn may only finish a snapshot of an earlier state.
         while current(progress).is_none() || progress.is_made_up || progress.is_damaged {
             let was_damaged = progress.is_damaged;
-            let written = self.write(progress);
+            let written = self.write(progress, true);
             // An attempt that has only just found damage is repeated in a new segment.
             if was_damaged || !progress.is_damaged {
                 written?;
             }
         }
-        self.truncate(progress)?;
+        self.truncate_if_confirmed(progress)?;
         if progress.partial.is_none() {
             self.report(None);
         }
@@ -161,31 +163,27 @@ impl<S: StateMachine> Snapshots<S> {
     }
 
     /// Completes the partial snapshot or a new one, truncates the log, and records the outcome.
-    fn write(&self, progress: &mut Progress<S>) -> Result<()> {
-        let dir = self.machine.log.dir();
-        let mut complete = || self.complete_in_any_encoding(progress);
-        let written =
-            if self.options.has_threads { on_large_stack(dir, complete) } else { complete() };
+    fn write(&self, progress: &mut Progress<S>, truncates: bool) -> Result<()> {
+        let written = self.complete_in_any_encoding(progress);
         progress.is_damaged |= written.as_ref().is_err_and(is_damage);
         let outcome = written.and_then(|snapshot| {
             progress.complete = Some(snapshot);
             progress.is_made_up = false;
             progress.is_damaged = false;
-            chunks::reserve_like(&self.machine.log, &snapshot);
+            chunks::reserve(&self.machine.log, snapshot.bytes);
             // The truncation measures lag from a follower's stored cursor, which trails its
             // acknowledgements. With a small limit, it could free the commands that are in transit.
             // And if the follower took over without the end record, this log could not be rewound
             // to their last common record: it would have neither the commands nor the snapshot.
             self.machine.confirmer.lets_follower_reach(snapshot.last_seq);
-            self.truncate(progress)
+            if truncates { self.truncate(progress) } else { Ok(()) }
         });
         // Only a complete snapshot shrinks the log. Once a full disk has stopped one, commands
         // would take the space that the operator frees for it, and fill the disk again.
         let is_stopped = progress.partial.is_some();
         // Commands also wait for a made-up state, whatever has failed, unless only a command can
         // correct it.
-        let needs_command = matches!(outcome, Err(Error::Machine(MachineError::Encode { .. })));
-        progress.refuses_commands = is_stopped || progress.is_made_up && !needs_command;
+        progress.refuses_commands = is_stopped || progress.is_made_up && !is_refused(&outcome);
         let refusal = if progress.refuses_commands { outcome.clone().err() } else { None };
         self.machine.refuse_commands(refusal);
         self.report(outcome.as_ref().err());
@@ -193,57 +191,90 @@ impl<S: StateMachine> Snapshots<S> {
     }
 
     fn complete_in_any_encoding(&self, progress: &mut Progress<S>) -> Result<Snapshot> {
+        let dir = self.machine.log.dir();
         let mut tried = Vec::new();
+        let mut encoding = progress.partial.as_ref().map_or(progress.encoding, |it| it.encoding);
         let mut bytes = 0;
         loop {
+            let mut codec = Codec::new(Depth::STATE, encoding, self.machine.checks_shapes);
             // Dropping a copy of the state runs the user's code too.
-            let written = catching(|| self.complete_partial(progress));
+            let written = catching(|| self.complete_partial(progress, &mut codec));
             let written = written.map_err(Fault::refused).flatten();
             if matches!(written, Err(Error::NoSpace { .. })) {
                 return written;
             }
-            bytes += progress.partial.as_ref().map_or(0, |it| it.snapshot.bytes);
-            let _has_failed_anyway = catching(|| drop(progress.partial.take()));
-            if !progress.verifier.tries_another_encoding(&mut tried) {
-                // Commands then add at least as many bytes as snapshots do, however large the state
-                // is. That also spaces out the attempts to write a state that cannot be encoded.
-                self.due_bytes.store(self.options.after_bytes.max(bytes), Ordering::Relaxed);
-                self.machine.reset_growth();
-                return written;
+            if let Some(Partial { snapshot, state, .. }) = progress.partial.take() {
+                bytes += snapshot.bytes;
+                // If snapshots keep failing until the disk is full, the next one must still fit.
+                let last_bytes = progress.complete.unwrap_or_default().bytes;
+                chunks::reserve(&self.machine.log, snapshot.bytes.max(last_bytes));
+                let may_be_deep = state.is_some() && self.options.has_threads;
+                let _has_failed_anyway =
+                    with_stack(may_be_deep, dir, || Ok(catching(|| drop(state))));
             }
+            tried.push(encoding);
+            let is_new = |next: &Encoding| {
+                tried.iter().all(|it| it.and(codec.relevant) != next.and(codec.relevant))
+            };
+            if written.is_ok() {
+                // A state that no longer needs a choice becomes readable for 0.1.2 again.
+                progress.encoding = encoding.and(codec.relevant);
+            } else if is_refused(&written)
+                && let Some(next) = Encoding::ALL.into_iter().find(is_new)
+            {
+                encoding = next;
+                continue;
+            }
+            // Commands then add at least as many bytes as snapshots do, however large the state is.
+            // That also spaces out the attempts to write a state that cannot be encoded.
+            self.due_bytes.store(self.options.after_bytes.max(bytes), Ordering::Relaxed);
+            self.machine.reset_growth();
+            return written;
         }
     }
 
-    fn complete_partial(&self, progress: &mut Progress<S>) -> Result<Snapshot> {
+    fn complete_partial(
+        &self,
+        progress: &mut Progress<S>,
+        codec: &mut Codec<S>,
+    ) -> Result<Snapshot> {
+        let log = &self.machine.log;
+        let has_threads = self.options.has_threads;
         let partial = match &mut progress.partial {
             Some(partial) => partial,
             none => {
                 if progress.is_damaged {
                     // The damaged segment can be freed only if the snapshot begins after it.
-                    self.machine.log.rotate()?;
+                    log.rotate()?;
                 } else if self.machine.is_disk_full() {
                     // Otherwise the commands in the active segment would outlive the snapshot.
-                    self.machine.log.seal_for_space()?;
+                    log.seal_for_space()?;
                 }
-                let cloned = self.machine.clone_state()?;
-                let snapshot = Snapshot {
-                    covers: cloned.commands,
-                    version: S::VERSION,
-                    needed_from: cloned.needed_from,
-                    ..Snapshot::default()
-                };
-                none.insert(Partial { snapshot, state: Some(cloned.state) })
+                // Measuring the live state would pause writers, but an open has none.
+                let is_shallow = || matches!(self.machine.read(is_deep), Ok((false, _)));
+                let may_be_deep = has_threads && !(progress.is_made_up && is_shallow());
+                let (state, snapshot) =
+                    with_stack(may_be_deep, log.dir(), || self.machine.clone_state())?;
+                none.insert(Partial { snapshot, encoding: codec.encoding, state: Some(state) })
             }
         };
-        let log = &self.machine.log;
         let can_replay = !progress.is_made_up && !progress.is_damaged;
         let base = if self.options.checks_replay && can_replay { progress.complete } else { None };
-        progress.verifier.write(&self.machine, &mut partial.state, &mut partial.snapshot, base)?;
+        with_stack(has_threads && (base.is_some() || is_deep(&partial.state)), log.dir(), || {
+            verify::write(&self.machine, codec, &mut partial.state, &mut partial.snapshot, base)
+        })?;
         let Snapshot { covers, version, bytes, crc, .. } = partial.snapshot;
         let mut end = Vec::new();
         Entry { number: covers, body: Body::End { version, bytes, crc } }.encode(&mut end);
         let last_seq = log.wait_for(&log.submit_copy(&end)?)?;
         Ok(Snapshot { last_seq, ..partial.snapshot })
+    }
+
+    /// Like the truncation in [`write`](Self::write), but leaves it for later instead of waiting.
+    fn truncate_if_confirmed(&self, progress: &Progress<S>) -> Result<()> {
+        let seq = progress.complete.unwrap_or_default().last_seq;
+        let is_confirmed = self.machine.confirmer.wait_for_follower(seq, Duration::ZERO).is_ok();
+        if is_confirmed || self.machine.is_disk_full() { self.truncate(progress) } else { Ok(()) }
     }
 
     fn truncate(&self, progress: &Progress<S>) -> Result<()> {
@@ -324,10 +355,10 @@ impl<S: StateMachine> Snapshots<S> {
         let is_due = grown_bytes >= self.due_bytes.load(Ordering::Relaxed)
             || self.machine.is_disk_full() && (grown_bytes > 0 || self.shares_segment(&progress));
         if is_due || progress.refuses_commands {
-            return self.write(&mut progress);
+            return self.write(&mut progress, true);
         }
         // Consumers may have held segments, or a crash may have prevented the last truncation.
-        self.truncate(&progress).inspect_err(|error| self.report(Some(error)))
+        self.truncate_if_confirmed(&progress).inspect_err(|error| self.report(Some(error)))
     }
 
     /// Whether obsolete records remain only because the snapshot begins in their segment.
@@ -343,6 +374,10 @@ impl<S: StateMachine> Snapshots<S> {
     pub(super) fn stop(&self) {
         self.is_stopped.store(true, Ordering::Release);
     }
+}
+
+fn is_refused<T>(outcome: &Result<T>) -> bool {
+    matches!(outcome, Err(Error::Machine(MachineError::Encode { .. })))
 }
 
 fn is_damage(error: &Error) -> bool {

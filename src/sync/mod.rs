@@ -14,7 +14,7 @@ mod real {
     pub(crate) use super::plain::Condvar;
     pub(crate) use super::plain::{Mutex, MutexGuard};
     #[cfg(feature = "machine")]
-    pub(crate) use super::plain::{RwLock, RwLockReadGuard, RwLockWriteGuard};
+    pub(crate) use super::plain::RwLock;
     pub(crate) use crossbeam_channel as channel;
     pub(crate) use std::sync::atomic;
     pub(crate) use std::thread;

@@ -54,6 +54,14 @@ pub(crate) async fn cooperate() {
     poll_fn(|context| point.poll(context)).await;
 }
 
+/// Charges one call to the budget, for a caller that yields in its own way if this returns true.
+#[cfg(feature = "machine")]
+pub(crate) fn must_yield() -> bool {
+    let is_spent = SPENT.get() >= BUDGET || cfg!(ringwal_model);
+    SPENT.set(if is_spent { 0 } else { SPENT.get() + 1 });
+    is_spent
+}
+
 /// Charges work that is worth this many calls.
 #[inline]
 pub(crate) fn spend(calls: usize) {

@@ -1,9 +1,13 @@
 //! State machines on real files: commands, replies and reads.
 
 mod followers;
+#[cfg(feature = "sim")]
+mod healthy;
 mod opening;
 mod order;
 mod snapshots;
+#[cfg(feature = "sim")]
+mod tasks;
 mod types;
 
 use std::cell::Cell;

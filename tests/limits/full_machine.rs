@@ -171,3 +171,61 @@ fn full_machine(dir: &Path, backend: BackendKind) {
     let found = builder.open().unwrap().read(|text| (text.kept.len(), text.commands)).unwrap();
     assert_eq!(found, (STATE_BYTES, commands));
 }
+
+/// A [`Text`] whose snapshots are refused after its first command.
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Lossy {
+    text: Text,
+    #[serde(deserialize_with = "expire")]
+    lease: Option<u8>,
+}
+
+fn expire<'de, D: serde::Deserializer<'de>>(stored: D) -> Result<Option<u8>, D::Error> {
+    Option::<u8>::deserialize(stored).map(|_| None)
+}
+
+impl StateMachine for Lossy {
+    type Command = String;
+    type Reply = ();
+
+    fn apply(&mut self, more: &String) {
+        self.text.apply(more);
+        self.lease = Some(1);
+    }
+}
+
+#[test]
+fn on_an_ext4_that_refused_snapshots_have_filled_a_restart_without_the_checks_goes_on() {
+    let test = "on_an_ext4_that_refused_snapshots_have_filled_a_restart_without_the_checks_goes_on";
+    run_case(test, goes_on_unchecked, Some(EXT4));
+}
+
+fn goes_on_unchecked(dir: &Path, backend: BackendKind) {
+    if !preallocates(dir) {
+        return;
+    }
+    let builder = Durable::<Lossy>::builder(dir).backend(backend);
+    let builder = builder.segment_bytes(SEGMENT_BYTES as u64);
+    let command = "x".repeat(STATE_BYTES / 32);
+    let accepted = |lossy: &Durable<Lossy>, most| {
+        (0..most).take_while(|_| lossy.execute(&command).is_ok()).count() as u64
+    };
+    let mut lossy = builder.clone().open().unwrap();
+    let mut commands = accepted(&lossy, 32);
+    assert!(lossy.snapshot().unwrap_err().to_string().contains("check_shapes(false)"));
+    commands += accepted(&lossy, 24);
+    fill(dir);
+    // Neither more attempts nor a restart that changes nothing may use up the way out.
+    for checks_shapes in [true, false] {
+        for _ in 0..3 {
+            commands += accepted(&lossy, 1000);
+            lossy.snapshot().unwrap_err();
+        }
+        drop(lossy);
+        lossy = builder.clone().check_shapes(checks_shapes).open().unwrap();
+    }
+    for _ in 0..64 {
+        support::poll_until(|| lossy.execute(&command).is_ok());
+    }
+    assert_eq!(lossy.read(|it| it.text.commands).unwrap(), commands + 64);
+}

@@ -2,6 +2,8 @@
 //!
 //! MessagePack writes a struct like a map. Only the outline tells a field from a key.
 
+use std::collections::BTreeMap;
+
 use crate::machine::codec::fault::Fault;
 use crate::machine::codec::outline::{Node, Outline, ROOT, Step};
 use crate::machine::codec::tokens::{Token, Tokens};
@@ -13,15 +15,9 @@ const SAMPLES_MAX: usize = 8;
 #[derive(Clone, Default)]
 pub(super) struct Found {
     pub(super) count: u64,
-    /// The field's first occurrence in a struct of each length. The variants of an untagged enum
-    /// share their nodes, and only some of them may read the field.
-    pub(super) samples: Vec<Sample>,
-}
-
-#[derive(Clone, Copy)]
-pub(super) struct Sample {
-    pub(super) offset: u64,
-    struct_length: u32,
+    /// The field's first offset in a struct of each length. The variants of an untagged enum share
+    /// their nodes, and only some of them may read the field.
+    pub(super) samples: BTreeMap<u32, u64>,
 }
 
 /// Returns an entry for each node. Fields that the outline lacks are added, but not their parts.
@@ -72,11 +68,11 @@ impl Census<'_, '_> {
                 continue;
             };
             let samples = &mut self.found[field].samples;
-            if samples.len() < SAMPLES_MAX && samples.iter().all(|it| it.struct_length != length) {
-                samples.push(Sample { offset: self.tokens.offset(), struct_length: length });
+            if samples.len() < SAMPLES_MAX {
+                samples.entry(length).or_insert(self.tokens.offset());
             }
             if let Token::Text(bytes) = self.next_value(Some(field))?
-                && self.outline.holds_tag(field)
+                && self.outline.entries[field].holds_tag
             {
                 let tag = String::from_utf8_lossy(self.tokens.last(bytes));
                 node = self.outline.find(node, Step::Tag(&tag)).unwrap_or(node);

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::format::machine::Encoding;
 use crate::machine::codec::compare::{Codec, Loaded, MayDrop};
-use crate::machine::codec::decode::decode;
+use crate::machine::codec::decode::Decoder;
 use crate::machine::codec::depth::Depth;
 use crate::machine::codec::encode::Encoder;
 use crate::machine::codec::fault::Fault;
@@ -16,53 +16,55 @@ use crate::machine::codec::output::Output;
 use crate::machine::codec::tokens::Tokens;
 use crate::{Error, Result};
 
-/// Appends `command` to `record`, in the first encoding in which it comes back equal. Returns the
+/// Appends `command` to `record`, in the first encoding in which it keeps its shape. Returns the
 /// command as replay will see it, which is without its skipped fields.
 pub(crate) fn store_command<C: Serialize + DeserializeOwned>(
     command: &C,
     record: &mut Vec<u8>,
     record_bytes_max: usize,
+    checks_shapes: bool,
 ) -> Result<C> {
     let head_bytes = record.len();
+    let mut relevant = Encoding::default();
     let mut fault = None;
     for encoding in Encoding::ALL {
+        // Any other attempt could succeed only by chance.
+        if encoding.and(relevant) != encoding {
+            continue;
+        }
         record.truncate(head_bytes);
         let hash = encode(command, encoding, Output::new(record, None, encoding));
         if record.len() > record_bytes_max {
             let limit = record_bytes_max as u64;
             return Err(Error::RecordTooLarge { bytes: record.len() as u64, limit });
         }
-        match hash.and_then(|hash| read_back(command, hash, encoding, &record[head_bytes..])) {
-            Ok(decoded) => return Ok(decoded),
-            // The last encoding loses the least, so its fault is the one to correct.
-            Err(latest) => fault = Some(latest),
-        }
+        let stored = || Tokens::of(&record[head_bytes..]);
+        let decoded = hash.clone().and_then(|_| Decoder::new(stored()?, Depth::COMMAND).run());
+        let has_shape = |decoded: &C| {
+            is_same_variant(command, decoded)
+                && encode(decoded, encoding, Output::default()).ok() == hash.clone().ok()
+        };
+        let decoded = match decoded {
+            Ok(decoded) if !checks_shapes || has_shape(&decoded) => return Ok(decoded),
+            decoded => decoded,
+        };
+        let mut codec = Codec::new(Depth::COMMAND, encoding, checks_shapes);
+        let written = codec.write(command, &mut |_| Ok(()));
+        // The last encoding loses the least, so its fault is the one to correct.
+        fault = match written.and_then(|it| codec.read_back(&stored, &it)).and(decoded) {
+            Ok(decoded) if is_same_variant(command, &decoded) => return Ok(decoded),
+            Ok(_) => Some(Fault::reshaped("it comes back as another variant at $")),
+            Err(fault) => Some(fault),
+        };
+        relevant =
+            if hash.is_ok() { codec.relevant } else { Encoding { is_readable: true, ..relevant } };
     }
     Err(fault.expect("there is an encoding").refused())
 }
 
-fn read_back<C: Serialize + DeserializeOwned>(
-    command: &C,
-    hash: u64,
-    encoding: Encoding,
-    bytes: &[u8],
-) -> Result<C, Fault> {
-    let decoded = match decode(Tokens::of(bytes)?, Depth::COMMAND) {
-        Ok(decoded) if encode(&decoded, encoding, Output::default())? == hash => decoded,
-        decoded => {
-            let mut codec = Codec::new(Depth::COMMAND, encoding);
-            let written = codec.digest(command)?;
-            codec.read_back(&|| Tokens::of(bytes), &written)?;
-            decoded?
-        }
-    };
-    // Two variants of an untagged enum may look alike to serde. Those of a `Cow` mean the same.
-    if discriminant(command) != discriminant(&decoded)
-        && !type_name::<C>().starts_with("alloc::borrow::Cow<")
-    {
-        return Err(Fault::new("it comes back as another variant at $"));
-    }
-    Ok(decoded)
+/// Two variants of an untagged enum may look alike to serde. Those of a `Cow` mean the same.
+fn is_same_variant<C>(one: &C, other: &C) -> bool {
+    discriminant(one) == discriminant(other) || type_name::<C>().starts_with("alloc::borrow::Cow<")
 }
 
 /// Decodes a command that another program may have stored.
@@ -72,7 +74,7 @@ pub(crate) fn load_command<C: Serialize + DeserializeOwned>(
 ) -> Result<Loaded<C>, Fault> {
     let encoding = Tokens::of(bytes)?.encoding;
     let mut again = Vec::with_capacity(bytes.len());
-    if let Ok(value) = decode(Tokens::of(bytes)?, Depth::COMMAND)
+    if let Ok(value) = Decoder::new(Tokens::of(bytes)?, Depth::COMMAND).run()
         && encode(&value, encoding, Output::new(&mut again, None, encoding)).is_ok()
         && again == bytes
     {

@@ -7,7 +7,7 @@
 //!
 //! | the type reads it | the type writes it | meaning |
 //! |---|---|---|
-//! | yes | yes | it must come back equal |
+//! | yes | yes | it must keep its shape |
 //! | yes | no | an alias, or `skip_serializing` |
 //! | no | yes | `skip_deserializing` |
 //! | no | no | its data would be lost |
@@ -35,10 +35,13 @@ const PROBED_FIELDS_MAX: usize = 64;
 /// Reads a stored value from its beginning.
 pub(crate) type Stored<'s, 't> = &'s dyn Fn() -> Result<Tokens<'t>, Fault>;
 
-/// Which stored fields a program may drop.
-#[derive(Clone, Copy, PartialEq, Eq)]
+/// Which stored fields a program may drop. Each choice includes those before it.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
 pub(crate) enum MayDrop {
     Nothing,
+    /// Those of a struct with `flatten`, where serde hides `skip_serializing_if`. With that and
+    /// `skip_deserializing`, a field looks removed.
+    Flattened,
     /// Those that may belong to another variant of an untagged enum.
     Untagged,
     Anything,
@@ -54,9 +57,11 @@ pub(crate) struct Loaded<T> {
 /// Encodes, decodes and compares values of one type.
 pub(crate) struct Codec<T> {
     depth: Depth,
-    encoding: Encoding,
-    /// The choices of an encoding that make a difference to the value that was written.
+    pub(crate) encoding: Encoding,
+    checks_shapes: bool,
+    /// The choices of an encoding that the value that was written may need.
     pub(crate) relevant: Encoding,
+    readable_calls: u64,
     outline: Outline,
     /// The digest of what the stored value decodes to.
     decoded: Digest,
@@ -64,11 +69,13 @@ pub(crate) struct Codec<T> {
 }
 
 impl<T: Serialize + DeserializeOwned> Codec<T> {
-    pub(crate) fn new(depth: Depth, encoding: Encoding) -> Codec<T> {
+    pub(crate) fn new(depth: Depth, encoding: Encoding, checks_shapes: bool) -> Codec<T> {
         Codec {
             depth,
             encoding,
+            checks_shapes,
             relevant: Encoding::default(),
+            readable_calls: 0,
             outline: Outline::new(),
             decoded: Digest::default(),
             value: PhantomData,
@@ -87,7 +94,9 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         let mut encoder = self.encoder();
         encoder.output = output;
         let digest = encoder.run(value)?;
-        self.relevant = encoder.relevant.get();
+        let calls = encoder.readable_calls.get();
+        self.relevant = Encoding { marks_some: encoder.has_some_nil, is_readable: calls > 0 };
+        self.readable_calls = calls;
         Ok(digest)
     }
 
@@ -95,35 +104,46 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         self.encoder().run(value)
     }
 
-    /// A digest that also has the order of lists.
-    pub(crate) fn ordered_digest(&mut self, value: &T) -> Result<Digest, Fault> {
+    /// A digest that also has numbers, strings, bytes, and the order of lists.
+    pub(crate) fn content_digest(&mut self, value: &T) -> Result<Digest, Fault> {
         let mut encoder = self.encoder();
-        encoder.orders_lists = true;
+        encoder.has_content = true;
         encoder.run(value)
     }
 
-    /// Returns the value, and the fields that it was seen to ignore.
-    fn decode(&self, stored: Stored<'_, '_>) -> Result<(T, BTreeSet<String>), Fault> {
+    /// Returns the value, and the decoder with what it has observed.
+    fn decode<'t>(&self, stored: Stored<'_, 't>) -> Result<(T, Decoder<'t>), Fault> {
         let mut decoder = Decoder::new(stored()?, self.depth);
         match decoder.run() {
-            Ok(value) => Ok((value, decoder.ignored)),
-            Err(fault) => match fault.offset().map(|offset| stored()?.path_to(offset)) {
-                Some(Ok(path)) => Err(fault.at(&path)),
-                _ => Err(fault),
-            },
+            Ok(value) => Ok((value, decoder)),
+            Err(fault) if fault.is_too_deep() => Err(fault),
+            Err(fault) => {
+                // Following the path is slow, so only a second pass does.
+                decoder = Decoder::new(stored()?, self.depth);
+                decoder.path.push('$');
+                let _fails_again = decoder.run::<T>();
+                Err(fault.at(&decoder.path))
+            }
         }
     }
 
-    /// Fails unless `stored` decodes to the value that was `written`. At most one decoded value
+    /// Fails unless `stored` decodes to the shape that was `written`. At most one decoded value
     /// exists at a time.
     pub(crate) fn read_back(
         &mut self,
         stored: Stored<'_, '_>,
         written: &Digest,
     ) -> Result<(), Fault> {
-        self.decoded = self.digest(&self.decode(stored)?.0)?;
+        let (value, Decoder { readable_calls, .. }) = self.decode(stored)?;
+        // The readable form helps only where serde's buffer has answered in place of the decoder.
+        self.relevant.is_readable &= readable_calls.get() != self.readable_calls;
+        self.decoded = self.digest(&value)?;
+        drop(value);
+        if !self.checks_shapes {
+            return Ok(());
+        }
         match self.difference(stored, written, &self.decoded.clone())? {
-            Some(path) => Err(Fault::new(format!("it comes back changed at {path}"))),
+            Some(path) => Err(Fault::reshaped(format!("it comes back changed at {path}"))),
             None => Ok(()),
         }
     }
@@ -178,7 +198,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         is_kept: impl Fn(Node) -> bool,
     ) -> Option<u64> {
         let mut kept = self.outline.upwards(node).filter(|&node| is_kept(node));
-        kept.find_map(|node| Some(found[node].samples.first()?.offset))
+        kept.find_map(|node| found[node].samples.values().min().copied())
     }
 
     /// The probe: whether the type ignores all the fields at these offsets.
@@ -226,8 +246,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         depth: Depth,
         may_drop: MayDrop,
     ) -> Result<Loaded<T>, Fault> {
-        let mut codec = Codec::new(depth, stored()?.encoding);
-        let (value, ignored) = codec.decode(stored)?;
+        let mut codec = Codec::new(depth, stored()?.encoding, true);
+        let (value, Decoder { ignored, .. }) = codec.decode(stored)?;
         // A type may read what it cannot write, such as a retired variant. There is nothing to
         // compare then.
         let Ok(decoded) = codec.digest(&value) else {
@@ -240,7 +260,9 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         if may_drop != MayDrop::Anything
             && let Some(field) = codec.lost_field(stored, &found, &ignored, may_drop)?
         {
-            return Err(Fault::new(format!("this program would lose the stored field {field}")));
+            return Err(Fault::reshaped(format!(
+                "this program would lose the stored field {field}"
+            )));
         }
         Ok(Loaded { value, is_made_up })
     }
@@ -258,8 +280,20 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         let mut enclosing = Vec::new();
         for node in self.outline.nodes().filter(|&node| !is_kept(node)) {
             let Some(name) = self.outline.field(node) else { continue };
-            let may_be_untagged = !ignored.contains(name) && !self.outline.follows_tag(node);
-            if may_drop == MayDrop::Nothing || !may_be_untagged {
+            // Decoding may drop whole elements, such as expired ones, with their skipped fields.
+            if self.decoded.at(node).declared > 0
+                && !self.outline.upwards(node).skip(1).all(is_kept)
+            {
+                continue;
+            }
+            let needed = if self.outline.parent(node).is_flattened {
+                MayDrop::Flattened
+            } else if ignored.contains(name) || self.outline.follows_tag(node) {
+                MayDrop::Anything
+            } else {
+                MayDrop::Untagged
+            };
+            if may_drop < needed {
                 missing.push(node);
                 enclosing.push(self.enclosing_field(node, found, is_kept));
             }
@@ -270,6 +304,11 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         {
             return Ok(None);
         }
+        // One pass finds all aliases, except those in serde's buffer.
+        let mut decoder = Decoder::new(stored()?, self.depth);
+        let samples = missing.iter().flat_map(|&node| found[node].samples.values());
+        decoder.unread = samples.copied().collect();
+        decoder.run::<T>()?;
         let mut skipped = BTreeSet::new();
         let mut probed_fields = 0;
         for (node, enclosing) in missing.into_iter().zip(enclosing) {
@@ -277,9 +316,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
                 continue;
             }
             probed_fields += 1;
-            for sample in &found[node].samples {
-                if !self.ignores(stored, &[sample.offset])?
-                    || self.is_of_another_variant(stored, sample.offset)?
+            for &offset in found[node].samples.values() {
+                if !decoder.unread.contains(&offset)
+                    || !self.ignores(stored, &[offset])?
+                    || self.is_of_another_variant(stored, offset)?
                 {
                     continue;
                 }

@@ -6,11 +6,11 @@ use std::thread;
 
 use crate::{Error, Result};
 
-/// The stack on which a state is cloned, encoded and decoded. Only the part in use takes memory.
+/// The stack for a state that may be deep. Only the part in use takes memory.
 pub(super) const STACK_BYTES: usize = 64 << 20;
 
 /// How deeply a value may nest.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Depth {
     /// The levels of structs and collections, which the decoder counts.
     pub(super) collections: usize,
@@ -27,6 +27,8 @@ impl Depth {
     /// A state must be able to hold a command.
     pub(crate) const STATE: Depth =
         Depth { collections: 256, counts_variants: false, levels: 8192 };
+    /// A state that is no deeper than a command needs no large stack either.
+    pub(crate) const SHALLOW: Depth = Depth { levels: Depth::STATE.levels, ..Depth::COMMAND };
 }
 
 /// An address in the caller's stack frame.
@@ -36,11 +38,16 @@ pub(super) fn stack_address() -> usize {
     (&raw const local).addr()
 }
 
-/// Runs `work` for the log in `dir` on a stack of [`STACK_BYTES`].
-pub(crate) fn on_large_stack<T: Send>(
+/// Runs `work` for the log in `dir`, on a stack of [`STACK_BYTES`] if the state may be deep.
+/// Otherwise it stays on this thread, whose runtime or other context the user's code may need.
+pub(crate) fn with_stack<T: Send>(
+    may_be_deep: bool,
     dir: &Path,
     work: impl FnOnce() -> Result<T> + Send,
 ) -> Result<T> {
+    if !may_be_deep {
+        return work();
+    }
     thread::scope(|scope| {
         let thread = thread::Builder::new().name("ringwal-state".to_owned());
         let thread = thread.stack_size(STACK_BYTES).spawn_scoped(scope, work);

@@ -17,35 +17,34 @@ pub(crate) struct Fault(Box<Cause>);
 
 #[derive(Clone, Debug)]
 enum Cause {
-    Value { reason: String, offset: Option<u64> },
+    Value(String),
+    TooDeep,
     Log(Error),
 }
 
 impl Fault {
     #[cold]
     pub(crate) fn new(reason: impl ToString) -> Fault {
-        Fault(Box::new(Cause::Value { reason: shortened(reason), offset: None }))
+        Fault(Box::new(Cause::Value(shortened(reason))))
+    }
+
+    /// A refusal by one of the checks that can be turned off.
+    pub(super) fn reshaped(finding: impl ToString) -> Fault {
+        let reason = shortened(finding) + "; check_shapes(false) allows that, and may lose data";
+        Fault(Box::new(Cause::Value(reason)))
+    }
+
+    pub(super) fn too_deep() -> Fault {
+        Fault(Box::new(Cause::TooDeep))
+    }
+
+    pub(crate) fn is_too_deep(&self) -> bool {
+        matches!(*self.0, Cause::TooDeep)
     }
 
     /// Whether the log has failed, which says nothing about the value.
     pub(crate) fn is_of_log(&self) -> bool {
         matches!(*self.0, Cause::Log(_))
-    }
-
-    /// Records where the innermost value that has failed begins.
-    #[cold]
-    pub(super) fn within(mut self, start: u64) -> Fault {
-        if let Cause::Value { offset, .. } = &mut *self.0 {
-            offset.get_or_insert(start);
-        }
-        self
-    }
-
-    pub(super) fn offset(&self) -> Option<u64> {
-        match *self.0 {
-            Cause::Value { offset, .. } => offset,
-            Cause::Log(_) => None,
-        }
     }
 
     pub(super) fn at(self, path: &str) -> Fault {
@@ -55,16 +54,16 @@ impl Fault {
     /// The error for a value that was about to be stored.
     pub(crate) fn refused(self) -> Error {
         match *self.0 {
-            Cause::Value { reason, .. } => MachineError::Encode { reason }.into(),
             Cause::Log(error) => error,
+            _ => MachineError::Encode { reason: self.to_string() }.into(),
         }
     }
 
     /// The error for a value that is stored from record `seq` on.
     pub(crate) fn in_record(self, seq: Seq) -> Error {
         match *self.0 {
-            Cause::Value { reason, .. } => MachineError::Decode { seq, reason }.into(),
             Cause::Log(error) => error,
+            _ => MachineError::Decode { seq, reason: self.to_string() }.into(),
         }
     }
 }
@@ -78,7 +77,8 @@ impl From<Error> for Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.0 {
-            Cause::Value { reason, .. } => reason.fmt(f),
+            Cause::Value(reason) => reason.fmt(f),
+            Cause::TooDeep => f.write_str("the value is nested too deeply"),
             Cause::Log(error) => error.fmt(f),
         }
     }

@@ -1,7 +1,7 @@
-//! Encodes and decodes the user's values, and checks that nothing changes on the way.
+//! Encodes and decodes the user's values, and checks that their shapes do not change on the way.
 //!
 //! Serde does not promise that a value comes back equal, and the user's types need not implement
-//! `PartialEq`. So values are compared by what their `Serialize` shows.
+//! `PartialEq`. Their bytes cannot tell, because equal values may be written in several ways.
 //!
 //! | file | job |
 //! |---|---|
@@ -30,8 +30,8 @@ mod tripwire;
 
 pub(super) use command::{load_command, store_command};
 pub(super) use compare::{Codec, Loaded, MayDrop};
-pub(super) use decode::decode;
-pub(super) use depth::{Depth, on_large_stack};
+pub(super) use depth::{Depth, with_stack};
+pub(super) use encode::is_deep;
 pub(super) use fault::{Fault, catching};
 pub(super) use outline::Digest;
 pub(super) use tokens::Tokens;

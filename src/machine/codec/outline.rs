@@ -48,17 +48,19 @@ impl Step<'_> {
 }
 
 #[derive(Default)]
-struct Entry {
+pub(super) struct Entry {
     parent: Node,
     /// The last step, as it is shown in a path, and its hash.
     label: String,
     step_hash: u64,
     children: usize,
-    holds_tag: bool,
+    /// The text in this field selects a [`Step::Tag`].
+    pub(super) holds_tag: bool,
+    pub(super) is_flattened: bool,
 }
 
 pub(super) struct Outline {
-    entries: Vec<Entry>,
+    pub(super) entries: Vec<Entry>,
     by_step: HashMap<u64, Node, BuildHasherDefault<Prehashed>>,
 }
 
@@ -105,17 +107,12 @@ impl Outline {
         node
     }
 
-    /// Records that the text in this field selects a [`Step::Tag`].
-    pub(super) fn set_holds_tag(&mut self, field: Node) {
-        self.entries[field].holds_tag = true;
-    }
-
-    pub(super) fn holds_tag(&self, field: Node) -> bool {
-        self.entries[field].holds_tag
+    pub(super) fn parent(&self, node: Node) -> &Entry {
+        &self.entries[self.entries[node].parent]
     }
 
     pub(super) fn follows_tag(&self, field: Node) -> bool {
-        self.entries[self.entries[field].parent].label.starts_with('(')
+        self.parent(field).label.starts_with('(')
     }
 
     /// The node's name, if it is a field.

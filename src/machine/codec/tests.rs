@@ -14,7 +14,7 @@ use super::*;
 /// Returns the stored bytes and what they load as, or the error's text.
 fn stored<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, T), String> {
     let mut bytes = Vec::new();
-    store_command(value, &mut bytes, usize::MAX).map_err(|error| error.to_string())?;
+    store_command(value, &mut bytes, usize::MAX, true).map_err(|error| error.to_string())?;
     let loaded = load_command(&bytes, MayDrop::Nothing).unwrap();
     Ok((bytes, loaded.value))
 }
@@ -29,8 +29,8 @@ fn yes() -> bool {
     true
 }
 
-fn or_default<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
-    Ok(u8::deserialize(deserializer).unwrap_or(0).into())
+fn or_none<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u32>, D::Error> {
+    Ok(u8::deserialize(deserializer).ok().map(u32::from))
 }
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
@@ -53,8 +53,8 @@ enum Tagged {
         may_log_in: bool,
     },
     Lenient {
-        #[serde(deserialize_with = "or_default")]
-        logins: u32,
+        #[serde(deserialize_with = "or_none")]
+        logins: Option<u32>,
     },
     Untagged {
         inner: Untagged,
@@ -76,7 +76,10 @@ fn a_value_that_comes_back_changed_is_refused_with_its_path() {
     for (values, text) in [
         (vec![user(false)], "changed at $[*](User).may_log_in"),
         (vec![user(true), user(false)], "changed at $[*](User).may_log_in"),
-        (vec![user(true), Tagged::Lenient { logins: 300 }], "changed at $[*](Lenient).logins"),
+        (
+            vec![user(true), Tagged::Lenient { logins: Some(300) }],
+            "changed at $[*](Lenient).logins",
+        ),
         (inside(Untagged::Transfer { from: 1, to: 2 }), "changed at $[*](Untagged).inner.from"),
         (inside(Untagged::Large(1)), "changed at $[*](Untagged).inner"),
         // Serde's buffer for such enums cannot return this type, whatever the encoding is.

@@ -55,9 +55,7 @@ fn every_call_of_a_state_machine_returns_and_shows_only_what_is_confirmed() {
 fn run() {
     let builder = Log::builder("machine").kind(Some(Kind::Machine)).segment_bytes(64 << 10);
     let log = open(builder, &SimDisk::new(roll(u64::MAX))).unwrap();
-    // The thread that finds stalled futures would make up for a lost wake-up, so most runs lack it.
-    let has_threads = rarely(3);
-    let machine = Machine::new(log.clone(), Counter(0), 0, Growth::default(), has_threads);
+    let machine = Machine::new(log.clone(), Counter(0), 0, Growth::default(), true, false);
     let options = SnapshotOptions { after_bytes: 1, checks_replay: false, has_threads: false };
     let snapshots = Snapshots::new(machine, None, Default::default(), options);
     let counter =
@@ -75,7 +73,7 @@ fn run() {
     let start = |_| {
         let run = Arc::clone(&run);
         thread::spawn(move || {
-            (0..1 + roll(3)).for_each(|_| run.call(has_threads));
+            (0..1 + roll(3)).for_each(|_| run.call());
             run.working_clients.fetch_sub(1, SeqCst);
         })
     };
@@ -139,7 +137,7 @@ impl Run {
         records.filter(|record| is_command(record.data())).count() as u64
     }
 
-    fn call(&self, may_stall: bool) {
+    fn call(&self) {
         let counter = &self.counter;
         let setting = self.setting.load(SeqCst) as usize;
         let shown = match roll(8) {
@@ -153,7 +151,7 @@ impl Run {
                 // This future is cancelled, or else it stalls during the next command.
                 let mut future = Box::pin(counter.execute_async(&()));
                 let _perhaps_pending = poll_once(&mut future);
-                if !may_stall {
+                if rarely(2) {
                     drop(future);
                 }
                 block_on(counter.execute_async(&()))

@@ -83,6 +83,20 @@ fn a_field_is_dropped_only_by_a_later_version_and_a_new_one_is_stored_at_once() 
 }
 
 #[test]
+fn an_upgraded_leader_frees_nothing_before_its_follower_has_the_new_snapshot() {
+    let dir = tempfile::tempdir().unwrap();
+    small::<Diary>(dir.path()).open().unwrap().close().unwrap();
+    let builder = small::<Later<1>>(dir.path()).follower("standby", std::time::Duration::MAX);
+    builder.clone().open().unwrap().close().unwrap();
+    let later = builder.open().unwrap();
+    let first_seq = || later.consumers().state().unwrap().first_seq;
+    assert_eq!(first_seq(), 1);
+    later.set_follower(None).unwrap();
+    later.snapshot().unwrap();
+    assert!(first_seq() > 1);
+}
+
+#[test]
 fn closing_replaces_the_snapshot_of_an_earlier_version_without_any_command() {
     let dir = tempfile::tempdir().unwrap();
     Durable::<Later<1>>::open(dir.path()).unwrap().close().unwrap();

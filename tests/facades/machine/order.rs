@@ -81,6 +81,26 @@ fn futures_that_are_no_longer_polled_stop_nobody_and_keep_their_own_order() {
 }
 
 #[test]
+fn futures_that_stall_in_many_waits_stop_nobody_and_keep_their_own_order() {
+    let dir = tempfile::tempdir().unwrap();
+    let diary = small::<Diary>(dir.path()).open().unwrap();
+    let line = "line".to_owned();
+    let mut stalled = Vec::new();
+    // From the fifth wait on, new futures are deferred for a moment.
+    for wait in 1..=6 {
+        during_read(&diary, || {
+            for _ in 0..20 {
+                let mut command = Box::pin(diary.execute_async(&line));
+                assert!((0..10).all(|_| is_pending(command.as_mut())));
+                stalled.push(command);
+            }
+        });
+        assert_eq!(block_on(diary.execute_async(&line)).unwrap(), Some(wait));
+    }
+    assert!(run_all(stalled).into_iter().map(Result::unwrap).is_sorted());
+}
+
+#[test]
 fn a_call_from_inside_read_or_apply_is_an_error_unless_it_is_to_another_machine() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [diary, other] = dirs.each_ref().map(|dir| small::<Diary>(dir.path()).open().unwrap());

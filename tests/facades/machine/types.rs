@@ -212,7 +212,7 @@ fn the_replay_check_finds_hash_order_and_a_skipped_field_that_apply_needs() {
 }
 
 #[test]
-fn a_clone_that_commands_change_is_stored_only_while_none_runs() {
+fn the_replay_check_finds_a_clone_that_commands_change() {
     let dir = tempfile::tempdir().unwrap();
     let quirks = open(dir.path());
     let snapshot_during = |command| {
@@ -221,8 +221,8 @@ fn a_clone_that_commands_change_is_stored_only_while_none_runs() {
         quirks.snapshot()
     };
     snapshot_during(Do::FillSet).unwrap();
-    assert_fails(snapshot_during(Do::Count), "commands change its clone at $.counter");
-    assert_fails(snapshot_during(Do::FillSet), "commands change its clone at $.counter");
+    assert_fails(snapshot_during(Do::Count), "differs at $.counter");
+    snapshot_during(Do::FillSet).unwrap();
     quirks.close().unwrap();
     assert_eq!(state(&open(dir.path())).counter.count.load(Ordering::Relaxed), 4);
 }

@@ -64,7 +64,7 @@ enum Internal {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "type", content = "content")]
 enum Adjacent {
-    Reads { id: u64, hits: u8 },
+    Reads { id: u64, hits: Option<u8> },
     Ignores(Key),
 }
 
@@ -172,7 +172,7 @@ impl Generator {
             ),
             4 => Any::Reversed(self.many(20, |it| it.number() as u16)),
             5 => Any::Json(json!({ self.text(): [null, n, n as i64, 0.5, {}], "flag": true })),
-            6 => Any::Adjacent(Box::new(Adjacent::Reads { id: n, hits: 1 })),
+            6 => Any::Adjacent(Box::new(Adjacent::Reads { id: n, hits: Some(1) })),
             7 => Any::Adjacent(Box::new(Adjacent::Ignores(self.key()))),
             8 => Any::Either(Box::new(Either::Number(n as i64))),
             9 => Any::Either(Box::new(Either::Text(self.text()))),
@@ -220,7 +220,7 @@ fn snapshot<T: Serialize + DeserializeOwned>(
     encoding: Encoding,
     chunk_bytes: usize,
 ) -> Result<Vec<u8>, Fault> {
-    let mut codec = Codec::new(Depth::STATE, encoding);
+    let mut codec = Codec::new(Depth::STATE, encoding, true);
     let mut bytes = Vec::new();
     let written = codec.write(value, &mut |more| {
         bytes.extend_from_slice(more);
@@ -259,14 +259,14 @@ fn one_change_is_found_among_fields_that_may_change() {
             let changed = Any::Adjacent(Box::new(Adjacent::Reads { id: seed, hits }));
             Any::List([any, changed].into())
         };
-        value.0 = with(value.0, 1);
+        value.0 = with(value.0, None);
         let bytes = rmp_serde::to_vec_named(&value).unwrap();
-        value.0 = with(Generator(seed << 32).top().0, 2);
-        let mut codec = Codec::new(Depth::STATE, Encoding::default());
+        value.0 = with(Generator(seed << 32).top().0, Some(2));
+        let mut codec = Codec::new(Depth::STATE, Encoding::default(), true);
         let written = codec.digest(&value).unwrap();
         let fault = codec.read_back(&|| Tokens::of(&bytes), &written).unwrap_err().to_string();
         assert!(
-            fault.ends_with("$[0].List[*].Adjacent(Reads).content.hits"),
+            fault.contains("$[0].List[*].Adjacent(Reads).content.hits;"),
             "seed {seed}: {fault}"
         );
     }

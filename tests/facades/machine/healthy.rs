@@ -1,0 +1,250 @@
+//! Healthy programs that the checks must not stop, and the way out of each refusal.
+
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use ringwal::SimDisk;
+use serde::de::DeserializeOwned;
+
+use super::*;
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Rows<R>(Vec<R>);
+
+trait Row: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {}
+impl<R: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> Row for R {}
+
+impl<R: Row> StateMachine for Rows<R> {
+    type Command = R;
+    type Reply = ();
+
+    fn apply(&mut self, row: &R) {
+        self.0.push(row.clone());
+    }
+}
+
+fn open<R: Row>(disk: &SimDisk, checks_shapes: bool) -> ringwal::Result<Durable<Rows<R>>> {
+    small(Path::new("sim")).check_shapes(checks_shapes).open_sim(disk)
+}
+
+/// The disks of a service that has stored `row`, after a kill and after a close.
+fn killed_and_closed<R: Row>(row: &R, checks_shapes: bool) -> [SimDisk; 2] {
+    let disk = SimDisk::new(1);
+    let rows = open::<R>(&disk, checks_shapes).unwrap();
+    rows.execute(row).unwrap();
+    let killed = disk.fork();
+    rows.close().unwrap();
+    [killed, disk]
+}
+
+fn has_encoding_2(disk: &SimDisk) -> bool {
+    use ringwal::format::machine::{Body, Entry};
+    let log = Log::builder("sim").kind(None).open_sim(&disk.fork()).unwrap();
+    log.reader().unwrap().map(Result::unwrap).any(|record| {
+        let body = Entry::parse(record.data()).unwrap().body;
+        matches!(
+            body,
+            Body::Command { bytes: [0xc1, ..], .. } | Body::Chunk { bytes: [0xc1, ..], .. }
+        )
+    })
+}
+
+const ADVICE: &str = "check_shapes(false) allows that, and may lose data";
+
+/// Never has the same numbers, strings or bytes twice, like a cipher with a nonce, a deadline, the
+/// sign of a zero, or an embedded hash map. Its clones share a counter, like one of visits.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(into = "Sealed", from = "Sealed")]
+struct Secret(u64, Arc<AtomicU64>);
+
+#[derive(Serialize, Deserialize)]
+struct Sealed {
+    nonce: u64,
+    value: u64,
+    others: (f64, char, std::ffi::CString, Vec<u8>, BTreeMap<String, Ipv4Addr>),
+}
+
+impl From<Secret> for Sealed {
+    fn from(Secret(value, uses): Secret) -> Sealed {
+        let nonce = uses.fetch_add(1, Relaxed);
+        let text = "x".repeat(nonce as usize);
+        let bytes = std::ffi::CString::new(text.clone()).unwrap();
+        let map = [(text.clone(), Ipv4Addr::LOCALHOST)].into();
+        let others = (nonce as f64, char::from(nonce as u8), bytes, text.into_bytes(), map);
+        Sealed { nonce, value: value ^ nonce, others }
+    }
+}
+
+impl From<Sealed> for Secret {
+    fn from(sealed: Sealed) -> Secret {
+        Secret(sealed.value ^ sealed.nonce, Arc::new((sealed.nonce + 10).into()))
+    }
+}
+
+#[test]
+fn only_the_replay_check_compares_numbers_strings_and_bytes() {
+    let secret = Secret(42, Arc::default());
+    for disk in killed_and_closed(&secret, true) {
+        assert!(!has_encoding_2(&disk));
+        let builder = small::<Rows<Secret>>(Path::new("sim")).check_replay(true);
+        let rows = builder.open_sim(&disk).unwrap();
+        assert_eq!(state(&rows).0[0].0, 42);
+        rows.execute(&secret).unwrap();
+        assert_fails(rows.close(), "serializes equal values in several ways");
+    }
+}
+
+thread_local! {
+    /// How many of the next decodes find that a session has expired.
+    static EXPIRIES: Cell<u8> = const { Cell::new(0) };
+    static DECODES: Cell<u64> = const { Cell::new(0) };
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(from = "Vec<Session>")]
+struct Sessions(Vec<Session>);
+
+#[derive(Clone, Serialize, Deserialize)]
+struct Session {
+    peer: Ipv4Addr,
+    #[serde(skip_deserializing)]
+    hits: u8,
+}
+
+impl From<Vec<Session>> for Sessions {
+    fn from(mut sessions: Vec<Session>) -> Sessions {
+        if EXPIRIES.replace(EXPIRIES.get().saturating_sub(1)) > 0 {
+            sessions.pop();
+        }
+        Sessions(sessions)
+    }
+}
+
+#[test]
+fn a_lost_element_is_refused_without_a_lucky_retry_and_the_option_accepts_it() {
+    let sessions = Sessions(vec![Session { peer: Ipv4Addr::LOCALHOST, hits: 1 }; 2]);
+    let disk = SimDisk::new(1);
+    let rows = open(&disk, true).unwrap();
+    EXPIRIES.set(2);
+    assert_fails(rows.execute(&sessions), ADVICE);
+    rows.execute(&sessions).unwrap();
+    EXPIRIES.set(1);
+    assert_fails(rows.snapshot(), ADVICE);
+
+    EXPIRIES.set(u8::MAX);
+    let disk = disk.kill();
+    assert_eq!(state(&open::<Sessions>(&disk, true).unwrap()).0[0].0.len(), 1);
+    let rows = open(&disk, false).unwrap();
+    rows.execute(&sessions).unwrap();
+    rows.close().unwrap();
+    assert!(!has_encoding_2(&disk));
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Earlier {
+    diary: Diary,
+    fax: Option<String>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Later {
+    diary: Diary,
+}
+
+#[test]
+fn a_program_that_drops_a_field_opens_with_the_option_and_after_a_snapshot_without_it() {
+    for disk in killed_and_closed(&Earlier::default(), true) {
+        assert_fails(open::<Later>(&disk, true), &format!(".fax; {ADVICE}"));
+        let rows = open(&disk, false).unwrap();
+        rows.execute(&Later::default()).unwrap();
+        rows.close().unwrap();
+        assert_eq!(state(&open::<Later>(&disk, true).unwrap()).0.len(), 2);
+    }
+}
+
+#[test]
+fn unchanged_types_replay_an_unchecked_command_with_a_skipped_field_under_flatten() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        diary: Diary,
+        #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+        cached: Option<u8>,
+    }
+
+    // Without the checks, the bytes are those of 0.1.2.
+    for disk in killed_and_closed(&Flat { cached: Some(1), ..Flat::default() }, false) {
+        assert_eq!(state(&open::<Flat>(&disk, true).unwrap()).0.len(), 1);
+    }
+}
+
+#[test]
+fn ten_aliases_cost_at_most_three_more_decodes() {
+    fn count_decode() {
+        DECODES.set(DECODES.get() + 1);
+    }
+
+    macro_rules! renamed {
+        ($($field:ident = $alias:literal),*) => {
+            #[derive(Clone, Default, Serialize, Deserialize)]
+            struct Renamed { $(#[serde(alias = $alias)] $field: u8),* }
+        };
+    }
+    renamed! {
+        a = "0", b = "1", c = "2", d = "3", e = "4", f = "5", g = "6", h = "7", i = "8", j = "9"
+    }
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Bulk {
+        #[serde(skip, default = "count_decode")]
+        _counted: (),
+    }
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Shop<T> {
+        bulk: Bulk,
+        settings: T,
+    }
+
+    let settings: BTreeMap<_, _> = (0..10_u8).map(|n| (n.to_string(), n)).collect();
+    let [_, disk] = killed_and_closed(&Shop { bulk: Bulk::default(), settings }, true);
+    DECODES.set(0);
+    assert_eq!(state(&open::<Shop<Renamed>>(&disk, true).unwrap()).0[0].settings.j, 9);
+    assert!(DECODES.get() <= 4, "{}", DECODES.get());
+}
+
+#[test]
+fn apply_and_defaults_have_the_runtime_of_the_thread_that_opens_and_closes() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Notifying {
+        total: u64,
+        #[serde(skip, default = "notify")]
+        _subscribers: (),
+    }
+
+    fn notify() {
+        tokio::spawn(async {});
+    }
+
+    impl StateMachine for Notifying {
+        type Command = u64;
+        type Reply = ();
+
+        fn apply(&mut self, step: &u64) {
+            self.total += step;
+            notify();
+        }
+    }
+
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let _entered = runtime.enter();
+    let dir = tempfile::tempdir().unwrap();
+    let notifying = small::<Notifying>(dir.path()).open().unwrap();
+    assert!(notifying.snapshot_failure().is_none());
+    notifying.execute(&5).unwrap();
+    drop(notifying);
+    small::<Notifying>(dir.path()).open().unwrap().close().unwrap();
+    assert_eq!(reopened::<Notifying>(dir.path()).total, 5);
+}
