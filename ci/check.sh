@@ -61,7 +61,7 @@ say "format"
 cargo fmt --all --check
 
 # These packages are workspaces of their own, and their scripts build them with --locked.
-for package in fuzz scripts/compare-peers scripts/datawal-import scripts/power-cuts; do
+for package in fuzz scripts/{compare-peers,datawal-import,machine-crates,power-cuts}; do
     say "lock file of $package"
     cargo metadata --locked --format-version 1 --manifest-path "$package/Cargo.toml" >/dev/null
 done

@@ -30,6 +30,7 @@ declare -A commands=(
     [datawal-suite]="scripts/datawal-suite.sh"
     [interface]="scripts/interface.sh --complete"
     [kills]="scripts/kill-cycles.sh $(scaled 3000)"
+    [machine-crates]="env VALUES=$(scaled 10000) SEED=$seed scripts/machine-crates.sh"
     [releases]="scripts/releases.sh check"
     [spool]="env RINGWAL_SPOOL_KILLS=$(scaled 2000) cargo test --locked --all-features --example spool"
     [handover]="env RINGWAL_SHUTTLE_ITERATIONS=$(scaled 100000) ci/model-check.sh"
