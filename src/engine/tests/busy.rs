@@ -125,6 +125,8 @@ fn a_full_disk_refuses_no_append_while_a_usual_segment_fits() {
         let log = busy_log(&disk);
         let capacity = used_bytes(&disk) + free_bytes;
         disk.set_capacity(Some(capacity));
+        assert!((0..100).any(|_| append(&log, 1).is_ok() && log.metrics().spares_refused > 0));
+        assert!(capacity - used_bytes(&disk) < USUAL + 512, "a large spare raises no alert");
         assert!(matches!(append(&log, 100), Err(Error::NoSpace { .. })));
         settle(&log);
         assert_eq!(sizes(&disk, "spare"), [0; 0]);
@@ -145,6 +147,7 @@ fn a_busy_spool_stays_within_its_limit_and_can_use_all_of_it() {
         let fill = |_| log.apply_retention().and_then(|_| log.append(vec![7; record_bytes])).err();
         assert!(matches!((0..300).find_map(fill), Some(Error::LogFull { .. })));
         assert!(limit - used_bytes(&disk) < 2 * record_bytes as u64 + LARGE);
+        assert!(!log.shared().queue().supply.gate.allows(record_bytes as u64));
         assert!(log.segments().iter().any(|it| it.bytes > 3 * USUAL));
         log.truncate_before(log.durable_seq()).unwrap();
     }
