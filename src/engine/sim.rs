@@ -20,7 +20,7 @@ use crate::engine::read::tail::{Tail, TailFrom};
 use crate::engine::record::RecordRef;
 use crate::engine::recovery::{Recovery, Skip};
 use crate::engine::stepped::Stepped;
-use crate::engine::supply::busy::BusyMode;
+use crate::engine::supply::BusyMode;
 use crate::error::Result;
 use crate::io::{IoQueue, SimDisk, Storage, open_queue};
 use crate::seq::Seq;
