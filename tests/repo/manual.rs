@@ -199,7 +199,7 @@ const CHECKS: &[&[&str]] = &[
     &[
         "random_histories_lose_mix_and_hide_nothing",
         "consumers_get_every_record_or_an_error_that_says_what_they_missed",
-        "every_acknowledged_line_arrives_although_both_sides_are_killed",
+        "every_stored_line_arrives_exactly_once_although_both_sides_are_killed",
     ],
     // 26. A power cut or an I/O error at any call of the upgrade; a full disk.
     &[
