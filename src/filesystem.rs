@@ -48,13 +48,8 @@ pub(crate) fn has_mandatory_locks(dir: &File) -> bool {
     platform::is_smb(dir)
 }
 
-/// [`File::try_lock`], with the same result for a lock that is taken on every file system.
-pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
-    file.try_lock().map_err(|error| lock_error(error, has_mandatory_locks(file)))
-}
-
 /// SMB reports another client's lock as `EACCES`. Elsewhere, that comes from a security policy.
-fn lock_error(error: TryLockError, is_smb: bool) -> TryLockError {
+pub(crate) fn lock_error(error: TryLockError, is_smb: bool) -> TryLockError {
     match error {
         TryLockError::Error(source) if is_smb && source.kind() == ErrorKind::PermissionDenied => {
             TryLockError::WouldBlock

@@ -191,7 +191,7 @@ fn lock(from: &Path) -> Result<Option<FileLock>> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(Error::io("open", path, error)),
     };
-    match crate::filesystem::try_lock(&file) {
+    match FileLock::try_lock(&file) {
         Ok(()) => Ok(Some(FileLock::held(file))),
         Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();

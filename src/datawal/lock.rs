@@ -45,7 +45,7 @@ impl DirLock {
         let path = dir.join(LOCK_FILENAME);
         let (file, _) = FileLock::open(&path)
             .with_context(|| format!("datawal: open the lock file {}", path.display()))?;
-        match crate::filesystem::try_lock(&file) {
+        match FileLock::try_lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let what = format!("datawal: log directory is already locked: {}", path.display());

@@ -3,9 +3,10 @@
 use super::*;
 
 /// Frees each segment as soon as it is sealed, so that the later ones are recycled files.
-fn recycle(log: &Log) -> Result<(), Error> {
-    for _ in 0..12 {
+fn recycle(log: &Log, after_each_append: impl Fn()) -> Result<(), Error> {
+    for _ in 0..16 {
         let seq = log.append(vec![7; 100_001])?;
+        after_each_append();
         log.truncate_before(seq)?;
     }
     assert!(log.metrics().spares_recycled > 0);
@@ -27,8 +28,7 @@ fn a_recycled_segment_has_no_cached_page() {
         Ok(_) => return support::skipped!("{test}: no direct I/O or no recycling here"),
         Err(error) => return support::skipped!("{test}: no cachestat: {error}"),
     }
-    recycle(&log).unwrap();
-    assert_eq!(cached_pages().unwrap(), 0);
+    recycle(&log, || assert_eq!(cached_pages().unwrap(), 0)).unwrap();
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -44,7 +44,7 @@ fn a_failed_writeback_poisons_the_log_and_a_forbidden_one_does_not() {
             if let Err(error) = resource::filter_call(libc::SYS_sync_file_range, action) {
                 return skip(format!("no system call filter: {error}"));
             }
-            let result = recycle(&builder(dir, backend).open().unwrap());
+            let result = recycle(&builder(dir, backend).open().unwrap(), || ());
             if errno == libc::EIO {
                 assert_names(&result.unwrap_err(), dir, "os error 5");
             } else {

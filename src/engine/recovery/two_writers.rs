@@ -5,8 +5,8 @@
 //!
 //! 1. The writes of a killed process may land after the next recovery. That recovery has seen every
 //!    durable record, so none of these batches has a watermark that reaches the next segment.
-//! 2. `state` may have forgotten a cut. The next segment then counts more cuts in its salt. Format 1
-//!    has no such count, so its segments are never reported.
+//! 2. `state` may have forgotten a cut. The next segment then counts more cuts in its salt. Format
+//!    1 has no such count, so its segments are never reported.
 //! 3. An interrupted `truncate_damaged` leaves a copy of the end of a segment, with the same salt.
 //!
 //! So the proof is a valid batch whose watermark reaches the next segment, if the two segments have

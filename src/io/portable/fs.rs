@@ -4,13 +4,13 @@
 //! Unix uses `pread` and `pwrite`; the Windows equivalents also move the file position. Only Unix
 //! identifies files by inode and can refuse to follow symbolic links.
 
-use std::fs::{File, Metadata, OpenOptions};
+use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io;
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use crate::filesystem::{has_mandatory_locks, is_linked_on_server};
+use crate::filesystem::{has_mandatory_locks, is_linked_on_server, lock_error};
 use crate::io::{Access, LockGuard};
 use crate::sys::{self, ProcessFile};
 
@@ -219,6 +219,11 @@ impl FileLock {
     #[cfg(feature = "datawal")]
     pub(crate) fn open(path: &Path) -> io::Result<(File, u64)> {
         OpenMode::Lock.open(path)
+    }
+
+    /// [`File::try_lock`], with the same result for a lock that is taken on every file system.
+    pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
+        file.try_lock().map_err(|error| lock_error(error, has_mandatory_locks(file)))
     }
 
     /// Wraps a file that is already locked.

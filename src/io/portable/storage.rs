@@ -18,7 +18,7 @@ use std::{sync::OnceLock, time::Instant};
 use crate::error::{Error, Result, calls};
 #[cfg(target_os = "linux")]
 use crate::filesystem::Filesystem;
-use crate::filesystem::{self, copies_on_write, is_linked_on_server};
+use crate::filesystem::{copies_on_write, is_linked_on_server};
 #[cfg(target_os = "linux")]
 use crate::io::DirWatch;
 use crate::io::portable::dir::Dir;
@@ -227,7 +227,7 @@ impl Storage for StdStorage {
         // Once its lease has expired, an NFSv4 client fails the writes through a descriptor that
         // had a lock, but reopens any other and continues. The lock is shared, like a reader's pin.
         #[cfg(target_os = "linux")]
-        if filesystem::is_nfs(file) {
+        if crate::filesystem::is_nfs(file) {
             let _best_effort = file.try_lock_shared();
         }
         self.spares.register(name, file).map_err(|it| Error::io("stat", self.path(name), it))
@@ -351,7 +351,7 @@ impl Storage for StdStorage {
             .map_err(|source| Error::io(calls::OPEN, &path, source))?;
         #[cfg(unix)]
         super::owner::inherit_owner(&file, name, &self.dir);
-        match filesystem::try_lock(&file) {
+        match FileLock::try_lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 return Err(Error::Locked { pid: read_pid(&file), path });
