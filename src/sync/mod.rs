@@ -12,9 +12,9 @@
 mod real {
     #[cfg(not(target_os = "linux"))]
     pub(crate) use super::plain::Condvar;
-    pub(crate) use super::plain::{Mutex, MutexGuard};
     #[cfg(feature = "machine")]
     pub(crate) use super::plain::RwLock;
+    pub(crate) use super::plain::{Mutex, MutexGuard};
     pub(crate) use crossbeam_channel as channel;
     pub(crate) use std::sync::atomic;
     pub(crate) use std::thread;
