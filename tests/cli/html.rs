@@ -149,6 +149,20 @@ fn the_page_of_a_benchmark_shows_its_data() {
 }
 
 #[test]
+fn the_page_of_a_paced_load_leads_with_latency_and_compares_no_case_with_itself() {
+    let args = "bench --mode arrivals --rate 1000 --size 100 --secs 20ms --rounds 1 --floors false \
+                --prepare 1MB";
+    let page = Page::of(&Vec::from_iter(args.split_whitespace()));
+    page.assert_sound();
+    let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
+    assert!(title.contains("p99 latency"), "{title}");
+    let findings = Vec::from_iter(between(&page.html, "<h2>", "</h2>"));
+    let position = |text| findings.iter().position(|it| it.contains(text)).unwrap();
+    assert!(position("latency") < position("Throughput"), "{findings:?}");
+    assert!(findings.iter().all(|it| !it.contains("; with")), "{findings:?}");
+}
+
+#[test]
 fn the_page_of_a_probe_shows_its_verdict() {
     let page = Page::of(&["probe", "--secs", "0.5"]);
     page.assert_sound();

@@ -24,21 +24,25 @@ pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
         }
         Section { finding, note: note.to_owned(), content }
     };
-    let mut rates = of(rate_finding(results), RATE_NOTE, &|load| Some(rates(results, load)));
+    let mut rates = of(rate_finding(results), RATE_NOTE, &|load| rates(results, load));
     rates.content.push(Content::Table(table(results)));
     // These findings describe only the first load.
     let about = |finding: fn(&Load<'_>) -> String| match loads.len() {
         1 => finding(&loads[0]),
         _ => format!("{}. {}", loads[0].name, finding(&loads[0])),
     };
-    let waits = of(about(wait_finding), WAIT_NOTE, &|load| Some(waits(results, load)));
+    let waits = of(about(wait_finding), WAIT_NOTE, &|load| waits(results, load));
     let tails = of(about(tail_finding), TAIL_NOTE, &|load| Some(tails(results, load)));
     let mut stages = of(about(stage_finding), STAGE_NOTE, &|load| Some(stages(results, load)));
     let keys = STAGES.map(|(_, name, color)| (color, name)).to_vec();
     stages.content.insert(0, Content::Keys(keys));
     let batches = of(about(batch_finding), BATCH_NOTE, &batches);
-    let padding = of(about(padding_finding), PADDING_NOTE, &|load| Some(padding(results, load)));
-    vec![rates, waits, tails, stages, batches, padding]
+    let padding = of(about(padding_finding), PADDING_NOTE, &|load| padding(results, load));
+    if results.cases.iter().all(|it| it.case.is_paced()) {
+        vec![waits, tails, rates, stages, batches, padding]
+    } else {
+        vec![rates, waits, tails, stages, batches, padding]
+    }
 }
 
 /// Gives the line charts of a section a common y-axis.
@@ -56,7 +60,7 @@ fn align(charts: &mut [(String, Chart)]) {
 }
 
 const RATE_NOTE: &str = "`baseline WAL` is a simple group-commit log under the same load. The \
-    dashed curves are raw I/O: `sync each` writes and syncs one record at a time, and `ideal \
+    other baselines are raw I/O: `sync each` writes and syncs one record at a time, and `ideal \
     batch` writes all outstanding records with one sync.";
 const WAIT_NOTE: &str = "Latency from the call, or an arrival's due time, to the acknowledgement. \
     `raw sync` is the median of one raw write and sync.";
@@ -79,37 +83,66 @@ const STAGES: [Stage; 3] = [
 ];
 
 fn rate_finding(results: &Results) -> String {
+    // A paced load gives every log the same throughput, so its ratios say nothing.
+    let unpaced = || results.cases.iter().filter(|it| !it.case.is_paced());
     let range = |of: fn(&CaseResult) -> Option<f64>| {
-        let values = || results.cases.iter().filter_map(of);
+        let values = || unpaced().filter_map(of);
         let (least, most) = (values().min_by(f64::total_cmp)?, values().max_by(f64::total_cmp)?);
         Some((least, most))
     };
-    let wal = range(|case| case.ratio(|round| round.to_wal));
+    let wal = range(|case| case.ratio(|round| round.to_wal)).map(|(least, most)| {
+        if least < most { format!("{least:.2} to {most:.2}") } else { format!("{most:.2}") }
+    });
     let floor = range(|case| case.ratio(|round| round.to_baseline));
     match (wal, floor) {
-        (Some((least, most)), Some((_, times))) => format!(
-            "Throughput is {least:.2} to {most:.2} times that of the baseline WAL, and up to \
-             {times:.2} times that of one sync per record"
+        (Some(wal), Some((_, times))) => format!(
+            "Throughput is {wal} times that of the baseline WAL, and up to {times:.2} times that \
+             of one sync per record"
         ),
-        (Some((least, most)), None) => {
-            format!("Throughput is {least:.2} to {most:.2} times that of the baseline WAL")
+        (Some(wal), None) => {
+            format!("Throughput is {wal} times that of the baseline WAL")
         }
         (None, Some((_, times))) => {
             format!("Throughput is up to {times:.2} times that of one sync per record")
         }
-        (None, None) => "Throughput by number of appenders".to_owned(),
+        (None, None) => {
+            let rates = results.cases.iter().filter_map(|case| case.median(Figure::PerSecond));
+            format!("Throughput reaches {} appends/s", Count(rates.fold(0.0, f64::max)))
+        }
     }
 }
 
-fn rates(results: &Results, load: &Load<'_>) -> Chart {
+fn rates(results: &Results, load: &Load<'_>) -> Option<Chart> {
     let curves = curves(results, load, Figure::PerSecond);
-    Chart::Lines(Lines::new(x_axis(load), curves, "appends/s", count))
+    by_appenders(load, Lines::new(x_axis(load), curves, "appends/s", count))
 }
 
-fn padding(results: &Results, load: &Load<'_>) -> Chart {
+fn padding(results: &Results, load: &Load<'_>) -> Option<Chart> {
     let curves = curves(results, load, Figure::Padding);
     let y = Axis::new("share of written bytes", Scale::linear(1.0), percent);
-    Chart::Lines(Lines { x: x_axis(load), y, curves, marks: None })
+    by_appenders(load, Lines { x: x_axis(load), y, curves, marks: None })
+}
+
+/// The chart of a metric by the number of appenders. With one number, each curve would be a point,
+/// so it becomes a bar. A single value needs no chart.
+fn by_appenders(load: &Load<'_>, lines: Lines) -> Option<Chart> {
+    if !load.is_single() {
+        return Some(Chart::Lines(lines));
+    }
+    let mut rows = Vec::new();
+    let mut most = 0.0_f64;
+    for Curve { name, color, points, .. } in lines.curves {
+        let Some(&(_, value)) = points.first() else { continue };
+        most = most.max(value);
+        let note = (lines.y.show)(value);
+        let span = Span { from: 0.0, to: value, color, half: 7.0, tip: format!("{name}: {note}") };
+        rows.push(Row { name, spans: vec![span], dots: Vec::new(), note });
+    }
+    if rows.len() < 2 {
+        return None;
+    }
+    let x = Axis { scale: Scale::linear(most), ..lines.y };
+    Some(Chart::Bars(Bars { x, rows, limits: Vec::new() }))
 }
 
 /// The curves of a metric for the log, the baseline WAL and the raw baselines.
@@ -123,7 +156,7 @@ fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
     ]
 }
 
-fn waits(results: &Results, load: &Load<'_>) -> Chart {
+fn waits(results: &Results, load: &Load<'_>) -> Option<Chart> {
     let disk = |case: &CaseResult| results.baseline(pwrite(&case.case))?.median(Figure::P50);
     let curves = vec![
         curve("raw sync", ChartColor::Limit, load, disk),
@@ -132,7 +165,7 @@ fn waits(results: &Results, load: &Load<'_>) -> Chart {
         curve("p99", ChartColor::Log, load, |case| case.median(Figure::P99)),
         curve("p99.9", ChartColor::Third, load, |case| case.median(Figure::P999)),
     ];
-    Chart::Lines(Lines::new(x_axis(load), curves, "latency", micros))
+    by_appenders(load, Lines::new(x_axis(load), curves, "latency", micros))
 }
 
 fn curve(
@@ -157,17 +190,19 @@ fn x_axis(load: &Load<'_>) -> Axis {
 }
 
 fn wait_finding(load: &Load<'_>) -> String {
-    let (case, fewest) = (load.largest(), load.cases[0]);
-    let shown = |value: Option<f64>| value.map_or("?".to_owned(), micros);
-    format!(
-        "With {}, latency is {} at p50 and {} at p99; with {}, it is {} and {}",
-        describe_appenders(&fewest.case),
-        shown(fewest.median(Figure::P50)),
-        shown(fewest.median(Figure::P99)),
-        describe_appenders(&case.case),
-        shown(case.median(Figure::P50)),
-        shown(case.median(Figure::P99)),
-    )
+    at_both_ends(load, |case| {
+        let shown = |figure| case.median(figure).map_or("?".to_owned(), micros);
+        format!("latency is {} at p50 and {} at p99", shown(Figure::P50), shown(Figure::P99))
+    })
+}
+
+/// States a fact for the fewest appenders, and for the most if that is another case.
+fn at_both_ends(load: &Load<'_>, fact: impl Fn(&CaseResult) -> String) -> String {
+    let of = |case: &CaseResult| format!("{}, {}", describe_appenders(&case.case), fact(case));
+    if load.is_single() {
+        return format!("With {}", of(load.largest()));
+    }
+    format!("With {}; with {}", of(load.cases[0]), of(load.largest()))
 }
 
 fn tail_finding(load: &Load<'_>) -> String {
@@ -259,6 +294,9 @@ fn batches(load: &Load<'_>) -> Option<Chart> {
         curves.push(curve("baseline WAL", ChartColor::Other, &wal.sample));
     }
     curves.push(curve("log", ChartColor::Log, &round.sample));
+    if curves.iter().all(|curve| curve.points.len() < 2) {
+        return None;
+    }
     let timeline = &round.sample.timeline;
     let rotated = timeline.windows(2).filter(|it| it[1].counts.rotations > it[0].counts.rotations);
     let ends: Vec<f64> = rotated.map(|pair| pair[1].at.as_secs_f64()).collect();
@@ -272,15 +310,10 @@ fn batches(load: &Load<'_>) -> Option<Chart> {
 }
 
 fn padding_finding(load: &Load<'_>) -> String {
-    let shown = |case: &CaseResult| case.median(Figure::Padding).map_or("?".to_owned(), percent);
-    let (few, many) = (load.cases[0], load.largest());
-    format!(
-        "With {}, {} of the written bytes are padding; with {}, {}",
-        describe_appenders(&few.case),
-        shown(few),
-        describe_appenders(&many.case),
-        shown(many)
-    )
+    at_both_ends(load, |case| {
+        let share = case.median(Figure::Padding).map_or("?".to_owned(), percent);
+        format!("{share} of the written bytes are padding")
+    })
 }
 
 fn table(results: &Results) -> Table {

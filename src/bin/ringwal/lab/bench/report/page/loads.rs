@@ -12,6 +12,11 @@ pub(crate) struct Load<'a> {
 }
 
 impl Load<'_> {
+    /// Whether it has only one number of appenders.
+    pub(crate) fn is_single(&self) -> bool {
+        self.cases[0].case == self.largest().case
+    }
+
     /// The case with the most appenders.
     pub(crate) fn largest(&self) -> &CaseResult {
         // A load is never empty.

@@ -7,12 +7,12 @@ mod others;
 use serde_json::Value;
 
 use crate::lab::bench::args::BenchArgs;
-use crate::lab::bench::report::results::{CaseResult, Environment, Results};
+use crate::lab::bench::report::results::{CaseResult, CaseRound, Environment, Results};
 use crate::lab::bench::report::table::Flushes;
 use crate::lab::html::{Page, Section, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
 use crate::lab::measure::sample::Figure;
-use crate::lab::report::quantity::{Bytes, Count};
+use crate::lab::report::quantity::{Bytes, Count, micros};
 
 use loads::{describe_appenders, loads};
 
@@ -39,21 +39,28 @@ pub(crate) fn page(
     Page { command: "ringwal bench", title, lead, sections, facts, data }
 }
 
-/// The headline: the log's peak throughput, compared with the baseline WAL.
+/// The headline: the log's peak throughput, compared with the baseline WAL. If all loads are paced,
+/// the throughput is an input, so it is the latency under the heaviest one.
 fn title(results: &Results, is_durable: bool) -> String {
     let rate = |case: &CaseResult| case.median(Figure::PerSecond);
-    let rated = results.cases.iter().filter_map(|case| Some((rate(case)?, case)));
+    let is_paced = results.cases.iter().all(|it| it.case.is_paced());
+    let cases = results.cases.iter().filter(|it| it.case.is_paced() == is_paced);
+    let rated = cases.filter_map(|case| Some((rate(case)?, case)));
     let Some((rate, best)) = rated.max_by(|one, other| one.0.total_cmp(&other.0)) else {
         let title =
             if results.ingests.is_empty() { "Recovery and aging" } else { "Sustained ingest" };
         return title.to_owned();
     };
     let (appenders, size) = (describe_appenders(&best.case), Bytes(best.case.size as f64));
-    let versus = best
-        .ratio(|round| round.to_wal)
-        .map_or_else(String::new, |ratio| format!(", {ratio:.2} times the baseline WAL"));
+    let ratio = best.ratio(if is_paced { CaseRound::to_wal_p99 } else { |round| round.to_wal });
+    let versus = ratio.map_or_else(String::new, |it| format!(", {it:.2} times the baseline WAL"));
     let kind = if is_durable && !best.is_unexplained() { "durable" } else { "acknowledged" };
-    format!("{} {kind} appends/s with {appenders} and {size} records{versus}", Count(rate))
+    let load = format!("{} {kind} appends/s with {appenders} and {size} records", Count(rate));
+    if is_paced {
+        let p99 = best.median(Figure::P99).map_or("?".to_owned(), micros);
+        return format!("{p99} p99 latency{versus}, at {load}");
+    }
+    format!("{load}{versus}")
 }
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ fn throughput_ratios_are_medians_over_rounds_as_in_the_table() {
     let results = uneven_rounds();
     assert!(title(&results, true).contains(" 1.00 times"), "{}", title(&results, true));
     let rates = &appends::sections(&results, &loads(&results.cases))[0];
-    assert!(rates.finding.contains(" 1.00 to 1.00 times"), "{}", rates.finding);
+    assert!(rates.finding.contains(" is 1.00 times"), "{}", rates.finding);
 }
 
 #[test]
@@ -100,4 +100,27 @@ fn a_finding_about_one_of_several_loads_names_it() {
     for section in &appends::sections(&results, &loads(&results.cases))[1..] {
         assert!(section.finding.starts_with("100 B records. "), "{}", section.finding);
     }
+}
+
+#[test]
+fn one_number_of_appenders_gives_no_chart_of_one_point() {
+    let results = uneven_rounds();
+    let sections = appends::sections(&results, &loads(&results.cases));
+    for content in sections.iter().flat_map(|section| &section.content) {
+        let Content::Charts(charts) = content else { continue };
+        let points = match &charts[0].1 {
+            Chart::Lines(lines) => lines.curves.last().unwrap().points.len(),
+            Chart::Bars(bars) => bars.rows.iter().map(|row| row.spans.len()).sum(),
+        };
+        assert!(points > 1, "{charts:?}");
+    }
+}
+
+#[test]
+fn the_headline_is_a_latency_only_if_every_load_is_paced() {
+    let mut results = uneven_rounds();
+    results.cases[0].case.think = Duration::from_micros(300);
+    assert!(title(&results, true).starts_with("86 ms p99 latency"), "{}", title(&results, true));
+    results.cases.append(&mut uneven_rounds().cases);
+    assert!(!title(&results, true).contains("latency"), "{}", title(&results, true));
 }
