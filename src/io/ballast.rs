@@ -17,19 +17,39 @@ use std::io::ErrorKind;
 
 use crate::error::{Error, Result};
 use crate::filesystem::free_bytes;
-use crate::io::{Access, Storage, StorageFile, remove_if_shared};
+use crate::io::{Access, BallastLock, Storage, StorageFile, remove_if_shared};
+use crate::sync::plain::Mutex;
 
 /// These are names of emergency segments that no log reaches, so earlier releases accept them.
 const BALLAST_NAME: &str = "spare-04000000000000000099.tmp";
 const PROBE_NAME: &str = "spare-04000000000000000098.tmp";
 
 const BALLAST_BYTES: u64 = 1 << 20;
-const SLACK_BYTES: u64 = 512 << 10;
-/// Enough for the steps of an open or a cut. It is less than the slack, which must pass for enough.
-const STEP_BYTES: u64 = 256 << 10;
 
 /// How often a step is tried that another shard or process can get in the way of.
 const ATTEMPTS: usize = 4;
+
+impl BallastLock {
+    pub(crate) fn new(bytes: u64) -> BallastLock {
+        BallastLock { mutex: Mutex::new(()), bytes }
+    }
+
+    fn slack_bytes(&self) -> u64 {
+        self.bytes / 2
+    }
+
+    /// Enough for the steps of an open or a cut. It is less than the slack, which must pass for
+    /// enough.
+    fn step_bytes(&self) -> u64 {
+        self.bytes / 4
+    }
+}
+
+impl Default for BallastLock {
+    fn default() -> BallastLock {
+        BallastLock::new(BALLAST_BYTES)
+    }
+}
 
 /// Whether the file belongs to this module.
 pub(crate) fn owns(name: &str) -> bool {
@@ -44,18 +64,16 @@ pub(crate) fn is_missing(storage: &dyn Storage) -> Result<bool> {
 /// Completes the ballast. If the disk is too full, takes what is free and fails.
 pub(crate) fn require(storage: &dyn Storage) -> Result<()> {
     let Some(lock) = storage.ballast_lock() else { return Ok(()) };
-    let _locked = lock.0.lock();
-    grow(storage)
+    let _locked = lock.mutex.lock();
+    grow(storage, lock.bytes)
 }
 
 /// Like [`require`], for a log that writes to preallocated blocks: invariant 3.
 pub(crate) fn require_leaving_slack(storage: &dyn Storage) -> Result<()> {
-    if storage.ballast_lock().is_none() {
-        return Ok(());
-    }
-    match BALLAST_BYTES.saturating_sub(held_bytes(storage)?) {
+    let Some(lock) = storage.ballast_lock() else { return Ok(()) };
+    match lock.bytes.saturating_sub(held_bytes(storage)?) {
         0 => Ok(()),
-        missing => leaving_slack(storage, missing, || grow(storage)),
+        missing => leaving_slack(storage, missing, || grow(storage, lock.bytes)),
     }
 }
 
@@ -72,14 +90,14 @@ pub(crate) fn leaving_slack<T>(
     allocate: impl FnOnce() -> Result<T>,
 ) -> Result<T> {
     let Some(lock) = storage.ballast_lock() else { return allocate() };
-    let _locked = lock.0.lock();
-    require_free(storage, bytes + SLACK_BYTES)?;
+    let _locked = lock.mutex.lock();
+    require_free(storage, bytes + lock.slack_bytes())?;
     allocate()
 }
 
 /// Whether the disk is too full for the steps of an open or a cut.
 pub(crate) fn is_needed(storage: &dyn Storage) -> bool {
-    storage.ballast_lock().is_some() && is_full(&require_free(storage, STEP_BYTES))
+    storage.ballast_lock().is_some_and(|lock| is_full(&require_free(storage, lock.step_bytes())))
 }
 
 /// Releases the ballast if it [is needed](is_needed), and returns whether it did.
@@ -90,11 +108,11 @@ pub(crate) fn release_if_needed(storage: &dyn Storage) -> Result<bool> {
 /// Runs steps that cannot be repeated, with the ballast's space if the disk is nearly full.
 pub(crate) fn lend<T>(storage: &dyn Storage, steps: impl FnOnce() -> Result<T>) -> Result<T> {
     let Some(lock) = storage.ballast_lock() else { return steps() };
-    let _locked = lock.0.lock();
+    let _locked = lock.mutex.lock();
     let is_released = release_if_needed(storage)?;
     let result = steps();
     if is_released {
-        let _incomplete = grow(storage);
+        let _incomplete = grow(storage, lock.bytes);
     }
     result
 }
@@ -109,7 +127,7 @@ pub(crate) fn retry<T>(storage: &dyn Storage, mut step: impl FnMut() -> Result<T
     if !may_repeat(&result) {
         return result;
     }
-    let _locked = lock.0.lock();
+    let _locked = lock.mutex.lock();
     // The log's own preallocation may have had the free space for a moment.
     result = step();
     let mut releases = 0;
@@ -118,7 +136,7 @@ pub(crate) fn retry<T>(storage: &dyn Storage, mut step: impl FnMut() -> Result<T
         result = step();
     }
     if releases > 0 {
-        let _incomplete = grow(storage);
+        let _incomplete = grow(storage, lock.bytes);
     }
     result
 }
@@ -149,8 +167,8 @@ fn held_bytes(storage: &dyn Storage) -> Result<u64> {
     }
 }
 
-fn grow(storage: &dyn Storage) -> Result<()> {
-    if held_bytes(storage)? >= BALLAST_BYTES {
+fn grow(storage: &dyn Storage, bytes: u64) -> Result<()> {
+    if held_bytes(storage)? >= bytes {
         return Ok(());
     }
     let file = open_or_create(storage, BALLAST_NAME)?;
@@ -159,7 +177,7 @@ fn grow(storage: &dyn Storage) -> Result<()> {
         blake3::Hasher::new().update(&crate::random::random_bytes::<16>()?).finalize_xof();
     // btrfs refuses a whole write if a part of it does not fit.
     let mut piece = vec![0; 16 << 10];
-    for offset in (file.bytes()?..BALLAST_BYTES).step_by(piece.len()) {
+    for offset in (file.bytes()?..bytes).step_by(piece.len()) {
         noise.fill(&mut piece);
         file.write_at(&piece, offset)?;
     }
@@ -206,4 +224,59 @@ fn remove(storage: &dyn Storage, name: &str) -> Result<bool> {
 
 fn has_kind(error: &Error, kind: ErrorKind) -> bool {
     matches!(error, Error::Io { source, .. } if source.kind() == kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::calls;
+    use crate::io::SimDisk;
+
+    fn with_ballast(free_bytes: u64) -> SimDisk {
+        let disk = SimDisk::copying_on_write(1);
+        require(&disk).unwrap();
+        disk.sync_dir().unwrap();
+        disk.set_capacity(Some(disk.used_bytes() + free_bytes));
+        disk
+    }
+
+    #[test]
+    fn it_is_released_only_for_a_step_that_finds_no_space() {
+        for (free_bytes, is_released) in [(0, true), (BALLAST_BYTES, false)] {
+            let step = |disk: &SimDisk| disk.open("new", Access::Create).and(is_missing(disk));
+            let [one, other] = [free_bytes; 2].map(with_ballast);
+            assert_eq!(lend(&one, || step(&one)).unwrap(), is_released);
+            assert_eq!(retry(&other, || step(&other)).unwrap(), is_released);
+            assert!(!is_missing(&one).unwrap() && !is_missing(&other).unwrap());
+        }
+    }
+
+    #[test]
+    fn a_failed_sync_is_not_repeated() {
+        let disk = with_ballast(0);
+        for call in [calls::SYNC, calls::SYNC_DIR, calls::SYNC_PARENT] {
+            let mut outcomes =
+                vec![Ok(()), Err(Error::io(call, "log", ErrorKind::StorageFull.into()))];
+            assert!(retry(&disk, || outcomes.pop().unwrap()).is_err(), "{call}");
+        }
+    }
+
+    #[test]
+    fn preallocation_leaves_the_slack() {
+        let disk = with_ballast(BALLAST_BYTES);
+        let slack_bytes = disk.ballast_lock().unwrap().slack_bytes();
+        assert!(leaving_slack(&disk, BALLAST_BYTES - 2 * slack_bytes, || Ok(())).is_ok());
+        assert!(is_full(&leaving_slack(&disk, BALLAST_BYTES - slack_bytes / 2, || Ok(()))));
+    }
+
+    #[test]
+    fn any_remainder_is_completed_without_a_read_or_a_sync() {
+        let disk = SimDisk::copying_on_write(1);
+        disk.open(BALLAST_NAME, Access::Create).unwrap().write_at(b"torn", 0).unwrap();
+        disk.start_trace();
+        require(&disk).unwrap();
+        assert!(disk.used_bytes() >= disk.ballast_lock().unwrap().bytes);
+        let trace = disk.trace().join("\n");
+        assert!(!trace.contains(calls::SYNC) && !trace.contains(calls::READ), "{trace}");
+    }
 }

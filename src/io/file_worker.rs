@@ -212,31 +212,42 @@ impl<F> WorkerThread<F> {
 
     fn execute(&self, op: FileOp, closed: Option<Arc<dyn Shorten>>) -> Result<Done<F>> {
         let open = self.open.as_ref().map(|open| open as &OpenBy<'_, F>);
-        let run = |op, closed| execute(&*self.storage, open, &self.stop, op, closed);
-        match op {
-            FileOp::Prepare { .. } | FileOp::Fill { .. } => {
-                let _allocating = self.allocating.lock();
-                self.storage.hold_headroom(true);
-                run(op, closed)
-            }
-            FileOp::Install { .. } | FileOp::Rename { .. } => match run(op.clone(), None) {
-                Err(error) if FailureKind::of(&error) == FailureKind::NotRenamed => {
-                    let _allocating = self.allocating.lock();
-                    self.storage.hold_headroom(false);
-                    ballast::release_if_needed(&*self.storage)?;
-                    // ext4 reuses freed blocks only after a journal commit.
-                    self.storage.sync_dir()?;
-                    run(op, None).inspect(|_| self.storage.hold_headroom(true))
-                }
-                installed => installed,
-            },
-            _ => run(op, closed),
-        }
+        execute(&*self.storage, open, &self.stop, &self.allocating, op, closed)
     }
 }
 
 /// Runs an operation on the calling thread. `Prepare` needs `open`, and is cancelled by `stop`.
 pub(crate) fn execute<F>(
+    storage: &dyn Storage,
+    open: Option<&OpenBy<'_, F>>,
+    stop: &AtomicBool,
+    allocating: &Mutex<()>,
+    op: FileOp,
+    closed: Option<Arc<dyn Shorten>>,
+) -> Result<Done<F>> {
+    let run = |op, closed| execute_once(storage, open, stop, op, closed);
+    match op {
+        FileOp::Prepare { .. } | FileOp::Fill { .. } => {
+            let _allocating = allocating.lock();
+            storage.hold_headroom(true);
+            run(op, closed)
+        }
+        FileOp::Install { .. } | FileOp::Rename { .. } => match run(op.clone(), None) {
+            Err(error) if FailureKind::of(&error) == FailureKind::NotRenamed => {
+                let _allocating = allocating.lock();
+                storage.hold_headroom(false);
+                ballast::release_if_needed(storage)?;
+                // ext4 reuses freed blocks only after a journal commit.
+                storage.sync_dir()?;
+                run(op, None).inspect(|_| storage.hold_headroom(true))
+            }
+            installed => installed,
+        },
+        _ => run(op, closed),
+    }
+}
+
+fn execute_once<F>(
     storage: &dyn Storage,
     open: Option<&OpenBy<'_, F>>,
     stop: &AtomicBool,

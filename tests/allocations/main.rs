@@ -231,3 +231,24 @@ fn the_memory_of_a_burst_returns_to_the_system_when_the_burst_is_over() {
         }
     }
 }
+
+/// Another thread may hold the allocator's lock at the fork.
+#[cfg(unix)]
+#[test]
+fn the_fork_handler_allocates_nothing() {
+    let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
+    let dir = tempfile::tempdir().unwrap();
+    let _log = Log::open(dir.path()).unwrap();
+    let before = OWN.get();
+    // SAFETY: the child only reads a counter and exits.
+    let pid = unsafe { libc::fork() };
+    if pid == 0 {
+        // SAFETY: it ends this process at once, and runs no code of the parent.
+        unsafe { libc::_exit(i32::from(OWN.get() != before)) };
+    }
+    assert!(pid > 0);
+    let mut status = 0;
+    // SAFETY: the child is ours, and `status` is a local.
+    assert_eq!(unsafe { libc::waitpid(pid, &raw mut status, 0) }, pid);
+    assert_eq!(status, 0);
+}

@@ -10,7 +10,7 @@ use std::sync::Once;
 use std::time::{Duration, Instant};
 
 use events::Events;
-use faults::{FAULTS, SCENARIOS};
+use faults::{FAULTS, LINK_SCENARIOS, SCENARIOS, Scenario};
 use model::Broken;
 use steps::{Steps, shrink};
 use world::{Figures, World};
@@ -47,7 +47,14 @@ struct Failure {
 type Live = fn(seed: u64, steps: Steps, tell: bool) -> Result<Figures, Failure>;
 
 fn live_log(seed: u64, steps: Steps, tell: bool) -> Result<Figures, Failure> {
-    let mut world = World::new(seed, steps);
+    live_in(World::new(seed, steps), tell)
+}
+
+fn live_with_links(seed: u64, steps: Steps, tell: bool) -> Result<Figures, Failure> {
+    live_in(World::new(seed, steps).with_links(seed), tell)
+}
+
+fn live_in(mut world: World, tell: bool) -> Result<Figures, Failure> {
     if tell {
         world.tell_all();
     }
@@ -110,7 +117,7 @@ fn report(live: Live, seed: u64, failure: Failure) -> ! {
     );
 }
 
-fn assert_lives_break_no_promise(live: Live) {
+fn assert_lives_break_no_promise(live: Live, default_seeds: u64) {
     if let Some(seed) = number("RINGWAL_SIM_SEED") {
         let steps = std::env::var("RINGWAL_SIM_STEPS").map(|steps| steps.parse().unwrap());
         if let Err(failure) = live(seed, steps.unwrap_or_default(), false) {
@@ -121,7 +128,7 @@ fn assert_lives_break_no_promise(live: Live) {
     let started = Instant::now();
     let mut total = Figures::default();
     let mut runs = 0;
-    for seed in seeds::seeds(seeds::DEFAULT) {
+    for seed in seeds::seeds(default_seeds) {
         match live(seed, Steps::All, false) {
             Ok(figures) => total.add(figures),
             Err(failure) => report(live, seed, failure),
@@ -136,16 +143,16 @@ fn assert_lives_break_no_promise(live: Live) {
 /// Injects transient and permanent faults at every call of every scenario. The gate and a long run
 /// try each fault at each call; otherwise each fault meets every fourth call.
 #[track_caller]
-fn assert_faults_are_told(seed: u64) {
+fn assert_faults_are_told(seed: u64, world: fn(u64) -> World, scenarios: &[Scenario]) {
     let stride = seeds::call_stride();
     let (mut runs, mut struck) = (0u64, 0u64);
-    let cases = SCENARIOS.iter().flat_map(|s| FAULTS.map(|fault| (s, fault)));
+    let cases = scenarios.iter().flat_map(|s| FAULTS.map(|fault| (s, fault)));
     for ((scenario, fault), nth) in cases.zip(seed..) {
         for for_good in [false, true] {
             let (mut at, mut came) = ((nth + 2 * u64::from(for_good)) % stride, true);
             while came {
                 assert!(at < 100_000, "the scenario never ends");
-                let run = || faults::world(seed).run_with(scenario, (at, fault, for_good));
+                let run = || world(seed).run_with(scenario, (at, fault, for_good));
                 came = survive(run).unwrap_or_else(|broken| {
                     let name = scenario.name;
                     panic!("seed {seed}, {name}: {fault} at {at}, for good: {for_good}: {broken}")
@@ -162,22 +169,27 @@ fn assert_faults_are_told(seed: u64) {
 
 #[test]
 fn a_fault_at_any_call_is_told_and_loses_nothing_with_linked_syncs() {
-    assert_faults_are_told(3);
+    assert_faults_are_told(3, faults::world, SCENARIOS);
 }
 
 #[test]
 fn a_fault_at_any_call_is_told_and_loses_nothing_with_dsync() {
-    assert_faults_are_told(1);
+    assert_faults_are_told(1, faults::world, SCENARIOS);
 }
 
 #[test]
 fn a_fault_at_any_call_is_told_and_loses_nothing_with_write_then_sync() {
-    assert_faults_are_told(2);
+    assert_faults_are_told(2, faults::world, SCENARIOS);
 }
 
 #[test]
 fn a_fault_at_any_call_is_told_and_loses_nothing_on_a_disk_like_that_of_windows() {
-    assert_faults_are_told(8);
+    assert_faults_are_told(8, faults::world, SCENARIOS);
+}
+
+#[test]
+fn a_fault_at_any_call_is_told_and_loses_nothing_with_a_ballast_and_hard_links() {
+    assert_faults_are_told(5, |seed| faults::world(seed).with_links(seed), LINK_SCENARIOS);
 }
 
 #[test]
@@ -204,10 +216,15 @@ fn kept_seeds_break_no_promise() {
 
 #[test]
 fn random_lives_break_no_promise() {
-    assert_lives_break_no_promise(live_log);
+    assert_lives_break_no_promise(live_log, seeds::DEFAULT);
+}
+
+#[test]
+fn random_lives_with_a_ballast_and_hard_links_break_no_promise() {
+    assert_lives_break_no_promise(live_with_links, 40);
 }
 
 #[test]
 fn random_lives_of_an_event_log_break_no_promise() {
-    assert_lives_break_no_promise(live_events);
+    assert_lives_break_no_promise(live_events, seeds::DEFAULT);
 }

@@ -4,6 +4,7 @@
 
 mod consumers;
 mod copies;
+mod copy_on_write;
 mod fast_open;
 mod forged;
 mod handover;

@@ -45,7 +45,10 @@ pub(super) fn save(storage: &dyn Storage, shard: ShardId, tail: &TornTail) -> Re
     let name = torn_name(shard, tail.time_nanos, tail.segment);
     let mut names = storage.list()?;
     let new_bytes = (tail.bytes.end - tail.bytes.start).min(BYTES_MAX);
-    if !names.contains(&name) {
+    if names.contains(&name) {
+        // A killed recovery may have left the name unsynced.
+        storage.sync_dir()?;
+    } else {
         let bytes = tail.bytes.start..tail.bytes.start + new_bytes;
         let source = (segment_filename(shard, tail.segment), bytes);
         match lost::create(storage, shard, &name, Some(&source)) {
@@ -86,7 +89,8 @@ fn keep_newest(storage: &dyn Storage, mut names: Vec<String>, files_max: usize, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::{SimDisk, StdStorage};
+    use crate::io::{SimDisk, SimFault, StdStorage};
+    use crate::segment::name::lost_temp_name;
 
     const SHARD: ShardId = ShardId(7);
 
@@ -119,6 +123,25 @@ mod tests {
         std::fs::create_dir(dir.path().join(torn_name(SHARD, 12, 1))).unwrap();
         let tail = TornTail { segment: 1, bytes: 0..1, time_nanos: 13 };
         assert!(save(&storage, SHARD, &tail).is_ok(), "a file that does not open is left alone");
+    }
+
+    #[test]
+    fn a_saved_tail_survives_a_kill_and_a_power_cut_and_is_not_written_again() {
+        for seed in 0..100 {
+            let disk = SimDisk::new(seed);
+            disk.sync_parent().unwrap();
+            create_segment(&disk, 4096);
+            disk.fail_at(seed % 12, SimFault::PowerCut);
+            let _killed =
+                save(&disk, SHARD, &TornTail { segment: 1, bytes: 0..512, time_nanos: 1 });
+            let disk = disk.kill();
+            let _as_recovery_does = disk.remove(&lost_temp_name(SHARD));
+            sizes_after(&disk, 1, 512);
+            let disk = disk.crash();
+            disk.damage(&segment_filename(SHARD, 1), 0, &[2; 512]);
+            assert_eq!(sizes_after(&disk, 1, 512), [512]);
+            assert_eq!(disk.content(&torn_name(SHARD, 1, 1)), Some(vec![1; 512]));
+        }
     }
 
     #[test]

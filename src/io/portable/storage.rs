@@ -33,7 +33,9 @@ use crate::io::portable::listing::SharedListing;
 #[cfg(unix)]
 use crate::io::portable::spares::Spares;
 #[cfg(unix)]
-use crate::io::portable::writable::{WritableFile, replace_lock_file};
+use crate::io::portable::writable::{WritableDir, replace_lock_file};
+#[cfg(unix)]
+use crate::io::writable::WritableFile;
 use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
 #[cfg(unix)]
 use crate::shard::ShardId;
@@ -209,8 +211,8 @@ impl Storage for StdStorage {
         let file = self.open_file(name, access)?;
         #[cfg(unix)]
         if access != Access::Read {
-            let kept = Arc::clone(&self.kept);
-            return Ok(Box::new(WritableFile::new(file, name, Arc::clone(&self.dir), kept)));
+            let dir = WritableDir { dir: Arc::clone(&self.dir), kept: Arc::clone(&self.kept) };
+            return Ok(Box::new(WritableFile::new(dir, file, name)));
         }
         Ok(Box::new(file))
     }

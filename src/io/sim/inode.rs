@@ -138,6 +138,9 @@ pub(super) struct Inode {
     pub(super) wrong: BTreeMap<usize, Vec<u8>>,
     /// The number of open handles.
     pub(super) handles: usize,
+    /// The name of its hard link in another directory.
+    pub(super) link: Option<String>,
+    pub(super) is_link_changed: bool,
 }
 
 impl Inode {
@@ -165,6 +168,7 @@ impl Inode {
 
     /// Applies a change to the visible content, which clears read faults in the written sectors.
     fn see(&mut self, change: &Change) {
+        self.is_link_changed |= self.link.is_some();
         let range = change.range();
         let sectors = range.start / SECTOR_BYTES..range.end.div_ceil(SECTOR_BYTES);
         self.wrong.retain(|sector, _| !sectors.contains(sector));

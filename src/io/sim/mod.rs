@@ -49,6 +49,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
+use crate::io::BallastLock;
 
 use fault::{Call, Struck};
 use rng::Rng;
@@ -59,6 +60,7 @@ pub use crate::clock::SimClock;
 pub use fault::SimFault;
 pub(crate) use queue::{SimQueue, SimWake};
 
+mod copy_on_write;
 mod fault;
 mod inode;
 mod queue;
@@ -67,6 +69,9 @@ mod state;
 mod storage;
 #[cfg(test)]
 mod tests;
+
+/// Smaller than on a real disk, because a sweep of faults writes it thousands of times.
+const BALLAST_BYTES: u64 = 192 << 10;
 
 /// A simulated disk for fault injection. Clones share the same disk.
 ///
@@ -110,6 +115,8 @@ mod tests;
 pub struct SimDisk {
     state: Arc<Mutex<DiskState>>,
     dir: Arc<Path>,
+    /// `Some` if the disk copies on write.
+    ballast_lock: Option<Arc<BallastLock>>,
 }
 
 impl SimDisk {
@@ -120,7 +127,8 @@ impl SimDisk {
 
     fn of(state: DiskState) -> SimDisk {
         let dir = Arc::from(state.dir.as_path());
-        SimDisk { state: Arc::new(Mutex::new(state)), dir }
+        let ballast_lock = state.copies_on_write.then(|| Arc::new(BallastLock::new(BALLAST_BYTES)));
+        SimDisk { state: Arc::new(Mutex::new(state)), dir, ballast_lock }
     }
 
     /// An empty disk whose files behave as on Windows:
@@ -298,14 +306,11 @@ impl SimDisk {
 
     /// Fails if growing the file to `end` would exceed the disk's capacity.
     fn check_space(&self, state: &DiskState, inode: usize, end: usize, name: &str) -> Result<()> {
-        let grown = end.saturating_sub(state.inodes[inode].seen.len()) as u64;
-        match state.capacity_bytes {
-            Some(capacity) if grown > 0 && state.used_bytes() + grown > capacity => {
-                let source = std::io::ErrorKind::StorageFull.into();
-                Err(Error::io("write", self.dir.join(name), source))
-            }
-            _ => Ok(()),
-        }
+        if state.fits(state.growth(inode, end)) { Ok(()) } else { Err(self.full("write", name)) }
+    }
+
+    fn full(&self, op: &'static str, name: &str) -> Error {
+        Error::io(op, self.dir.join(name), std::io::ErrorKind::StorageFull.into())
     }
 }
 

@@ -22,6 +22,7 @@ use crate::io::{
     Access, AlignedBuf, Backend, BackendKind, CommitFile, Completion, FileId, FileOp, IoQueue, Op,
     QueueOptions, Storage, Strategy, Wake, timed,
 };
+use crate::sync::plain::Mutex;
 
 /// How many times in a row the kernel may be busy, as on a ring.
 const BUSY_MAX: u32 = 200;
@@ -96,6 +97,7 @@ impl SimQueue {
         let disk = disk.clone();
         let wake = Arc::default();
         let unit_bytes = disk.state().unit_bytes;
+        let copy_on_write = disk.state().copies_on_write;
         let direct_io = options.direct_io;
         let queue = SimQueue { disk, files, in_flight, direct_io, wake, busy: 0, failure: None };
         let backend = Backend {
@@ -103,9 +105,9 @@ impl SimQueue {
             strategy: options.strategy.unwrap_or(Strategy::LinkedFsync),
             direct_io,
             unit_bytes,
-            blocks: options.blocks_on(false),
-            fill: fills(options.blocks_on(false)),
-            copy_on_write: false,
+            blocks: options.blocks_on(copy_on_write),
+            fill: fills(options.blocks_on(copy_on_write)),
+            copy_on_write,
             filesystem: "simulated".to_owned(),
             ring_flags: String::new(),
             refused: Vec::new(),
@@ -216,7 +218,14 @@ impl SimQueue {
     ) -> Result<Option<Range<u64>>> {
         let disk = self.disk.clone();
         let open = move |name: &str| disk.open_file(name, Access::Write);
-        match execute(&self.disk, Some(&open), &AtomicBool::new(false), op, closed)? {
+        match execute(
+            &self.disk,
+            Some(&open),
+            &AtomicBool::new(false),
+            &Mutex::new(()),
+            op,
+            closed,
+        )? {
             Done::Prepared { file, opened, never_written, .. } => {
                 self.files.insert(file, opened);
                 return Ok(never_written);

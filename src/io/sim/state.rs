@@ -8,6 +8,9 @@ use super::fault::{PlannedFaults, SimFault, Struck};
 use super::inode::{CrashOdds, Inode, SECTOR_BYTES};
 use super::rng::Rng;
 
+/// The free space that any change needs on a disk that copies on write.
+const METADATA_BYTES: u64 = 4096;
+
 /// A directory and everything in it.
 #[derive(Clone, Debug)]
 pub(super) struct DiskState {
@@ -20,6 +23,7 @@ pub(super) struct DiskState {
     durable_names: BTreeMap<String, usize>,
     /// Files behave as on Windows: see [`SimDisk::like_windows`](super::SimDisk::like_windows).
     pub(super) like_windows: bool,
+    pub(super) copies_on_write: bool,
     /// The changes of names since the last sync of the directory, one entry for each operation.
     name_changes: Vec<Vec<(String, Option<usize>)>>,
     /// The locked files, by number.
@@ -44,6 +48,7 @@ impl DiskState {
             names: BTreeMap::new(),
             is_kept: false,
             like_windows: false,
+            copies_on_write: false,
             durable_names: BTreeMap::new(),
             name_changes: Vec::new(),
             locked: BTreeSet::new(),
@@ -112,9 +117,33 @@ impl DiskState {
         Some((sector, wrong))
     }
 
-    /// The total length of all files that have a name.
+    /// The files that hold disk space.
+    fn stored(&self) -> BTreeSet<usize> {
+        let mut stored = BTreeSet::from_iter(self.names.values().copied());
+        if self.copies_on_write {
+            stored.extend(self.durable_names.values());
+            stored.extend((0..self.inodes.len()).filter(|&at| self.inodes[at].link.is_some()));
+        }
+        stored
+    }
+
     pub(super) fn used_bytes(&self) -> u64 {
-        self.names.values().map(|&inode| self.inodes[inode].seen.len() as u64).sum()
+        self.stored().into_iter().map(|inode| self.inodes[inode].seen.len() as u64).sum()
+    }
+
+    /// The disk space that a file needs to have blocks up to `end`.
+    pub(super) fn growth(&self, inode: usize, end: usize) -> u64 {
+        // The ballast's probe is a sparse file without a name.
+        if self.copies_on_write && !self.stored().contains(&inode) {
+            return end as u64;
+        }
+        end.saturating_sub(self.inodes[inode].seen.len()) as u64
+    }
+
+    /// Whether the disk has space for a change that adds `bytes`.
+    pub(super) fn fits(&self, bytes: u64) -> bool {
+        let needed = if self.copies_on_write { bytes + METADATA_BYTES } else { bytes };
+        needed == 0 || self.capacity_bytes.is_none_or(|it| self.used_bytes() + needed <= it)
     }
 
     /// Applies a power cut.
@@ -159,6 +188,7 @@ impl DiskState {
                 changes.iter().any(|(_, to)| *to == Some(index))
             };
             if named(&self.names)
+                || inode.link.is_some()
                 || named(&self.durable_names)
                 || self.name_changes.iter().any(changing)
             {

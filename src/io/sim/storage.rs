@@ -8,7 +8,8 @@ use super::inode::{Change, Inode};
 use super::state::DiskState;
 use crate::error::{Error, Result, calls};
 use crate::io::file_worker::Shorten;
-use crate::io::{Access, LockGuard, Storage, StorageFile};
+use crate::io::writable::WritableFile;
+use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
 
 impl Storage for SimDisk {
     fn dir(&self) -> &Path {
@@ -20,7 +21,34 @@ impl Storage for SimDisk {
     }
 
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        Ok(Box::new(self.open_file(name, access)?))
+        let file = self.open_file(name, access)?;
+        if self.ballast_lock.is_some() && access != Access::Read {
+            return Ok(Box::new(WritableFile::new(self.clone(), file, name)));
+        }
+        Ok(Box::new(file))
+    }
+
+    fn open_for_commits(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        Ok(Box::new(self.open_file(name, Access::Write)?))
+    }
+
+    fn is_shared(&self, name: &str) -> bool {
+        let state = self.state();
+        state.names.get(name).is_some_and(|&inode| state.inodes[inode].link.is_some())
+    }
+
+    fn ballast_lock(&self) -> Option<&BallastLock> {
+        self.ballast_lock.as_deref()
+    }
+
+    fn recycle(&self, from: &str, to: &str) -> Result<bool> {
+        if self.is_shared(from) {
+            return Ok(false);
+        }
+        match self.rename(from, to) {
+            Err(error) if error.is_shortage() => Ok(false),
+            renamed => renamed.map(|()| true),
+        }
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<()> {
@@ -81,6 +109,7 @@ impl SimDisk {
                 let source = std::io::ErrorKind::AlreadyExists.into();
                 return Err(Error::io(op, self.dir.join(name), source));
             }
+            (Access::Create, None) if !state.fits(0) => return Err(self.full(op, name)),
             (Access::Create, None) => {
                 let inode = new_inode(&mut state);
                 state.rename_all(vec![(name.to_owned(), Some(inode))]);
@@ -124,6 +153,9 @@ impl SimDisk {
                     let source = std::io::ErrorKind::PermissionDenied.into();
                     return Err(Error::io(op, self.dir.join(to), source));
                 }
+                if from != to && !state.fits(0) {
+                    return Err(self.full(op, from));
+                }
                 state.rename_all(changes);
                 Ok(())
             }
@@ -159,7 +191,7 @@ impl Drop for SimLock {
 
 /// An open file of a [`SimDisk`].
 #[derive(Debug)]
-pub(super) struct SimFile {
+pub(crate) struct SimFile {
     pub(super) disk: SimDisk,
     pub(super) name: String,
     pub(super) inode: usize,
@@ -300,6 +332,14 @@ impl StorageFile for SimFile {
                 Err(failed.error)
             }
         }
+    }
+
+    fn replacement(&self) -> Result<Option<Box<dyn StorageFile>>> {
+        let named = self.disk.state().names.get(&self.name).copied();
+        if self.disk.ballast_lock.is_none() || named == Some(self.inode) {
+            return Ok(None);
+        }
+        self.disk.open(&self.name, Access::Read).map(Some)
     }
 
     fn drop_cache(&self) {

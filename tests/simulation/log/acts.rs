@@ -34,6 +34,8 @@ pub(crate) enum Act {
     Settle,
     /// Delete the lock file, and open the log as another writer.
     Intrude,
+    /// Give a hard link to each file that the commit path does not write.
+    Link,
 }
 
 impl World {
@@ -61,7 +63,9 @@ impl World {
             Act::Fill => {
                 let full = self.rng.percent(50);
                 self.tell(|| format!("full {full}"));
-                self.disk.set_capacity(full.then_some(20_000));
+                // Beyond its capacity, a disk that copies on write has no use for the ballast.
+                let capacity = if self.copies_on_write { self.disk.used_bytes() } else { 20_000 };
+                self.disk.set_capacity(full.then_some(capacity));
                 self.full = full;
                 // Only segments with preallocated space cannot run out of it.
                 self.faulty |= full && !self.filled;
@@ -74,6 +78,13 @@ impl World {
             }
             Act::Settle => self.check_settled(&log),
             Act::Intrude => self.intrude(),
+            Act::Link => {
+                let mut names = self.disk.names();
+                names.retain(|name| name == "state" || name == "history" || name.ends_with(".seg"));
+                let _active = names.pop_if(|name| name.ends_with(".seg"));
+                names.iter().for_each(|name| self.disk.link(name));
+                Ok(())
+            }
         }
     }
 

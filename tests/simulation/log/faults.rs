@@ -34,6 +34,8 @@ pub(crate) enum Before {
     Closed,
     PowerCut,
     Killed,
+    /// After a power cut, every file has got a hard link.
+    Linked,
 }
 
 /// The acts during a fault: the log is opened, these acts follow, and it is closed.
@@ -70,6 +72,31 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario("reading", Before::PowerCut, &[Act::Append, Act::Flush, Act::Read, Act::Read]),
 ];
 
+/// For a disk that copies on write.
+pub(crate) const LINK_SCENARIOS: &[Scenario] = &[
+    scenario("the first ballast", Before::Nothing, &[Act::Append, Act::Settle]),
+    scenario(
+        "rotating with links",
+        Before::Killed,
+        &[Act::Append, Act::Link, Act::Rotate, Act::Append],
+    ),
+    scenario("truncating linked files", Before::Linked, {
+        use Act::{Append, Checkpoint, Flush, Link, TruncateAfter, TruncateBefore};
+        &[
+            TruncateAfter,
+            Append,
+            Append,
+            Flush,
+            Link,
+            TruncateAfter,
+            Link,
+            Checkpoint,
+            TruncateBefore,
+            Append,
+        ]
+    }),
+];
+
 /// The acts before a fault.
 const PREPARATION: [Act; 16] = {
     use Act::{Append, Checkpoint, Flush, Rotate, Run, TruncateBefore};
@@ -101,13 +128,16 @@ impl World {
             Error::NoSpace { source, .. } => source.as_ref(),
             _ => return Err(format!("no cause: {error:?}")),
         };
-        let says = |what| source.to_string().contains(what);
+        let says = |what: &str| source.to_string().contains(what);
+        // The error of a copy quotes its cause.
+        let is = |errno| {
+            source.raw_os_error() == Some(errno)
+                || self.copies_on_write && says(&format!("(os error {errno})"))
+        };
         let named = match self.fault {
             None => true,
-            Some(SimFault::Errno(errno) | SimFault::Enter(errno)) => {
-                source.raw_os_error() == Some(errno)
-            }
-            Some(SimFault::NoDescriptor) => source.raw_os_error() == Some(libc::EMFILE),
+            Some(SimFault::Errno(errno) | SimFault::Enter(errno)) => is(errno),
+            Some(SimFault::NoDescriptor) => is(libc::EMFILE),
             Some(SimFault::PowerCut) => says("power"),
             Some(SimFault::ShortWrite) => says("only a part"),
             Some(SimFault::Cancelled | SimFault::CutChain) => says("cancelled"),
@@ -129,7 +159,11 @@ impl World {
         if before == Before::Closed {
             self.close()?;
         }
-        self.stop(before == Before::Killed)
+        self.stop(before == Before::Killed)?;
+        if before == Before::Linked {
+            self.disk.names().iter().for_each(|name| self.disk.link(name));
+        }
+        Ok(())
     }
 
     fn take(&mut self, acts: &[Act]) -> Result<(), Broken> {
@@ -218,6 +252,9 @@ impl World {
         let ours = |name: &String| fixed.contains(&name.as_str()) || name.ends_with(".seg");
         let mut left = self.disk.names();
         left.retain(|name| !ours(name) && !saved.iter().any(|path| path.ends_with(name)));
+        if self.copies_on_write {
+            left.retain(|name| name != support::BALLAST_NAMES[0]);
+        }
         ensure!(left.is_empty(), "left behind: {left:?}");
         Ok(())
     }

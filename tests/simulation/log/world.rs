@@ -51,6 +51,7 @@ pub(crate) struct World {
     pub(crate) rng: Rng,
     pub(crate) disk: SimDisk,
     pub(crate) like_windows: bool,
+    pub(crate) copies_on_write: bool,
     pub(crate) log: Option<Log>,
     pub(crate) follower: Option<Follower>,
     pub(crate) model: Model,
@@ -66,7 +67,7 @@ pub(crate) struct World {
     pub(crate) queue_lost: bool,
     /// Whether the disk is almost full.
     pub(crate) full: bool,
-    /// Whether whole segments have preallocated space.
+    /// Whether a write to a segment needs no free space.
     pub(crate) filled: bool,
     /// Whether failed writes may or may not be on the disk, until the next power cut.
     pub(crate) unclean: bool,
@@ -92,6 +93,7 @@ impl World {
             rng: Rng::new(seed),
             disk: make(seed.wrapping_mul(31)),
             like_windows,
+            copies_on_write: false,
             log: None,
             follower: None,
             model: Model::new(),
@@ -112,6 +114,12 @@ impl World {
             of_state: false,
             story: Vec::new(),
         }
+    }
+
+    /// Replaces the disk with one that copies on write and has hard links.
+    pub(crate) fn with_links(self, seed: u64) -> World {
+        let disk = SimDisk::copying_on_write(seed);
+        World { disk, copies_on_write: true, like_windows: false, ..self }
     }
 
     /// Records an event, for the failure report.
@@ -183,6 +191,9 @@ impl World {
     }
 
     fn choose(&mut self) -> Act {
+        if self.copies_on_write && self.rng.percent(5) {
+            return Act::Link;
+        }
         if self.of_state && self.rng.percent(60) {
             return match self.rng.below(10) {
                 0 => Act::TruncateBefore,
@@ -211,7 +222,7 @@ impl World {
         let rng = &mut self.rng;
         self.disk.set_unit(rng.pick(&[512, 512, 1024, 4096, 16_384]));
         let blocks = rng.pick(&[Blocks::Written, Blocks::Reserved, Blocks::AsTheyCome]);
-        self.filled = blocks != Blocks::AsTheyCome;
+        self.filled = blocks != Blocks::AsTheyCome && !self.copies_on_write;
         let batch_bytes = rng.pick(&[4096, 4096, 8192, 16384]);
         let strategy = rng.pick(&Strategy::ALL);
         let builder = Log::builder("sim")
@@ -265,6 +276,10 @@ impl World {
             if self.log.is_some() {
                 return Ok(());
             }
+            if self.copies_on_write {
+                // With linked files, even a copy of the disk may need space to open.
+                self.disk.set_capacity(None);
+            }
             if self.may() && self.rng.percent(20) {
                 let (index, for_good) = (self.rng.below(12), self.rng.percent(50));
                 let fault = self.rng.pick(&WRONG_READS);
@@ -274,6 +289,9 @@ impl World {
             self.rng = self.path.must();
             let builder = self.builder();
             self.disk.set_capacity(None);
+            if self.copies_on_write && self.rng.percent(30) {
+                self.disk.names().iter().for_each(|name| self.disk.link(name));
+            }
             (self.full, self.faulty, self.queue_lost) = (false, false, false);
             if attempt < 4 && self.may() {
                 self.trouble();
@@ -297,7 +315,13 @@ impl World {
 
     fn opened(&mut self, log: Log) -> Result<(), Broken> {
         self.tell(|| format!("opened: {log:?} {:?}", log.recovery().rule));
-        ensure!(!self.disk.is_off(), "opened without power");
+        if self.disk.is_off() {
+            // An open refills the ballast last, and leaves a failure to the next segment.
+            let is_in_refill = self.disk.struck().concat().contains(support::BALLAST_NAMES[0]);
+            ensure!(is_in_refill, "opened without power");
+            self.log = Some(log);
+            return self.stop(false);
+        }
         if self.faulty {
             self.disk.heal();
             self.faulty = false;
@@ -333,10 +357,12 @@ impl World {
         Ok(())
     }
 
-    /// No file, lock or queue may be open any more.
+    /// No file, lock or queue may be open any more, and no linked file may have changed.
     pub(crate) fn check_released(&self) -> Result<(), Broken> {
         let users = self.disk.users();
         ensure!(users == 0, "{users} files, locks or queues are still open");
+        let changed = self.disk.changed_links();
+        ensure!(changed.is_empty(), "changed through a hard link: {changed:?}");
         Ok(())
     }
 

@@ -138,7 +138,7 @@ pub fn contents(log: &Log) -> Vec<Vec<u8>> {
 }
 
 /// The ballast and its probe, which exist only on a copy-on-write file system.
-const BALLAST_NAMES: [&str; 2] =
+pub const BALLAST_NAMES: [&str; 2] =
     ["spare-04000000000000000099.tmp", "spare-04000000000000000098.tmp"];
 
 /// The names of the files in a directory, sorted, without the ballast.

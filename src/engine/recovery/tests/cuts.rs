@@ -120,6 +120,14 @@ fn a_state_from_the_middle_of_a_cut_removes_no_segment_from_after_it_s_9() {
 }
 
 #[test]
+fn a_damaged_batch_with_a_later_cut_count_does_not_put_the_blame_on_state() {
+    let mut damaged = begun(6, 1).batch(3).bytes;
+    damaged[70] ^= 1;
+    let memory = log(known_to(5), &[(1, begun(1, 0).batch(5).bytes), (6, damaged)]);
+    assert_eq!(repair(&memory).next_seq, Seq::new(6));
+}
+
+#[test]
 fn a_state_that_replaces_a_lost_one_is_not_taken_for_an_older_one() {
     let segments = [(1, begun(1, 0).batch(5).bytes), (6, begun(6, 3).batch(3).bytes)];
     let lost = log(no_state, &segments);

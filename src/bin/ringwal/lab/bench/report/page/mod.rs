@@ -29,9 +29,13 @@ pub(crate) fn page(
         sections.extend(appends::sections(results, &loads));
     }
     sections.extend(others::sections(results, environment.cache_drop));
+    let rounds = match data["rounds"].as_u64() {
+        Some(1) => "One round".to_owned(),
+        _ => format!("Medians of {} rounds", data["rounds"]),
+    };
     let lead = format!(
-        "Medians of {} rounds of {} s. Every acknowledged record was read back and verified.",
-        data["rounds"], data["seconds"]
+        "{rounds} of {} s. Every acknowledged record was read back and verified.",
+        data["seconds"]
     );
     facts.push(("flushes", Flushes(environment.device).to_string()));
     let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());

@@ -112,7 +112,7 @@ fn one_number_of_appenders_gives_no_chart_of_one_point() {
             Chart::Lines(lines) => lines.curves.last().unwrap().points.len(),
             Chart::Bars(bars) => bars.rows.iter().map(|row| row.spans.len()).sum(),
         };
-        assert!(points > 1, "{charts:?}");
+        assert!(points > 1, "{points} points");
     }
 }
 
