@@ -89,7 +89,7 @@ impl<S: StateMachine> Snapshots<S> {
         };
         Snapshots {
             #[cfg(feature = "metrics")]
-            gauge: crate::snapshot_gauge(&machine.log),
+            gauge: crate::snapshot_gauge(machine.log.dir(), machine.log.options().shard),
             machine,
             progress: Mutex::new(progress),
             options,

@@ -188,11 +188,14 @@ const SNAPSHOT_GAUGE: (&str, &str) =
 
 /// Registers [`SNAPSHOT_GAUGE`] for one log, and clears what an earlier open has left in it.
 #[cfg(all(feature = "metrics", feature = "machine"))]
-pub(crate) fn snapshot_gauge(log: &crate::Log) -> ::metrics::Gauge {
+pub(crate) fn snapshot_gauge(
+    dir: &std::path::Path,
+    shard: crate::shard::ShardId,
+) -> ::metrics::Gauge {
     let (name, meaning) = SNAPSHOT_GAUGE;
     ::metrics::describe_gauge!(name, meaning);
-    let shard = log.options().shard.get().to_string();
-    let gauge = ::metrics::gauge!(name, "log" => log.dir().display().to_string(), "shard" => shard);
+    let shard = shard.get().to_string();
+    let gauge = ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard);
     gauge.set(0);
     gauge
 }
