@@ -17,6 +17,7 @@
 //! written, and the [`pipeline`](super::pipeline) decides what is durable. `tests/model` runs the
 //! policy against models of disks and loads.
 
+mod average;
 mod backoff;
 mod delay;
 pub(super) mod joins;
@@ -29,17 +30,11 @@ pub(super) mod yielding;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::engine::commit::policy::average::smoothed;
 use crate::engine::commit::policy::delay::{CommitDelay, Expected};
 pub(crate) use crate::engine::commit::policy::overlap::Depth;
 use crate::engine::commit::policy::overlap::Overlap;
 use crate::engine::commit::policy::yielding::{YieldPolicy, YieldTuner};
-
-/// Caps a sample at this multiple of the typical flush latency. One stall of the disk or the
-/// process does not predict the next flush.
-const FLUSH_FACTOR_MAX: u32 = 2;
-
-/// The inverse EWMA weight for flush latency.
-const SMOOTHING: u32 = 4;
 
 /// On a fast disk, this many appenders need about a flush to return. A larger group is written in
 /// up to `PARTS` parts, so that the disk and the appenders work at the same time.
@@ -155,12 +150,4 @@ impl CommitPolicy {
         };
         self.delay.plan(expected, now);
     }
-}
-
-/// Adds a sample to a moving average of flush latencies, which is zero before the first.
-fn smoothed(average: Duration, took: Duration) -> Duration {
-    if average.is_zero() {
-        return took;
-    }
-    (average * (SMOOTHING - 1) + took.min(average * FLUSH_FACTOR_MAX)) / SMOOTHING
 }

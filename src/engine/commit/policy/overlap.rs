@@ -24,8 +24,8 @@
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::owner::Due;
+use crate::engine::commit::policy::average::smoothed;
 use crate::engine::commit::policy::backoff::Backoff;
-use crate::engine::commit::policy::smoothed;
 
 /// A disk is *fast* if one of its last `FAST_MEMORY` flushes took less than `FAST_FLUSH`. The
 /// typical latency would not show that, because it includes waits for a busy CPU.
