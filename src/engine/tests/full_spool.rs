@@ -5,7 +5,7 @@ use std::sync::Arc;
 use support::executor::run_all;
 
 use crate::io::{SimDisk, open_queue};
-use crate::{BackendKind, Builder, Consumer, Error, Log, Retention, Seq};
+use crate::{Backend, BackendKind, Builder, Consumer, Error, Log, Retention, Seq};
 
 const LIMIT: u64 = Retention::BYTES_MIN;
 const RECORD: [u8; 15_000] = [7; 15_000];
@@ -18,7 +18,13 @@ fn spool(bytes: u64) -> Builder {
 fn open(builder: Builder, capacity: Option<u64>) -> (SimDisk, Log, Consumer) {
     let disk = SimDisk::new(1);
     disk.set_capacity(capacity);
-    let log = builder.open_on(Arc::new(disk.clone()), &mut |_| Ok(()), open_queue).unwrap();
+    // The tests count the records that fit, so the unit must not follow the machine's page size.
+    let log =
+        builder.open_on(Arc::new(disk.clone()), &mut |_| Ok(()), |storage, options, spare| {
+            let (queue, backend) = open_queue(storage, options, spare)?;
+            Ok((queue, Backend { unit_bytes: 4096, ..backend }))
+        });
+    let log = log.unwrap();
     let sink = log.consumer("sink").unwrap();
     (disk, log, sink)
 }
