@@ -60,19 +60,25 @@ fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
 
 #[test]
 fn only_a_fast_log_with_default_options_becomes_busy() {
-    let sizing_at = |log: &Log, millis_per_segment| {
+    let sizing_after = |log: &Log, millis_of_segments: &[u64]| {
         let supply = &mut log.shared().queue().supply;
-        let start = Instant::now();
+        let mut now = Instant::now();
         supply.set_free_bytes(1 << 40);
-        supply.sealed(32 << 20, start);
-        supply.sealed(32 << 20, start + Duration::from_millis(millis_per_segment));
+        supply.sealed(32 << 20, now);
+        for &millis in millis_of_segments {
+            now += Duration::from_millis(millis);
+            supply.sealed(32 << 20, now);
+        }
         (supply.sizing().segment_bytes >> 20, supply.sizing().recycled)
     };
+    let sizing_at = |log: &Log, millis_per_segment| sizing_after(log, &[millis_per_segment; 8]);
     let open = |builder: Builder| builder.open_sim(&SimDisk::new(1)).unwrap();
     let default = || Log::builder("sim");
     let limited = |bytes| open(default().retention(Retention::new().bytes(bytes)));
     assert_eq!(sizing_at(&open(default()), 500), (128, 8));
     assert_eq!(sizing_at(&open(default()), 501), (32, 2));
+    let short_bursts = [[1; 7].as_slice(), &[501], &[1; 7]].concat();
+    assert_eq!(sizing_after(&open(default()), &short_bursts), (32, 2));
     assert_eq!(sizing_at(&open(default().segment_bytes(32 << 20)), 1), (32, 2));
     assert_eq!(sizing_at(&open(default().recycle_segments(2)), 1), (32, 2));
     assert_eq!(sizing_at(&open(default().kind(Some(crate::Kind::Machine))), 1), (32, 2));
