@@ -25,7 +25,6 @@ mod limit;
 #[cfg(ringwal_uring)]
 mod loads;
 mod machine;
-mod paced;
 mod process;
 mod reads;
 mod records;
@@ -62,13 +61,12 @@ use rounds::{Figure, Outcome, Setup};
 /// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 35] = [
+const CASES: [(&str, Case); 34] = [
     ("loads", loads::loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
     ("limit", limit::limit),
     ("growing", command::growing),
-    ("paced", paced::paced),
     ("ingest", command::ingest),
     ("contention", contention::contention),
     ("get", reads::get),
