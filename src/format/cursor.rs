@@ -227,12 +227,12 @@ impl Cursor {
 }
 
 /// Stores at `at` the digest of the bytes before it.
-fn sign(slot: &mut [u8], at: usize) {
+pub(super) fn sign(slot: &mut [u8], at: usize) {
     let digest = blake3::hash(&slot[..at]);
     slot[at..][..8].copy_from_slice(&digest.as_bytes()[..8]);
 }
 
-fn is_signed(slot: &[u8], at: usize) -> bool {
+pub(super) fn is_signed(slot: &[u8], at: usize) -> bool {
     slot[at..].starts_with(&blake3::hash(&slot[..at]).as_bytes()[..8])
 }
 

@@ -50,7 +50,8 @@
 //!
 //! The `state` file has two slots that are written alternately; see [`State`]. The cursor
 //! file of a consumer has its own version; `src/format/cursor.rs` specifies it. So have the records
-//! of a state machine, in `src/format/machine.rs`.
+//! of a state machine, in `src/format/machine.rs`, and the limit of a spool, in
+//! `src/format/spool_limit.rs`.
 //!
 //! A log that was created in format 1 keeps its old segments; `format/v1.rs` specifies them.
 //!
@@ -89,6 +90,7 @@ pub mod machine;
 #[cfg(all(feature = "machine", not(feature = "internals")))]
 pub(crate) mod machine;
 mod record;
+pub(crate) mod spool_limit;
 mod state;
 #[cfg(feature = "internals")]
 pub mod v1;

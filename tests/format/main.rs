@@ -14,3 +14,4 @@ mod history;
 mod machine;
 mod releases;
 mod replica;
+mod spool_limit;

@@ -122,11 +122,6 @@ fn no_limit_of_the_consumer_and_no_age_frees_an_uncommitted_record() {
         assert_eq!((info.lag_bytes_max, info.idle_max), (None, None));
         assert!((0.75..=1.0).contains(&info.limit_used), "{info:?}");
     }
-    for unknown_limit in ["", "0\n", "2097152", "garbage\n"] {
-        fs::write(dir.path().join("consumers.unlimited"), unknown_limit).unwrap();
-        let info = &Log::builder(dir.path()).consumers().list().unwrap()[0];
-        assert_eq!((info.lag_bytes_max, info.limit_used), (None, 0.0));
-    }
     let third = consumer.nth(2).unwrap().unwrap();
     consumer.commit(third.position()).unwrap();
     assert_eq!(log.apply_retention().unwrap().first_seq, Seq::new(4));

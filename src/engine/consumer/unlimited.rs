@@ -3,14 +3,14 @@
 //! A log does not store its retention, but other processes list and truncate the log too. The file
 //! tells them that its writer refuses appends instead of freeing uncommitted records.
 //!
-//! Only the file's existence decides what is kept. It contains the byte limit as a line of decimal
-//! digits, which serves only for warnings. With any other content, the limit is unknown.
+//! Only the file's existence decides what is kept. Its [content](spool_limit) serves only for
+//! warnings.
 
 use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::options::LogOptions;
-use crate::engine::options::retention::Retention;
 use crate::engine::recovery::snapshot::is_missing;
 use crate::error::Result;
+use crate::format::spool_limit;
 use crate::io::{Access, Storage};
 use crate::segment::name::unlimited_name;
 use crate::shard::ShardId;
@@ -46,17 +46,14 @@ pub(crate) fn store(storage: &dyn Storage, options: &LogOptions) -> Result<()> {
 }
 
 fn write_limit(storage: &dyn Storage, name: &str, limit: u64) -> Result<()> {
-    let file = storage.open(name, Access::Write)?;
-    file.set_bytes(0)?;
-    file.write_at(format!("{limit}\n").as_bytes(), 0)
+    storage.open(name, Access::Write)?.write_at(&spool_limit::encode(limit), 0)
 }
 
 fn read_limit(storage: &dyn Storage, shard: ShardId) -> Option<u64> {
     let file = storage.open(&unlimited_name(shard), Access::Read).ok()?;
-    let mut text = [0; 32];
-    let len = file.read_at(&mut text, 0).ok()?;
-    let limit = str::from_utf8(&text[..len]).ok()?.strip_suffix('\n')?.parse().ok()?;
-    (limit >= Retention::BYTES_MIN).then_some(limit)
+    let mut bytes = [0; spool_limit::BYTES];
+    let len = file.read_at(&mut bytes, 0).ok()?;
+    spool_limit::decode(&bytes[..len])
 }
 
 fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
