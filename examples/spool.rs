@@ -6,14 +6,14 @@
 //! ```
 //!
 //! Each line of the producer's input stands for a request. A task answers it with `stored` once the
-//! line is durable, or with `refused` while the spool is full. The forwarder gathers lines and
-//! sends them to the sink. Either process may be killed at any time: every stored line arrives
-//! exactly once.
+//! line is durable, with `refused` while the spool is full, or with `rejected` if it is too long.
+//! The forwarder gathers lines and sends them to the sink. Either process may be killed at any
+//! time: every stored line arrives exactly once.
 //!
 //! The forwarder can also be a thread of the producer, with `log.consumer` and `log.tail_after`. It
 //! then sees each line as soon as it is durable.
 
-use std::io::{self, Write};
+use std::io::{self, BufRead, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -29,6 +29,8 @@ type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const CONSUMER: &str = "sink";
 const REQUESTS_MAX: usize = 1000;
+/// Far below the spool's size. A line that can never fit would be refused like any on a full spool.
+const LINE_BYTES_MAX: usize = 64 << 10;
 /// One transaction of the sink has about this many lines, or those that arrive in this time.
 const GATHER_RECORDS: usize = 1000;
 const GATHER_TIME: Duration = Duration::from_millis(10);
@@ -48,10 +50,10 @@ fn produce(dir: &Path) -> Outcome {
         .age(Duration::from_mins(1)) // for delivered lines only
         .beyond_checkpoint(true)
         .refuse_when_full(true);
-    let log = Log::builder(dir).retention(retention).open()?;
+    let log = Log::builder(dir).retention(retention).record_bytes_max(LINE_BYTES_MAX).open()?;
     let runtime = tokio::runtime::Runtime::new()?;
     let mut requests = JoinSet::new();
-    for line in io::stdin().lines() {
+    for line in io::stdin().lock().split(b'\n') {
         requests.spawn_on(answer(log.clone(), line?), runtime.handle());
         while let Some(answered) = requests.try_join_next() {
             answered??;
@@ -66,14 +68,15 @@ fn produce(dir: &Path) -> Outcome {
     Ok(log.close()?)
 }
 
-async fn answer(log: Log, line: String) -> Outcome {
-    let status = match log.append_async(line.as_str()).await {
+async fn answer(log: Log, line: Vec<u8>) -> Outcome {
+    let status = match log.append_async(line.as_slice()).await {
         Ok(_) => "stored",
         // Nothing was written, so the client may try again. An HTTP server would answer 503.
         Err(Error::LogFull { .. } | Error::NoSpace { .. }) => "refused",
+        Err(Error::RecordTooLarge { .. }) => "rejected",
         Err(error) => return Err(error.into()),
     };
-    Ok(writeln!(io::stdout(), "{status} {line}")?)
+    Ok(writeln!(io::stdout(), "{status} {}", String::from_utf8_lossy(&line))?)
 }
 
 fn forward(dir: &Path, target: &Path) -> Outcome {

@@ -136,6 +136,17 @@ fn a_full_spool_refuses_lines_until_the_forwarder_runs() {
 }
 
 #[test]
+fn no_line_stops_the_producer() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut producer = Side::start("produce", dir.path());
+    producer.0.stdin.as_mut().unwrap().write_all(b"line \xff\n").unwrap();
+    assert_eq!(producer.stored_of(1), ["line \u{fffd}"]);
+    assert!(!producer.stores(&format!("line {}", "x".repeat(super::LINE_BYTES_MAX))));
+    assert!(producer.stores("line 3"));
+    producer.finish();
+}
+
+#[test]
 fn the_forwarder_skips_what_the_sink_has_unless_the_spool_has_other_records() {
     let dir = tempfile::tempdir().unwrap();
     let (spool, target) = paths(dir.path());
