@@ -66,3 +66,15 @@ fn a_replica_confirms_nothing_in_a_replaced_spare_and_continues_once_it_is_reope
     replica.sync().unwrap();
     assert_eq!(Log::builder(&standby).verify().unwrap().records, 1);
 }
+
+/// When the spare is needed, its records have their numbers, and a full disk would poison the log.
+#[test]
+fn a_linked_spare_is_given_up_before_it_is_needed() {
+    let dir = tempdir().unwrap();
+    let log = Log::open(dir.path().join("log")).unwrap();
+    let linked = spare(log.dir());
+    fs::hard_link(&linked, dir.path().join("link")).unwrap();
+    support::poll_until(|| !linked.exists());
+    log.append("one").unwrap();
+    log.close().unwrap();
+}

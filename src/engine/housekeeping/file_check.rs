@@ -49,11 +49,31 @@ impl FileCheck {
                 shared.queue().supply.request_emergency_segments();
                 shared.wake_ring();
             }
+            self.give_up_linked_spares(shared);
         }
         let checked = shared.or_poison(checked);
         let next = |is_over| if is_over { self.pass_at } else { Instant::now() + STEP_INTERVAL };
         self.due_at = checked.ok().map(next);
         self.due_at
+    }
+
+    /// An install replaces a linked spare too, but that frees no disk space, and its records have
+    /// their numbers by then. A full disk would poison the log instead of refusing an append.
+    fn give_up_linked_spares(&self, shared: &Shared) {
+        let files = shared.queue().supply.ready_files();
+        for file in files {
+            let name = shared.queue().supply.name(file);
+            if !self.storage.is_shared(&name) {
+                continue;
+            }
+            let mut queue = shared.queue();
+            // A permit may rely on the spare.
+            if !queue.has_permits() {
+                queue.supply.give_up(file);
+                drop(queue);
+                shared.wake_ring();
+            }
+        }
     }
 }
 

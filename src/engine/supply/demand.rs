@@ -2,6 +2,7 @@
 
 use crate::engine::supply::{Purpose, Recycled, Spare, State, Supply};
 use crate::error::{Error, Result};
+use crate::io::FileId;
 
 /// The request of one waiting append for a segment.
 #[derive(Clone, Copy, Debug, Default)]
@@ -53,6 +54,16 @@ impl Supply {
         // The other writes that wait may fit in this segment. If not, they state their need again.
         self.needs = [None; 3];
         Some(spare)
+    }
+
+    /// The files of the ready spares, without emergency segments.
+    pub(crate) fn ready_files(&self) -> Vec<FileId> {
+        self.ready.iter().filter(|it| it.class == Purpose::Keep).map(|it| it.file).collect()
+    }
+
+    /// Makes a spare surplus, if it is still ready. The caller must wake the ring thread.
+    pub(crate) fn give_up(&mut self, file: FileId) {
+        self.busy.surplus_spares.extend(self.ready.extract_if(.., |it| it.file == file));
     }
 
     /// Takes all spares, for removal at close.
