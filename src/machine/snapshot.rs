@@ -196,6 +196,7 @@ impl<S: StateMachine> Snapshots<S> {
         let mut encoding = progress.partial.as_ref().map_or(progress.encoding, |it| it.encoding);
         let mut bytes = 0;
         loop {
+            let is_continued = progress.partial.is_some();
             let mut codec = Codec::new(Depth::STATE, encoding, self.machine.checks_shapes);
             // Dropping a copy of the state runs the user's code too.
             let written = catching(|| self.complete_partial(progress, &mut codec));
@@ -208,9 +209,14 @@ impl<S: StateMachine> Snapshots<S> {
                 // If snapshots keep failing until the disk is full, the next one must still fit.
                 let last_bytes = progress.complete.unwrap_or_default().bytes;
                 chunks::reserve(&self.machine.log, snapshot.bytes.max(last_bytes));
-                let may_be_deep = state.is_some() && self.options.has_threads;
+                let is_unwritten = state.is_some();
+                let may_be_deep = is_unwritten && self.options.has_threads;
                 let _has_failed_anyway =
                     with_stack(may_be_deep, dir, || Ok(catching(|| drop(state))));
+                // A state with other bytes each time, as with a nonce, must be written in one go.
+                if is_continued && is_unwritten && is_refused(&written) {
+                    continue;
+                }
             }
             tried.push(encoding);
             let is_new = |next: &Encoding| {

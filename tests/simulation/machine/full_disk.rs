@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ringwal::format::machine::{Body, Entry, Survey};
 use ringwal::io::Storage;
 use ringwal::machine::Durable;
-use ringwal::{Error, Log, MachineError, Result, SimDisk};
+use ringwal::{Error, Log, Result, SimDisk};
 
 use super::service::{PAGE_BYTES, PAGES, Promise, SEGMENT_BYTES, Service};
 use super::service::{applied_count, isolated, with_hook};
@@ -246,7 +246,7 @@ fn after_a_restart_on_the_full_disk_space_for_a_snapshot_and_a_segment_is_enough
 }
 
 #[test]
-fn a_state_that_encodes_differently_when_it_is_continued_is_refused_and_then_written_anew() {
+fn a_state_that_encodes_differently_when_it_is_continued_is_written_anew() {
     let used = isolated("the first process", || used_disk(1));
     // The second encoding has the same length, ends before the stored chunks do, or is longer.
     for page_bytes in [PAGE_BYTES, 0, 2 * PAGE_BYTES] {
@@ -254,14 +254,11 @@ fn a_state_that_encodes_differently_when_it_is_continued_is_refused_and_then_wri
             let mut full = Full::new(&used, SEGMENT_BYTES, under_load).unwrap();
             assert!((1..CHUNKS).contains(&full.chunks));
             let full_bytes = log_bytes(&full.disk);
-            let before = stored(&full.disk);
-            full.free(NEEDED_BYTES);
+            full.free(2 * NEEDED_BYTES);
             let other = move || Ok(Some("x".repeat(page_bytes)));
-            let refused = with_hook(other, || full.service.machine.snapshot()).unwrap_err();
-            assert!(matches!(refused, Error::Machine(MachineError::Encode { .. })), "{refused}");
-            assert!(refused.to_string().contains("encoded in two ways"), "{refused}");
-            let after = stored(&full.disk);
-            assert_eq!((after.covered, after.later_chunks), (before.covered, before.later_chunks));
+            assert!(with_hook(other, || full.snapshot()));
+            // The next snapshot has the real pages again.
+            full.service.execute().unwrap();
             assert!(full.snapshot());
             full.assert_escaped(full_bytes);
         });
