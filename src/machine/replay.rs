@@ -7,7 +7,7 @@
 use std::path::Path;
 
 use crate::format::machine::{self, Body, Encoding, Entry, Snapshot};
-use crate::machine::codec::{Codec, Depth, Fault, Loaded, MayDrop, with_stack};
+use crate::machine::codec::{Codec, Depth, Fault, Loaded, with_stack};
 use crate::machine::state::Growth;
 use crate::machine::{StateMachine, chunks, codec};
 use crate::{Error, Log, MachineError, Result, Seq};
@@ -50,9 +50,8 @@ pub(super) fn replay<S: StateMachine>(
             let failed = |fault: Fault| fault.in_record(snapshot.first_seq);
             let stored = || chunks::read(log, &snapshot);
             encoding = stored().map_err(failed)?.encoding;
-            let is_checked = checks_shapes && snapshot.version == S::VERSION;
-            let may_drop = if is_checked { MayDrop::Nothing } else { MayDrop::Anything };
-            let load = |depth| Codec::load(&stored, depth, may_drop);
+            let refuses_loss = checks_shapes && snapshot.version == S::VERSION;
+            let load = |depth| Codec::load(&stored, depth, refuses_loss);
             match load(Depth::SHALLOW) {
                 Err(fault) if fault.is_too_deep() => {
                     with_stack(true, log.dir(), || load(Depth::STATE).map_err(failed))?
@@ -61,13 +60,6 @@ pub(super) fn replay<S: StateMachine>(
             }
         }
         None => Loaded { value: S::default(), is_made_up: true },
-    };
-    // A log without a snapshot is from release 0.1.2. That applied an untagged command as the first
-    // variant that fits, without its other fields, so replay must do the same.
-    let may_drop = match snapshot {
-        _ if !checks_shapes => MayDrop::Anything,
-        Some(_) => MayDrop::Flattened,
-        None => MayDrop::Untagged,
     };
     let Snapshot { covers, needed_from, .. } = snapshot.unwrap_or_default();
     let mut commands = covers;
@@ -86,7 +78,7 @@ pub(super) fn replay<S: StateMachine>(
         } else if version != S::VERSION {
             return Err(other_version::<S>(seq, version));
         }
-        let command = codec::load_command(bytes, may_drop).map_err(|it| it.in_record(seq))?;
+        let command = codec::load_command(bytes, checks_shapes).map_err(|it| it.in_record(seq))?;
         if let Err(panic) = codec::catching(|| drop(state.apply(&command.value))) {
             let reason = format!("apply panicked, perhaps on a field that serde skips: {panic}");
             return Err(MachineError::Decode { seq, reason }.into());

@@ -2,22 +2,16 @@
 //!
 //! MessagePack writes a struct like a map. Only the outline tells a field from a key.
 
-use std::collections::BTreeMap;
-
 use crate::machine::codec::fault::Fault;
 use crate::machine::codec::outline::{Node, Outline, ROOT, Step};
 use crate::machine::codec::tokens::{Token, Tokens};
-
-/// The most samples of one field.
-const SAMPLES_MAX: usize = 8;
 
 /// What is stored at one node.
 #[derive(Clone, Default)]
 pub(super) struct Found {
     pub(super) count: u64,
-    /// The field's first offset in a struct of each length. The variants of an untagged enum share
-    /// their nodes, and only some of them may read the field.
-    pub(super) samples: BTreeMap<u32, u64>,
+    /// Where its first value begins, if the node is a field.
+    pub(super) first_offset: Option<u64>,
 }
 
 /// Returns an entry for each node. Fields that the outline lacks are added, but not their parts.
@@ -67,10 +61,7 @@ impl Census<'_, '_> {
                 self.next_value(self.outline.find(node, Step::Element))?;
                 continue;
             };
-            let samples = &mut self.found[field].samples;
-            if samples.len() < SAMPLES_MAX {
-                samples.entry(length).or_insert(self.tokens.offset());
-            }
+            self.found[field].first_offset.get_or_insert(self.tokens.offset());
             if let Token::Text(bytes) = self.next_value(Some(field))?
                 && self.outline.entries[field].holds_tag
             {

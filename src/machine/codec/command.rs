@@ -7,7 +7,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::format::machine::Encoding;
-use crate::machine::codec::compare::{Codec, Loaded, MayDrop};
+use crate::machine::codec::compare::{Codec, Loaded};
 use crate::machine::codec::decode::Decoder;
 use crate::machine::codec::depth::Depth;
 use crate::machine::codec::encode::Encoder;
@@ -70,7 +70,7 @@ fn is_same_variant<C>(one: &C, other: &C) -> bool {
 /// Decodes a command that another program may have stored.
 pub(crate) fn load_command<C: Serialize + DeserializeOwned>(
     bytes: &[u8],
-    may_drop: MayDrop,
+    refuses_loss: bool,
 ) -> Result<Loaded<C>, Fault> {
     let encoding = Tokens::of(bytes)?.encoding;
     let mut again = Vec::with_capacity(bytes.len());
@@ -80,7 +80,7 @@ pub(crate) fn load_command<C: Serialize + DeserializeOwned>(
     {
         return Ok(Loaded { value, is_made_up: false });
     }
-    Codec::load(&|| Tokens::of(bytes), Depth::COMMAND, may_drop)
+    Codec::load(&|| Tokens::of(bytes), Depth::COMMAND, refuses_loss)
 }
 
 /// Returns the command's hash.

@@ -12,7 +12,7 @@
 //! | no | yes | `skip_deserializing` |
 //! | no | no | its data would be lost |
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
 
 use serde::Serialize;
@@ -27,25 +27,12 @@ use crate::machine::codec::fault::Fault;
 use crate::machine::codec::outline::{Digest, Node, Outline, ROOT};
 use crate::machine::codec::output::{Output, Sink};
 use crate::machine::codec::tokens::Tokens;
-use crate::machine::codec::tripwire;
 
 /// The most fields of one value that are probed one by one. Each probe may decode all of it.
 const PROBED_FIELDS_MAX: usize = 64;
 
 /// Reads a stored value from its beginning.
 pub(crate) type Stored<'s, 't> = &'s dyn Fn() -> Result<Tokens<'t>, Fault>;
-
-/// Which stored fields a program may drop. Each choice includes those before it.
-#[derive(Clone, Copy, PartialEq, PartialOrd)]
-pub(crate) enum MayDrop {
-    Nothing,
-    /// Those of a struct with `flatten`, where serde hides `skip_serializing_if`. With that and
-    /// `skip_deserializing`, a field looks removed.
-    Flattened,
-    /// Those that may belong to another variant of an untagged enum.
-    Untagged,
-    Anything,
-}
 
 /// A decoded value.
 pub(crate) struct Loaded<T> {
@@ -198,14 +185,13 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         is_kept: impl Fn(Node) -> bool,
     ) -> Option<u64> {
         let mut kept = self.outline.upwards(node).filter(|&node| is_kept(node));
-        kept.find_map(|node| found[node].samples.values().min().copied())
+        kept.find_map(|node| found[node].first_offset)
     }
 
     /// The probe: whether the type ignores all the fields at these offsets.
     fn ignores(&mut self, stored: Stored<'_, '_>, offsets: &[u64]) -> Result<bool, Fault> {
         let mut decoder = Decoder::new(stored()?, self.depth);
-        decoder.spoiled = offsets.to_vec();
-        decoder.spoiled.sort_unstable();
+        decoder.spoiled = offsets.iter().copied().collect();
         match decoder.run().and_then(|value| self.digest(&value)) {
             // An untagged enum may have fallen back to another variant. Only the shapes are
             // compared, because the default of an ignored field may be random.
@@ -218,33 +204,23 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         }
     }
 
-    /// Whether the ignored field at `offset` is read by another variant of an untagged enum.
-    ///
-    /// Release 0.1.2 stored a value that fits an earlier variant, and loaded it as that variant,
-    /// without its other fields. Its logs must still open, and no record says which release wrote
-    /// it. But unchanged types know such a field, whereas they do not know an added one.
-    fn is_of_another_variant(&self, stored: Stored<'_, '_>, offset: u64) -> Result<bool, Fault> {
-        if self.encoding != Encoding::default() {
-            return Ok(false);
+    /// Whether the fields at these offsets surely belong to a plain struct or a tagged enum. Those
+    /// fail on a spoiled key or tag, whereas an untagged enum hides that and tries another variant.
+    fn is_outside_untagged(&self, stored: Stored<'_, '_>, offsets: &[u64]) -> Result<bool, Fault> {
+        let mut decoder = Decoder::new(stored()?, self.depth);
+        decoder.spoiled = offsets.iter().copied().collect();
+        decoder.spoils_keys = true;
+        match decoder.run::<T>() {
+            Err(fault) if fault.is_of_log() => Err(fault),
+            decoded => Ok(decoded.is_err_and(|fault| fault.is_spoiled())),
         }
-        let variants_that_pass = |spoiled| {
-            let mut decoder = Decoder::new(stored()?, self.depth);
-            decoder.spoiled = spoiled;
-            decoder.tripwire = Some(offset);
-            let before = tripwire::trips();
-            match decoder.run::<T>() {
-                Err(fault) if fault.is_of_log() => Err(fault),
-                _ => Ok(tripwire::trips() - before),
-            }
-        };
-        Ok(variants_that_pass(vec![offset])? < variants_that_pass(Vec::new())?)
     }
 
     /// Decodes a value that another program may have stored.
     pub(crate) fn load(
         stored: Stored<'_, '_>,
         depth: Depth,
-        may_drop: MayDrop,
+        refuses_loss: bool,
     ) -> Result<Loaded<T>, Fault> {
         let mut codec = Codec::new(depth, stored()?.encoding, true);
         let (value, Decoder { ignored, .. }) = codec.decode(stored)?;
@@ -257,9 +233,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         let found = census::take(&mut codec.outline, stored()?)?;
         let is_made_up =
             codec.outline.nodes().any(|node| codec.decoded.at(node).written > found[node].count);
-        if may_drop != MayDrop::Anything
-            && let Some(field) = codec.lost_field(stored, &found, &ignored, may_drop)?
-        {
+        if refuses_loss && let Some(field) = codec.lost_field(stored, &found, &ignored)? {
             return Err(Fault::reshaped(format!(
                 "this program would lose the stored field {field}"
             )));
@@ -267,71 +241,47 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         Ok(Loaded { value, is_made_up })
     }
 
-    /// A stored field that the type neither reads nor writes.
+    /// A stored field that the type surely neither reads nor writes.
+    ///
+    /// Unchanged types must never have one. So a field does not count if its struct is gone, as
+    /// when an entry expires. Nor does one in an untagged enum: release 0.1.2 stored a value that
+    /// fits an earlier variant, and loaded it without its other fields.
     fn lost_field(
         &mut self,
         stored: Stored<'_, '_>,
         found: &[Found],
         ignored: &BTreeSet<String>,
-        may_drop: MayDrop,
     ) -> Result<Option<String>, Fault> {
-        let is_kept = |node: Node| found[node].count <= self.decoded.at(node).declared;
-        let mut missing = Vec::new();
-        let mut enclosing = Vec::new();
-        for node in self.outline.nodes().filter(|&node| !is_kept(node)) {
-            let Some(name) = self.outline.field(node) else { continue };
-            // Decoding may drop whole elements, such as expired ones, with their skipped fields.
-            if self.decoded.at(node).declared > 0
-                && !self.outline.upwards(node).skip(1).all(is_kept)
-            {
-                continue;
-            }
-            let needed = if self.outline.parent(node).is_flattened {
-                MayDrop::Flattened
-            } else if ignored.contains(name) || self.outline.follows_tag(node) {
-                MayDrop::Anything
-            } else {
-                MayDrop::Untagged
-            };
-            if may_drop < needed {
-                missing.push(node);
-                enclosing.push(self.enclosing_field(node, found, is_kept));
-            }
-        }
-        // With unchanged types, all of them are inside fields with `skip_deserializing`.
-        if let Some(offsets) = enclosing.iter().copied().collect::<Option<Vec<u64>>>()
-            && (offsets.is_empty() || self.ignores(stored, &offsets)?)
-        {
+        let (declared, undeclared): (Vec<Node>, Vec<Node>) =
+            self.outline.nodes().partition(|&node| self.decoded.at(node).declared > 0);
+        let missing: BTreeMap<u64, Node> = undeclared
+            .into_iter()
+            .filter(|&node| self.outline.parent(node).declares_all_fields)
+            .filter_map(|node| Some((found[node].first_offset?, node)))
+            .collect();
+        if missing.is_empty() {
             return Ok(None);
         }
         // One pass finds all aliases, except those in serde's buffer.
         let mut decoder = Decoder::new(stored()?, self.depth);
-        let samples = missing.iter().flat_map(|&node| found[node].samples.values());
-        decoder.unread = samples.copied().collect();
+        decoder.unread = missing.keys().copied().collect();
         decoder.run::<T>()?;
-        let mut skipped = BTreeSet::new();
-        let mut probed_fields = 0;
-        for (node, enclosing) in missing.into_iter().zip(enclosing) {
-            if probed_fields == PROBED_FIELDS_MAX || skipped.contains(&enclosing) {
-                continue;
-            }
-            probed_fields += 1;
-            for &offset in found[node].samples.values() {
-                if !decoder.unread.contains(&offset)
-                    || !self.ignores(stored, &[offset])?
-                    || self.is_of_another_variant(stored, offset)?
-                {
-                    continue;
-                }
-                if enclosing.is_none() || !self.ignores(stored, enclosing.as_slice())? {
-                    return Ok(Some(self.outline.path(node)));
-                }
-                skipped.insert(enclosing);
+        for &offset in decoder.unread.iter().take(PROBED_FIELDS_MAX) {
+            let field = missing[&offset];
+            // A unit variant accepts any key, so its tag must be spoiled too.
+            let mut offsets = vec![offset];
+            offsets.extend(self.outline.parent(field).tag.and_then(|tag| found[tag].first_offset));
+            if self.ignores(stored, &[offset])? && self.is_outside_untagged(stored, &offsets)? {
+                return Ok(Some(self.outline.path(field)));
             }
         }
+        let has_alias = decoder.unread.len() < missing.len();
+        if !has_alias {
+            return Ok(None);
+        }
         // The census cannot look inside a field that is stored under an alias.
-        let declared = self.outline.nodes().filter(|&node| self.decoded.at(node).declared > 0);
-        let names: BTreeSet<&str> = declared.filter_map(|node| self.outline.field(node)).collect();
+        let names: BTreeSet<&str> =
+            declared.into_iter().filter_map(|node| self.outline.field(node)).collect();
         Ok(ignored.iter().find(|name| !names.contains(name.as_str())).cloned())
     }
 }

@@ -5,7 +5,6 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::de::{Expected, Unexpected};
 
-use crate::machine::codec::tripwire;
 use crate::{Error, MachineError, Seq};
 
 /// The longest message that is kept. Serde may quote a whole value.
@@ -18,6 +17,8 @@ pub(crate) struct Fault(Box<Cause>);
 #[derive(Clone, Debug)]
 enum Cause {
     Value(String),
+    /// The type has refused what a probe delivers in place of a value.
+    Spoiled(String),
     TooDeep,
     Log(Error),
 }
@@ -40,6 +41,10 @@ impl Fault {
 
     pub(crate) fn is_too_deep(&self) -> bool {
         matches!(*self.0, Cause::TooDeep)
+    }
+
+    pub(super) fn is_spoiled(&self) -> bool {
+        matches!(*self.0, Cause::Spoiled(_))
     }
 
     /// Whether the log has failed, which says nothing about the value.
@@ -77,7 +82,7 @@ impl From<Error> for Fault {
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.0 {
-            Cause::Value(reason) => reason.fmt(f),
+            Cause::Value(reason) | Cause::Spoiled(reason) => reason.fmt(f),
             Cause::TooDeep => f.write_str("the value is nested too deeply"),
             Cause::Log(error) => error.fmt(f),
         }
@@ -98,8 +103,11 @@ impl serde::de::Error for Fault {
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Fault {
-        tripwire::notice(found);
-        Fault::new(format_args!("invalid type: {found}, expected {expected}"))
+        let reason = format_args!("invalid type: {found}, expected {expected}");
+        match found {
+            Unexpected::NewtypeStruct => Fault(Box::new(Cause::Spoiled(shortened(reason)))),
+            _ => Fault::new(reason),
+        }
     }
 }
 

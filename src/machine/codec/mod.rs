@@ -10,7 +10,6 @@
 //! | `outline`, `census` | what a value, and what its stored bytes, have at each path |
 //! | `encode`, `output` | from a value to its bytes and its digest |
 //! | `decode`, `tokens` | from bytes to a value |
-//! | `tripwire` | observes the variants of an untagged enum |
 //! | `depth`, `fault` | limits on nesting; errors and panics |
 
 mod census;
@@ -26,10 +25,9 @@ mod output;
 #[cfg(test)]
 mod tests;
 mod tokens;
-mod tripwire;
 
 pub(super) use command::{load_command, store_command};
-pub(super) use compare::{Codec, Loaded, MayDrop};
+pub(super) use compare::{Codec, Loaded};
 pub(super) use depth::{Depth, with_stack};
 pub(super) use encode::is_deep;
 pub(super) use fault::{Fault, catching};

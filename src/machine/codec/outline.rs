@@ -56,7 +56,11 @@ pub(super) struct Entry {
     children: usize,
     /// The text in this field selects a [`Step::Tag`].
     pub(super) holds_tag: bool,
-    pub(super) is_flattened: bool,
+    /// The field that has selected this node, if it is a [`Step::Tag`].
+    pub(super) tag: Option<Node>,
+    /// A struct is written here that also declares the fields which it leaves out. Serde hides them
+    /// under `flatten`, so one with `skip_deserializing` and `skip_serializing_if` looks removed.
+    pub(super) declares_all_fields: bool,
 }
 
 pub(super) struct Outline {
@@ -109,10 +113,6 @@ impl Outline {
 
     pub(super) fn parent(&self, node: Node) -> &Entry {
         &self.entries[self.entries[node].parent]
-    }
-
-    pub(super) fn follows_tag(&self, field: Node) -> bool {
-        self.parent(field).label.starts_with('(')
     }
 
     /// The node's name, if it is a field.

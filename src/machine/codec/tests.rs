@@ -15,7 +15,7 @@ use super::*;
 fn stored<T: Serialize + DeserializeOwned>(value: &T) -> Result<(Vec<u8>, T), String> {
     let mut bytes = Vec::new();
     store_command(value, &mut bytes, usize::MAX, true).map_err(|error| error.to_string())?;
-    let loaded = load_command(&bytes, MayDrop::Nothing).unwrap();
+    let loaded = load_command(&bytes, true).unwrap();
     Ok((bytes, loaded.value))
 }
 
@@ -149,16 +149,24 @@ struct Article {
 enum Event {
     Sold { why: u8 },
     Returned {},
+    Closed,
+    Added { ware: Article },
 }
 
 #[derive(Serialize, Deserialize)]
 struct Flat {
     #[serde(flatten)]
+    offer: Offer,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Offer {
     article: Article,
 }
 
-fn load_shop(value: &Value, may_drop: MayDrop) -> Result<bool, String> {
-    let loaded = load_command::<Shop>(&rmp_serde::to_vec(value).unwrap(), may_drop);
+fn load_shop(value: &Value, refuses_loss: bool) -> Result<bool, String> {
+    let loaded = load_command::<Shop>(&rmp_serde::to_vec(value).unwrap(), refuses_loss);
     loaded.map(|loaded| loaded.is_made_up).map_err(|fault| fault.to_string())
 }
 
@@ -170,11 +178,13 @@ fn a_field_that_would_be_lost_is_named_wherever_it_is() {
         (json!({"_index": 1}), "$._index"),
         (json!({"cache": {"price": 1}, "articles": [{}, {"tax": 1}]}), "$.articles[*].tax"),
         (json!({"items": [{"price": 1, "tax": 1}]}), "tax"),
-        (json!({"flat": {"key": {"price": 1, "tax": 1}}}), "$.flat[*].tax"),
+        (json!({"flat": {"key": {"article": {"tax": 1}}}}), "$.flat[*].article.tax"),
         (json!({"events": events}), "$.events[*](Returned).why"),
+        (json!({"events": [{"type": "Closed", "why": 1}]}), "$.events[*](Closed).why"),
+        (json!({"events": [{"type": "Added", "ware": {"tax": 1}}]}), "$.events[*](Added).ware.tax"),
     ] {
-        assert_fails(load_shop(&value, MayDrop::Nothing), &format!("the stored field {field}"));
-        load_shop(&value, MayDrop::Anything).unwrap();
+        assert_fails(load_shop(&value, true), &format!("the stored field {field}"));
+        load_shop(&value, false).unwrap();
     }
 }
 
@@ -182,44 +192,32 @@ fn a_field_that_would_be_lost_is_named_wherever_it_is() {
 fn aliases_and_retired_fields_load_and_each_default_is_noticed() {
     let whole = json!({"articles": [{"price": 1}], "events": [], "flat": {}, "cache": {"price": 1},
         "_retired": 1, "total": 5});
-    assert_eq!(load_shop(&whole, MayDrop::Nothing), Ok(false));
+    assert_eq!(load_shop(&whole, true), Ok(false));
     for (field, value) in [("articles", json!([{"price": 1}, {}])), ("flat", json!({"key": {}}))] {
         let mut partial = whole.clone();
         partial[field] = value;
-        assert_eq!(load_shop(&partial, MayDrop::Nothing), Ok(true));
+        assert_eq!(load_shop(&partial, true), Ok(true));
     }
-    load_shop(&json!({"items": [{"price": 1}]}), MayDrop::Nothing).unwrap();
-    assert_fails(load_shop(&json!({"total": -5}), MayDrop::Anything), "at $.total");
+    load_shop(&json!({"items": [{"price": 1}]}), true).unwrap();
+    assert_fails(load_shop(&json!({"total": -5}), false), "at $.total");
 }
 
 #[test]
 fn an_untagged_command_that_was_stored_unchecked_is_replayed_as_it_was_applied() {
     let bytes = rmp_serde::to_vec_named(&Untagged::Transfer { from: 1, to: 2 }).unwrap();
-    for may_drop in [MayDrop::Untagged, MayDrop::Nothing] {
-        let loaded = load_command::<Untagged>(&bytes, may_drop).unwrap();
-        assert_eq!(loaded.value, Untagged::Deposit { to: 2 });
-    }
-    assert_fails(load_shop(&json!({"refunds": []}), MayDrop::Untagged), "$.refunds");
+    assert_eq!(load_command::<Untagged>(&bytes, true).unwrap().value, Untagged::Deposit { to: 2 });
 }
 
 #[test]
-fn a_field_of_another_untagged_variant_loads_and_an_added_one_is_refused() {
-    #[derive(Serialize)]
-    #[serde(tag = "type")]
-    enum Written {
-        Untagged { inner: Value },
-    }
-
-    let load = |inner: Value| {
-        let bytes = rmp_serde::to_vec_named(&[Written::Untagged { inner }]).unwrap();
-        let loaded = load_command::<Vec<Tagged>>(&bytes, MayDrop::Nothing);
+fn a_field_of_another_untagged_variant_loads_and_one_beside_that_enum_is_refused() {
+    let load = |value: Value| {
+        let loaded = load_command::<Vec<Tagged>>(&rmp_serde::to_vec(&[value]).unwrap(), true);
         loaded.map(|loaded| loaded.value).map_err(|fault| fault.to_string())
     };
+    let inner = json!({"from": 1, "to": 2});
     let deposit = Tagged::Untagged { inner: Untagged::Deposit { to: 2 } };
-    assert_eq!(load(json!({"from": 1, "to": 2})), Ok(vec![deposit]));
-    assert_fails(load(json!({"memo": 1, "to": 2})), "inner.memo");
-    assert_fails(load(json!({"from": 1, "to": 2, "why": 1})), "inner.why");
-    assert_fails(load(json!({"from": "another type", "to": 2})), "inner.from");
+    assert_eq!(load(json!({"type": "Untagged", "inner": inner})), Ok(vec![deposit]));
+    assert_fails(load(json!({"type": "Untagged", "inner": inner, "why": 1})), "(Untagged).why");
 }
 
 #[test]

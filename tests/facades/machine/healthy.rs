@@ -164,19 +164,93 @@ fn a_program_that_drops_a_field_opens_with_the_option_and_after_a_snapshot_witho
     }
 }
 
+/// Without the checks, the stored bytes are those of 0.1.2.
+#[track_caller]
+fn assert_opens_again<R: Row>(row: R) {
+    for disk in killed_and_closed(&row, false) {
+        assert_eq!(state(&open::<R>(&disk, true).unwrap()).0.len(), 1);
+    }
+}
+
 #[test]
-fn unchanged_types_replay_an_unchecked_command_with_a_skipped_field_under_flatten() {
+fn unchanged_types_open_with_a_skipped_field_that_serde_hides() {
     #[derive(Clone, Default, Serialize, Deserialize)]
-    struct Flat {
-        #[serde(flatten)]
-        diary: Diary,
+    struct Cache {
         #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
         cached: Option<u8>,
     }
 
-    // Without the checks, the bytes are those of 0.1.2.
-    for disk in killed_and_closed(&Flat { cached: Some(1), ..Flat::default() }, false) {
-        assert_eq!(state(&open::<Flat>(&disk, true).unwrap()).0.len(), 1);
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    enum Kind {
+        #[default]
+        Plain,
+        Caching {
+            cache: Cache,
+        },
+    }
+
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct Flat {
+        #[serde(flatten)]
+        cache: Cache,
+        #[serde(flatten)]
+        kind: Kind,
+    }
+
+    let cache = Cache { cached: Some(1) };
+    assert_opens_again(Flat {
+        cache: Cache::default(),
+        kind: Kind::Caching { cache: cache.clone() },
+    });
+    assert_opens_again(Flat { cache, kind: Kind::Plain });
+}
+
+#[test]
+fn unchanged_types_open_with_a_value_that_fits_an_earlier_untagged_variant() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    #[serde(untagged)]
+    enum Shadowed {
+        Short {
+            id: u8,
+        },
+        Skipping {
+            id: u8,
+            #[serde(skip_deserializing)]
+            hits: u8,
+        },
+        Flat {
+            id: u8,
+            #[serde(flatten)]
+            diary: Diary,
+        },
+        #[default]
+        Empty,
+    }
+
+    assert_opens_again(vec![
+        Shadowed::Skipping { id: 1, hits: 1 },
+        Shadowed::Flat { id: 1, diary: Diary::default() },
+    ]);
+}
+
+#[test]
+fn unchanged_types_open_once_an_optional_entry_with_a_skipped_field_has_expired() {
+    #[derive(Clone, Default, Serialize, Deserialize)]
+    struct User(#[serde(deserialize_with = "expire")] Option<Session>);
+
+    fn expire<'de, D: serde::Deserializer<'de>>(stored: D) -> Result<Option<Session>, D::Error> {
+        let session = Option::<Session>::deserialize(stored)?;
+        Ok(session.filter(|session| session.peer.octets()[3] > EXPIRIES.get()))
+    }
+
+    let users = [1, 2].map(|age| User(Some(Session { peer: [127, 0, 0, age].into(), hits: 1 })));
+    for disk in killed_and_closed(&users, true) {
+        for expired in [1, 2] {
+            EXPIRIES.set(expired);
+            let rows = state(&open::<[User; 2]>(&disk.fork(), true).unwrap());
+            let gone = rows.0[0].iter().filter(|user| user.0.is_none()).count();
+            assert_eq!(gone, usize::from(expired));
+        }
     }
 }
 

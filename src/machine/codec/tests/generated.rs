@@ -227,8 +227,7 @@ fn snapshot<T: Serialize + DeserializeOwned>(
         Ok(())
     })?;
     codec.read_back(&|| in_chunks(&bytes, chunk_bytes), &written)?;
-    let loaded =
-        Codec::<T>::load(&|| in_chunks(&bytes, chunk_bytes), Depth::STATE, MayDrop::Nothing)?;
+    let loaded = Codec::<T>::load(&|| in_chunks(&bytes, chunk_bytes), Depth::STATE, true)?;
     assert!(!loaded.is_made_up);
     Ok(bytes)
 }
