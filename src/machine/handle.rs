@@ -99,7 +99,10 @@ impl<S: StateMachine> Durable<S> {
 
     /// The async form of [`execute`](Self::execute), for any runtime. `apply` runs on the thread
     /// that polls the future. The commands of one task are applied in the order of their futures'
-    /// first polls, as with `join!`, `join_all` or `buffered`. To nest those, use `submit_async`.
+    /// first polls, as with `join!`, `join_all` or `buffered`. That order can change if you nest
+    /// those, or if a timer also wakes one of their futures. In such code, await
+    /// [`submit_async`](Self::submit_async) for each command in turn.
+    ///
     /// While the state is in use, a poll retries the lock for 1 ms, or for up to 100 ms if
     /// thousands of commands are waiting.
     ///

@@ -13,7 +13,7 @@ use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt};
 use ringwal::machine::{Durable, StateMachine};
 use serde::{Deserialize, Serialize};
-use tokio::time::{interval, sleep};
+use tokio::time::{interval, sleep, timeout};
 
 static POLLS: AtomicU64 = AtomicU64::new(0);
 
@@ -85,6 +85,12 @@ impl Connection {
                 2..4 => _ = join_all(commands(10)).await,
                 4..6 => _ = join_all(commands(100)).await,
                 6..8 => _ = stream::iter(commands(100)).buffered(16).count().await,
+                8 => _ = join_all(commands(100).map(|it| timeout(Duration::MAX, it))).await,
+                9 => _ = tokio::join!(join_all(commands(10)), join_all(commands(10))),
+                10 => {
+                    let mut replies = stream::iter(commands(100)).buffered(16);
+                    while timeout(Duration::from_millis(1), replies.next()).await != Ok(None) {}
+                }
                 _ => self.select().await,
             }
         }
@@ -97,7 +103,7 @@ async fn a_server_keeps_its_order_and_its_rate_through_snapshots() {
     let counts = Durable::builder(dir.path()).snapshot_after_bytes(u64::MAX).open().unwrap();
     let replies = Arc::new(AtomicU64::new(0));
     let mut tasks = tokio::task::JoinSet::new();
-    for id in 0..308 {
+    for id in 0..311 {
         let connection = Connection {
             id,
             counts: counts.clone(),
