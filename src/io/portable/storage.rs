@@ -21,19 +21,23 @@ use crate::filesystem::Filesystem;
 use crate::filesystem::{copies_on_write, is_linked_on_server};
 #[cfg(target_os = "linux")]
 use crate::io::DirWatch;
-use crate::io::portable::dir::Dir;
-use crate::io::portable::file::StdFile;
-use crate::io::portable::fs::{FileLock, OpenMode, read_at, write_all_at};
+use crate::io::dir::Dir;
+#[cfg(unix)]
+use crate::io::dir::fs::identity;
+use crate::io::dir::fs::{FileLock, OpenMode, read_at, write_all_at};
 #[cfg(target_os = "linux")]
-use crate::io::portable::inotify::Inotify;
+use crate::io::dir::inotify::Inotify;
 #[cfg(unix)]
-use crate::io::portable::kept::{self, Kept};
+use crate::io::dir::kept::{self, Kept};
 #[cfg(unix)]
-use crate::io::portable::listing::SharedListing;
+use crate::io::dir::listing::SharedListing;
 #[cfg(unix)]
-use crate::io::portable::spares::Spares;
+use crate::io::dir::owner::inherit_owner;
 #[cfg(unix)]
-use crate::io::portable::writable::{WritableDir, replace_lock_file};
+use crate::io::dir::spares::Spares;
+#[cfg(unix)]
+use crate::io::dir::writable::{WritableDir, replace_lock_file};
+use crate::io::portable::file::StdFile;
 #[cfg(unix)]
 use crate::io::writable::WritableFile;
 use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
@@ -114,7 +118,7 @@ impl StdStorage {
         let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
         #[cfg(unix)]
         if is_new {
-            super::owner::inherit_owner(&file, name, &self.dir);
+            inherit_owner(&file, name, &self.dir);
         }
         Ok(StdFile::new(file, self.dir.clone(), name, bytes, is_new))
     }
@@ -128,7 +132,7 @@ impl StdStorage {
         }
         let own = lock.file().and_then(File::metadata);
         let (Ok(own), Ok(named)) = (own, self.dir.entry(name)) else { return Ok(lock) };
-        if named.identity != super::fs::identity(&own) {
+        if named.identity != identity(&own) {
             // Another process has replaced the file since it was opened, and holds the new one.
             return Err(Error::Locked { pid: None, path: self.path(name) });
         }
@@ -336,8 +340,7 @@ impl Storage for StdStorage {
         // Without `/proc`, the path may refer to another directory; the caller then polls.
         let path = self.dir.real_path();
         let own = self.dir.entry(".").ok()?.identity;
-        let is_same =
-            std::fs::metadata(&path).is_ok_and(|found| super::fs::identity(&found) == own);
+        let is_same = std::fs::metadata(&path).is_ok_and(|found| identity(&found) == own);
         if !is_same {
             return None;
         }
@@ -352,7 +355,7 @@ impl Storage for StdStorage {
             .open(name, OpenMode::Lock)
             .map_err(|source| Error::io(calls::OPEN, &path, source))?;
         #[cfg(unix)]
-        super::owner::inherit_owner(&file, name, &self.dir);
+        inherit_owner(&file, name, &self.dir);
         match FileLock::try_lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {

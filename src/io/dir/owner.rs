@@ -3,13 +3,13 @@
 use std::fs::{File, Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 
-use crate::io::portable::dir::Dir;
+use crate::io::dir::Dir;
 
 /// If root has just created `file` under `name`, gives it the owner and the mode of the log's
 /// `state` file, or else the owner of the directory.
 ///
 /// Failures are ignored, because root in a container may lack the right to change owners.
-pub(super) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
+pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
     let is_new = |found: &Metadata| found.uid() == 0 && found.len() == 0 && found.nlink() == 1;
     let Some(new) = file.metadata().ok().filter(is_new) else { return };
     // The names of shard 7 start with `s00007-`.

@@ -16,7 +16,7 @@ use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use crate::io::DirWatch;
-use crate::io::portable::dir::Dir;
+use crate::io::dir::Dir;
 use crate::shard::ShardId;
 use crate::sync::plain::{Condvar, Mutex};
 use crate::sys::{self, PerProcess, ProcessFile, WatchEvent};
@@ -132,7 +132,7 @@ impl Table {
 
 /// A subscription to the changes of one shard.
 #[derive(Debug)]
-pub(super) struct Inotify {
+pub(crate) struct Inotify {
     instance: Arc<Instance>,
     /// Weak, because the waiter may keep reading events for a second after the end.
     dir: Weak<Dir>,
@@ -141,7 +141,7 @@ pub(super) struct Inotify {
 }
 
 impl Inotify {
-    pub(super) fn new(dir: &Arc<Dir>, shard: ShardId) -> io::Result<Inotify> {
+    pub(crate) fn new(dir: &Arc<Dir>, shard: ShardId) -> io::Result<Inotify> {
         Inotify::subscribe(Instance::of_process()?, dir, shard)
     }
 

@@ -10,8 +10,8 @@ use std::io;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use crate::io::portable::dir::Dir;
-use crate::io::portable::fs::{FileIdentity, FileVersion};
+use crate::io::dir::Dir;
+use crate::io::dir::fs::{FileIdentity, FileVersion};
 use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 use crate::sys::PerProcess;
@@ -26,7 +26,7 @@ const TIME_STEP: Duration = Duration::from_secs(2);
 static LISTINGS: PerProcess<Mutex<BTreeMap<FileIdentity, Weak<SharedListing>>>> = PerProcess::new();
 
 #[derive(Debug, Default)]
-pub(super) struct SharedListing(Mutex<Option<Listing>>);
+pub(crate) struct SharedListing(Mutex<Option<Listing>>);
 
 #[derive(Debug)]
 struct Listing {
@@ -51,7 +51,7 @@ impl Listing {
 }
 
 impl SharedListing {
-    pub(super) fn of(dir: &Dir) -> Arc<SharedListing> {
+    pub(crate) fn of(dir: &Dir) -> Arc<SharedListing> {
         // Only an open directory is sure to keep its identity.
         let (Some(_), Ok(entry)) = (dir.file(), dir.entry(".")) else { return Arc::default() };
         let mut listings = LISTINGS.get().lock();
@@ -65,7 +65,7 @@ impl SharedListing {
     }
 
     /// The names that may belong to `shard`.
-    pub(super) fn names(&self, dir: &Dir, shard: ShardId, now: Instant) -> io::Result<Vec<String>> {
+    pub(crate) fn names(&self, dir: &Dir, shard: ShardId, now: Instant) -> io::Result<Vec<String>> {
         let version = dir.entry(".")?.version;
         let mut last = self.0.lock();
         let version_since = match &*last {
@@ -90,7 +90,7 @@ impl SharedListing {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::portable::dir::LISTED;
+    use crate::io::dir::LISTED;
 
     #[test]
     fn a_directory_is_listed_once_a_second_until_it_has_settled() {

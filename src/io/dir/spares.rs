@@ -10,27 +10,27 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 
 use crate::io::Access;
-use crate::io::portable::dir::Dir;
-use crate::io::portable::fs::{FileIdentity, OpenMode, identity};
+use crate::io::dir::Dir;
+use crate::io::dir::fs::{FileIdentity, OpenMode, identity};
 use crate::sync::plain::Mutex;
 
 /// The spares that are open for commits, by name.
 #[derive(Debug, Default)]
-pub(super) struct Spares(Mutex<BTreeMap<String, FileIdentity>>);
+pub(crate) struct Spares(Mutex<BTreeMap<String, FileIdentity>>);
 
 impl Spares {
-    pub(super) fn register(&self, name: &str, file: &File) -> io::Result<()> {
+    pub(crate) fn register(&self, name: &str, file: &File) -> io::Result<()> {
         let written = identity(&file.metadata()?);
         self.0.lock().insert(name.to_owned(), written);
         Ok(())
     }
 
-    pub(super) fn forget(&self, name: &str) {
+    pub(crate) fn forget(&self, name: &str) {
         self.0.lock().remove(name);
     }
 
     /// Renames a spare. Fails with `NotFound` if it was deleted or replaced.
-    pub(super) fn install(&self, dir: &Dir, from: &str, to: &str) -> io::Result<()> {
+    pub(crate) fn install(&self, dir: &Dir, from: &str, to: &str) -> io::Result<()> {
         if dir.entry(to).is_ok_and(|found| found.is_file) {
             let why = format!(
                 "{to} exists already, so another writer has had the log open; stop that writer, \

@@ -9,19 +9,19 @@ use std::sync::Arc;
 use crate::error::{Error, Result, calls};
 use crate::filesystem::is_linked_on_server;
 use crate::io::Access;
-use crate::io::portable::dir::Dir;
+use crate::io::dir::Dir;
+use crate::io::dir::fs::{OpenMode, identity};
+use crate::io::dir::kept::{self, Kept};
+use crate::io::dir::owner::try_set_owner;
 use crate::io::portable::file::StdFile;
-use crate::io::portable::fs::{OpenMode, identity};
-use crate::io::portable::kept::{self, Kept};
-use crate::io::portable::owner::try_set_owner;
 use crate::io::writable::{LinkedDir, temp_name};
 use crate::sync::plain::Mutex;
 
 /// The directory of a [`WritableFile`](crate::io::writable::WritableFile).
 #[derive(Debug)]
-pub(super) struct WritableDir {
-    pub(super) dir: Arc<Dir>,
-    pub(super) kept: Arc<Mutex<Kept>>,
+pub(crate) struct WritableDir {
+    pub(crate) dir: Arc<Dir>,
+    pub(crate) kept: Arc<Mutex<Kept>>,
 }
 
 impl LinkedDir for WritableDir {
@@ -79,7 +79,7 @@ impl LinkedDir for WritableDir {
 
 /// Replaces the lock file `name`, which the caller holds, with an empty one that is locked too.
 /// Nothing is synced, because no lock outlasts a crash.
-pub(super) fn replace_lock_file(dir: &Dir, name: &str, old: &Metadata) -> io::Result<File> {
+pub(crate) fn replace_lock_file(dir: &Dir, name: &str, old: &Metadata) -> io::Result<File> {
     let temp = temp_name(name);
     // If a leftover cannot be removed, the creation fails.
     let _removed = dir.remove(&temp);

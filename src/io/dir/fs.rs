@@ -1,4 +1,4 @@
-//! Platform-specific helpers for [`StdStorage`](super::StdStorage): opening regular files,
+//! Platform-specific helpers for [`StdStorage`](crate::io::StdStorage): opening regular files,
 //! positional I/O, locks and file identity.
 //!
 //! Unix uses `pread` and `pwrite`; the Windows equivalents also move the file position. Only Unix
@@ -98,11 +98,11 @@ fn not_regular() -> io::Error {
 /// A directory entry.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry {
-    pub(super) is_file: bool,
+    pub(crate) is_file: bool,
     /// The file has another hard link.
-    pub(super) is_shared: bool,
+    pub(crate) is_shared: bool,
     #[cfg(unix)]
-    pub(super) identity: FileIdentity,
+    pub(crate) identity: FileIdentity,
     #[cfg(unix)]
     pub(super) uid: u32,
     #[cfg(unix)]
@@ -145,19 +145,19 @@ fn is_shared(_: &Metadata) -> bool {
 
 /// Device and inode, which identify a file regardless of its name.
 #[cfg(unix)]
-pub(super) type FileIdentity = (u64, u64);
+pub(crate) type FileIdentity = (u64, u64);
 
 /// The length of a file, and the seconds and nanoseconds of its last modification.
 #[cfg(unix)]
 pub(super) type FileVersion = (u64, i64, i64);
 
 #[cfg(unix)]
-pub(super) fn identity(found: &Metadata) -> FileIdentity {
+pub(crate) fn identity(found: &Metadata) -> FileIdentity {
     (found.dev(), found.ino())
 }
 
 #[cfg(unix)]
-pub(super) fn write_all_at(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
+pub(crate) fn write_all_at(file: &File, data: &[u8], offset: u64) -> io::Result<()> {
     std::os::unix::fs::FileExt::write_all_at(file, data, offset)
 }
 
@@ -167,7 +167,7 @@ fn read_once(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
 }
 
 #[cfg(windows)]
-pub(super) fn write_all_at(file: &File, mut data: &[u8], mut offset: u64) -> io::Result<()> {
+pub(crate) fn write_all_at(file: &File, mut data: &[u8], mut offset: u64) -> io::Result<()> {
     while !data.is_empty() {
         match std::os::windows::fs::FileExt::seek_write(file, data, offset) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -188,7 +188,7 @@ fn read_once(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
 }
 
 /// Reads until `buf` is full or the file ends; returns how many bytes.
-pub(super) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+pub(crate) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<usize> {
     // No file is this large, and the system would reject the offset.
     if offset.saturating_add(buf.len() as u64) > i64::MAX as u64 {
         return Ok(0);

@@ -18,8 +18,8 @@ use std::ops::Bound;
 use crate::error::{Error, Result, calls};
 use crate::format::HEADER_SIZE;
 use crate::format::v1::parse_either;
-use crate::io::portable::dir::Dir;
-use crate::io::portable::fs::{Entry, FileIdentity, FileVersion, OpenMode, read_at};
+use crate::io::dir::Dir;
+use crate::io::dir::fs::{Entry, FileIdentity, FileVersion, OpenMode, read_at};
 use crate::io::{Access, bytes_lost};
 use crate::sync::plain::Mutex;
 
@@ -31,7 +31,7 @@ const PASSES_PER_CHANGE: u8 = 3;
 const SMALL_STEP_SEGMENTS: usize = 100;
 
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(crate) struct Kept {
     written: BTreeMap<String, Known>,
     sealed: BTreeMap<String, Known>,
     /// The segment with which the current pass continues.
@@ -93,13 +93,13 @@ impl Known {
 
 impl Kept {
     /// Keeps the file that first had the name, however often it is called.
-    pub(super) fn keep_written(&mut self, dir: &Dir, name: &str) -> Result<()> {
+    pub(crate) fn keep_written(&mut self, dir: &Dir, name: &str) -> Result<()> {
         let found = look_at(dir, name)?;
         self.written.entry(name.to_owned()).or_insert(Known::of(found));
         Ok(())
     }
 
-    pub(super) fn keep_sealed(&mut self, dir: &Dir, name: &str) -> Result<()> {
+    pub(crate) fn keep_sealed(&mut self, dir: &Dir, name: &str) -> Result<()> {
         let found = match self.written.remove(name) {
             Some(known) => known.check_written(dir, name)?,
             None => look_at(dir, name)?,
@@ -109,7 +109,7 @@ impl Kept {
     }
 
     /// Call this before the log itself removes or renames a file.
-    pub(super) fn forget(&mut self, name: &str) {
+    pub(crate) fn forget(&mut self, name: &str) {
         self.sealed.remove(name);
     }
 
@@ -136,13 +136,13 @@ impl Kept {
         self.written.get_mut(name).or(self.sealed.get_mut(name))
     }
 
-    pub(super) fn check_written(&self, dir: &Dir) -> Result<()> {
+    pub(crate) fn check_written(&self, dir: &Dir) -> Result<()> {
         self.written.iter().try_for_each(|(name, known)| known.check_written(dir, name).map(drop))
     }
 
     /// Checks the written files, and makes one step of a pass. Returns false if the next step must
     /// follow soon.
-    pub(super) fn check_present(&mut self, dir: &Dir, sealed_max: usize) -> Result<bool> {
+    pub(crate) fn check_present(&mut self, dir: &Dir, sealed_max: usize) -> Result<bool> {
         for (name, known) in &self.written {
             let Some(found) = find(dir, name)? else { continue };
             if found.identity != known.identity {
@@ -178,7 +178,7 @@ impl Kept {
 }
 
 /// Runs the log's own `resize` of `name`, without the lock, because it may wait for the disk.
-pub(super) fn resizing(
+pub(crate) fn resizing(
     kept: &Mutex<Kept>,
     dir: &Dir,
     name: &str,

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 
 use crate::error::Result;
 use crate::filesystem::has_mandatory_locks;
-use crate::io::portable::fs::{Entry, OpenMode};
+use crate::io::dir::fs::{Entry, OpenMode};
 #[cfg(unix)]
-use crate::io::portable::fs::{FileIdentity, identity};
+use crate::io::dir::fs::{FileIdentity, identity};
 use crate::sync::Process;
 use crate::sys::{self, ProcessFile};
 
@@ -39,7 +39,7 @@ pub(crate) struct Dir {
     #[cfg(unix)]
     location: Option<Location>,
     /// A lock on a file blocks I/O through other descriptors.
-    pub(super) has_mandatory_locks: bool,
+    pub(crate) has_mandatory_locks: bool,
 }
 
 /// Where a directory was when it was opened.
@@ -91,7 +91,7 @@ impl Dir {
     }
 
     /// Fails in a forked child.
-    pub(super) fn require_own_process(&self) -> Result<()> {
+    pub(crate) fn require_own_process(&self) -> Result<()> {
         self.process.require_own(&self.shown)
     }
 

@@ -1,0 +1,32 @@
+//! A log's directory on a real file system, and what guards it against other programs. Both
+//! backends use this through [`StdStorage`](super::StdStorage).
+//!
+//! | file | job | platform |
+//! |---|---|---|
+//! | `handle` | opens the directory once, and finds out whether it is still in place | all |
+//! | `fs` | opens only regular files, identifies them, and locks them | all |
+//! | `kept` | checks that files keep their names and their lengths | Unix |
+//! | `spares` | checks that the spare that is installed is the one that is written | Unix |
+//! | `writable` | replaces a file that has another hard link | Unix |
+//! | `owner` | gives the files that root creates to the log's owner | Unix |
+//! | `listing` | one recent listing for all shards | Unix |
+//! | `inotify` | reports the changes of another process | Linux |
+
+pub(super) mod fs;
+mod handle;
+#[cfg(target_os = "linux")]
+pub(super) mod inotify;
+#[cfg(unix)]
+pub(super) mod kept;
+#[cfg(unix)]
+pub(super) mod listing;
+#[cfg(unix)]
+pub(super) mod owner;
+#[cfg(unix)]
+pub(super) mod spares;
+#[cfg(unix)]
+pub(super) mod writable;
+
+pub(super) use handle::Dir;
+#[cfg(all(test, unix))]
+pub(crate) use handle::LISTED;
