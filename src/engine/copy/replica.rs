@@ -228,6 +228,8 @@ impl Replica {
 
     /// Recovers the log. Recovery also finishes a truncation that `state` names.
     fn recover(&mut self, skip: Skip) -> Result<()> {
+        assert!(self.lock.is_some(), "a repair requires the log's lock");
+        assert!(self.open.is_none(), "no writer has the files open during a repair");
         let storage = &*self.storage;
         let shard = self.options.shard;
         let identity = Identity { is_replica: true, ..Identity::default() };
@@ -538,6 +540,7 @@ impl Replica {
             if !open.gets_cursors {
                 freed = consumers.released_by_leader(&old[..freed])?;
             }
+            assert!(freed <= sealed.len(), "the segment of the last record is never freed");
             if freed > 0 {
                 state.first_seq = segments[freed].first_seq.get();
                 state.cuts.forget_before(state.first_seq);

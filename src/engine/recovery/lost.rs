@@ -105,6 +105,7 @@ fn loss(dir: &Path, shard: ShardId, lost: LostName) -> Loss {
 
 /// Durably saves the bytes that are about to be cut off, unless a recovery did so before a crash.
 pub(crate) fn keep(storage: &dyn Storage, shard: ShardId, keep: &Keep) -> Result<Loss> {
+    assert!(keep.first_seq <= keep.last_seq, "a loss has at least one record");
     let names = storage.list()?;
     let first_seq = keep.first_seq;
     let last_seq = keep.last_seq;

@@ -22,6 +22,7 @@ pub(crate) fn older_state(
     state: &State,
     segments: &[(u64, String)],
 ) -> Result<Option<Corruption>> {
+    assert!(segments.is_sorted(), "the caller lists the segments in order");
     // The counts ascend with the segments, so the last segment that begins with a header decides.
     for (segment, name) in segments.iter().rev() {
         let mut headers = Headers::new(state.shard, Some(state.log_tag()), *segment);

@@ -53,6 +53,11 @@ pub(crate) fn recover_showing(
     let (mut plan, mut recovered) = scan.run(skip, on_batch)?;
     if mode == Mode::Repair {
         assert!(recovered.report.corruption.is_none(), "refused damage is never repaired");
+        assert!(
+            policy == RecoveryPolicy::TolerateTail || plan.keep.is_none(),
+            "only a tolerant policy cuts acknowledged records"
+        );
+        plan.assert_keeps(shard, &recovered.segments);
         for name in &copies {
             // Best effort: locking `state` may have used the name already, and nothing reads them.
             let _removed = storage.remove(name);

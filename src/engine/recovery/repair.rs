@@ -2,13 +2,14 @@
 //! steps.
 
 use super::lost::Keep;
+use super::recovered::SegmentInfo;
 use super::torn::TornTail;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{STATE_BYTES, State};
 use crate::io::{Access, Storage, ballast};
-use crate::segment::name::{is_emergency, is_spare, state_name};
+use crate::segment::name::{is_emergency, is_spare, parse_segment, state_name};
 use crate::segment::reader::Origin;
 use crate::shard::ShardId;
 
@@ -40,6 +41,23 @@ pub(crate) struct RepairPlan {
 }
 
 impl RepairPlan {
+    /// Asserts that the plan leaves the batches of these ascending segments on the disk. Their
+    /// records have been replayed already.
+    pub(super) fn assert_keeps(&self, shard: ShardId, segments: &[SegmentInfo]) {
+        let find = |name: &str| {
+            let first_seq = parse_segment(shard, name)?;
+            let index = segments.binary_search_by_key(&first_seq, |it| it.first_seq.get()).ok()?;
+            Some(&segments[index])
+        };
+        for name in self.remove.iter().chain(&self.remove_last) {
+            assert!(find(name).is_none(), "a repair removes no segment of the recovered log");
+        }
+        for (name, bytes) in &self.trim {
+            let end = find(name).map(|segment| segment.bytes);
+            assert_eq!(end, Some(*bytes), "a segment is trimmed to its last batch");
+        }
+    }
+
     /// Returns `state` with the kind, the label and the cut count that it lacks.
     fn completed(&self, state: &State) -> State {
         let mut state = self.identity.completed(state);
@@ -92,6 +110,7 @@ pub(crate) fn apply(
     plan: &RepairPlan,
     state: &mut Option<StateFile>,
 ) -> Result<()> {
+    assert_eq!(plan.create_state.is_some(), state.is_none(), "only a missing `state` is created");
     if let Some(first_seq) = plan.create_state {
         let no_space = |error: Error| {
             error.or_no_space(storage.dir().join(state_name(shard)), STATE_BYTES as u64)
@@ -125,6 +144,11 @@ pub(crate) fn carry_out(
     plan: &RepairPlan,
     file: &mut StateFile,
 ) -> Result<()> {
+    assert_eq!(
+        plan.end_at.is_some(),
+        file.current().cutting || plan.keep.is_some(),
+        "the log's end moves for a cut that `state` names or a loss that is saved, and only then"
+    );
     for name in &plan.remove {
         storage.remove(name)?;
     }

@@ -268,6 +268,7 @@ impl<'a> DirScan<'a> {
         on_batch: &mut OnBatch<'_>,
     ) -> Result<u64> {
         debug_assert!(live.is_sorted_by(|a, b| a.0 < b.0), "segments are scanned in order");
+        assert!(skipped < live.len(), "the last segment is always read");
         let mut next_seq = live.first().expect("the caller has found a segment").0;
         let mut overlap = None;
         for (index, (first_seq, name)) in live.iter().enumerate() {
@@ -376,7 +377,7 @@ impl<'a> DirScan<'a> {
             };
             let header = batch.header();
             let counts = header.first_seq.max(self.state.first_seq)..=header.last_seq().min(limit);
-            debug_assert_eq!(header.first_seq, tail.next_seq, "batches come in order");
+            assert_eq!(header.first_seq, tail.next_seq, "batches come in order");
             self.report.batches += 1;
             self.report.records += count_of(&counts);
             self.report.padding_bytes += padding;
@@ -487,6 +488,7 @@ impl<'a> DirScan<'a> {
         let dir = self.storage.dir();
         let corruption = tail.corruption(dir, first..=last, witness, next.is_some());
         if let TailAction::Tolerate(_) = row.action {
+            assert!(self.plan.keep.is_none(), "a log has one end");
             if tail.end == End::Damaged || tail.end == End::Stale {
                 self.count_cut(tail);
             }

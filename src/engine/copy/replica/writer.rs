@@ -92,6 +92,8 @@ impl SegmentWriter {
     /// Writes batches that continue the replica, without a sync.
     pub(super) fn append(&mut self, batches: &Batches, state: &State) -> Result<()> {
         assert_eq!(batches.first_seq(), self.written.seq.next(), "a replica has no gaps");
+        assert!(self.buffer.is_empty(), "a writer is not used after a failed write");
+        assert!(!state.cutting, "a cut is finished before the next batch is written");
         let unit = if self.should_pack(batches) { 1 } else { self.unit };
         if batches.starts_segment() || self.active.as_ref().is_some_and(|it| it.unit > unit) {
             self.sync()?;
@@ -101,6 +103,9 @@ impl SegmentWriter {
             Some(active) => active,
             None => self.begin_segment(state, unit)?,
         };
+        // Invariant 2.
+        assert!(active.bytes.is_multiple_of(active.unit), "a write begins at a block of its own");
+        assert!(active.unit > 1 || !active.is_named, "a packed segment ends at its first sync");
         let mut frames = batches.as_bytes();
         let mut heads = Vec::new();
         for batch in batches.iter() {
@@ -170,6 +175,7 @@ impl SegmentWriter {
     }
 
     fn begin_segment(&mut self, state: &State, unit: u64) -> Result<Active> {
+        assert_eq!(self.written, self.durable, "a segment begins after the durable records");
         ballast::require(&*self.storage)?;
         let first_seq = self.written.seq.next();
         let salt = CutHistory::new_salt(state.cuts.count(), random_bytes()?);
