@@ -1,0 +1,50 @@
+//! The options of `ringwal follow`.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use crate::options::parse::parse_timeout;
+
+/// `ringwal follow`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ringwal follow /srv/standby --name standby -- ssh -o BatchMode=yes db1 ringwal ship /srv/log
+  ringwal follow /backup/copy --name copy --once -- ringwal ship /srv/log
+  ringwal follow /srv/standby --rewind-to 4711    # discard records after a divergence
+
+COMMAND runs without a shell. If the connection is lost, the disk is full, or threads or \
+descriptors run out, it runs again after 0.1 to 10 seconds. \
+The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \
+stop the follower with exit code 0.
+
+The replica can be read like any log. It can be written after `ringwal promote`.")]
+pub(crate) struct FollowArgs {
+    /// The replica's directory. For a new replica, it must be missing or empty.
+    pub(super) dir: PathBuf,
+    /// The follower's consumer on the leader. Each follower needs its own.
+    #[arg(long, value_name = "NAME", required_unless_present = "rewind_to")]
+    pub(super) name: Option<String>,
+    /// Exit after catching up, and do not reconnect. Fails if the leader withholds records.
+    #[arg(long)]
+    pub(super) once: bool,
+    /// Remove the replica's records after SEQ, which must end a batch, and exit.
+    #[arg(long, value_name = "SEQ", conflicts_with_all = ["command", "once"])]
+    pub(super) rewind_to: Option<u64>,
+    /// The longest time for one message, 1s to 24h. A bare number is in seconds.
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
+    pub(super) timeout: Duration,
+    /// Print one JSON object per report.
+    #[arg(long)]
+    pub(super) json: bool,
+    /// The shard, if the directory holds several logs. Give `ship` the same one.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(super) shard: u16,
+    /// Fail if the replica does not exist, instead of creating it.
+    #[arg(long)]
+    pub(super) must_exist: bool,
+    /// The command that runs `ringwal ship`, and its arguments.
+    #[arg(last = true, required_unless_present = "rewind_to")]
+    pub(super) command: Vec<OsString>,
+}

@@ -1,0 +1,61 @@
+//! `ringwal follow`: keeps a replica up to date from a command that runs `ringwal ship`.
+//!
+//! A lost connection, a full disk and a lack of threads or descriptors are retried. Every child
+//! process is ended and reaped before the next one starts. Other threads print the progress and the
+//! messages, so a stalled reader holds up neither replication nor a stop.
+//!
+//! | file | job |
+//! |---|---|
+//! | `retry` | runs one session after another, and decides which errors are worth that |
+//! | `attempt` | how a session went, and the delay before the next |
+//! | `child` | starts and reaps the command of a session |
+//! | `goal` | when `--once` is done |
+//! | `report` | prints the progress |
+//! | `rewind` | `--rewind-to` |
+
+mod args;
+mod attempt;
+mod child;
+mod goal;
+mod report;
+mod retry;
+mod rewind;
+
+use std::process::ExitCode;
+
+use ringwal::Seq;
+use ringwal::replication::ShardId;
+
+use crate::commands::follow::child::TICK;
+use crate::commands::follow::report::Report;
+use crate::commands::follow::retry::follow_with_retries;
+use crate::commands::follow::rewind::rewind;
+use crate::options::log_dir::{log_dir, require_log};
+use crate::output::exit::Failure;
+use crate::output::printer::LAST_LINES_WAIT;
+use crate::output::stdio::say_in_background;
+use crate::util::signal::{Stop, stop_on_signals};
+
+pub(crate) use args::FollowArgs;
+
+pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
+    if let Some(seq) = args.rewind_to {
+        return rewind(args, Seq::new(seq));
+    }
+    if args.must_exist {
+        require_log(&log_dir(&args.dir), ShardId::new(args.shard))?;
+    }
+    say_in_background();
+    let stop = Stop::new();
+    stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
+    let mut report = Report::new(args.json)?;
+    let followed = follow_with_retries(args, &stop, &mut report);
+    let mut printed = report.printer.flush(LAST_LINES_WAIT);
+    // The report of `--once` is its result, so only a signal ends the wait for its reader.
+    while args.once && matches!(printed, Ok(false)) && !stop.is_stopped() {
+        printed = report.printer.flush(TICK);
+    }
+    let code = followed?;
+    printed?;
+    Ok(code)
+}

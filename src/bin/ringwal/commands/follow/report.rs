@@ -1,0 +1,52 @@
+//! Prints the follower's progress, without waiting for its reader.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ringwal::replication::Progress;
+use serde_json::json;
+
+use crate::output::exit::Failure;
+use crate::output::json::exact;
+use crate::output::printer::Printer;
+use crate::output::stdio::print;
+use crate::util::text::count;
+
+pub(super) struct Report {
+    json: bool,
+    last: Option<(Progress, Instant)>,
+    pub(super) printer: Arc<Printer>,
+}
+
+impl Report {
+    pub(super) fn new(json: bool) -> Result<Report, Failure> {
+        // Each report supersedes the earlier ones, so only the newest waits for a stalled reader.
+        let printer = Printer::start(1, |line, _dropped| print(line));
+        let printer = printer.map_err(|error| Failure::Setup("a thread", error))?;
+        Ok(Report { json, last: None, printer })
+    }
+
+    /// Prints `progress` if it is new, and the last report is at least `interval` old.
+    pub(super) fn show(&mut self, progress: Progress, interval: Duration) {
+        if self.last.is_some_and(|(last, at)| last == progress || at.elapsed() < interval) {
+            return;
+        }
+        self.last = Some((progress, Instant::now()));
+        let (durable, leader) = (progress.durable_seq.get(), progress.leader_seq.get());
+        let (lag, written) = (progress.lag_records(), progress.leader_written_seq.get());
+        self.printer.add(if self.json {
+            let value = json!({
+                "durable_seq": durable,
+                "leader_seq": leader,
+                "leader_written_seq": written,
+                "lag_records": lag,
+                "complete": progress.is_complete,
+            });
+            format!("{}\n", exact(value))
+        } else {
+            let (lag, note) =
+                (count(lag, "record"), if progress.is_complete { "" } else { ", incomplete" });
+            format!("durable up to {durable}, leader at {written}, lag {lag}{note}\n")
+        });
+    }
+}

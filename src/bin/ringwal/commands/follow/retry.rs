@@ -1,0 +1,156 @@
+//! Runs one session after another, until the follower is done or an error is final.
+
+use std::ops::ControlFlow;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::RecvTimeoutError;
+use ringwal::replication::{Follower, ShardId};
+use ringwal::{Error, Log, ReplicationError};
+
+use crate::commands::follow::args::FollowArgs;
+use crate::commands::follow::attempt::{Attempt, SSH_FAILED};
+use crate::commands::follow::child::connected;
+use crate::commands::follow::goal::Goal;
+use crate::commands::follow::report::Report;
+use crate::output::diverged;
+use crate::output::exit::{Failure, USAGE};
+use crate::output::relay::Relay;
+use crate::output::shortage::is_shortage;
+use crate::output::stdio::say_also;
+use crate::util::signal::Stop;
+
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// The exit codes of a bad request, and of a shell that cannot run or find the command.
+const HOPELESS: [i32; 3] = [USAGE as i32, 126, 127];
+
+pub(super) fn follow_with_retries(
+    args: &FollowArgs,
+    stop: &Stop,
+    report: &mut Report,
+) -> Result<ExitCode, Failure> {
+    let open = || {
+        let replica = Log::builder(&args.dir).shard(ShardId::new(args.shard)).replica()?;
+        Follower::new(replica, args.name.as_deref().unwrap_or_default())
+            .map(|follower| follower.timeout(args.timeout))
+    };
+    let mut delay = Duration::ZERO;
+    let mut has_worked = false;
+    let relay = Relay::default();
+    let mut opened = open();
+    loop {
+        let (error, attempt) = match &mut opened {
+            Err(error) => (error.clone(), Attempt::default()),
+            Ok(follower) => match follow(args, follower, stop, &relay, report)? {
+                ControlFlow::Break(code) => return Ok(code),
+                ControlFlow::Continue(failed) => failed,
+            },
+        };
+        if let Ok(follower) = &opened
+            && let Some(failure) = diverged::explain(&error, follower.replica())
+        {
+            return Err(failure);
+        }
+        has_worked |= attempt.worked.is_some();
+        let Some(cause) = passing_cause(args, stop, error.clone(), &attempt, has_worked)? else {
+            return Ok(ExitCode::SUCCESS);
+        };
+        if lacks_resources(&error) {
+            // A replica accepts nothing after a failed write, until it is reopened. That also
+            // frees the space that the failed write took.
+            drop(opened);
+            opened = open();
+        }
+        delay = attempt.next_delay(delay);
+        say_also(format_args!("ringwal: {cause}; next try in {delay:?}"));
+        if stop.receiver().recv_timeout(delay) == Err(RecvTimeoutError::Disconnected) {
+            return Ok(ExitCode::SUCCESS);
+        }
+        opened = opened.or_else(|_| open());
+    }
+}
+
+/// Whether the replica has run out of disk space, threads or descriptors.
+fn lacks_resources(error: &Error) -> bool {
+    matches!(error.root_cause(), Error::NoSpace { .. }) || is_shortage(error)
+}
+
+/// Runs one session. Returns the exit code if the follower is done.
+fn follow(
+    args: &FollowArgs,
+    follower: &mut Follower,
+    stop: &Stop,
+    relay: &Relay,
+    report: &mut Report,
+) -> Result<ControlFlow<ExitCode, (Error, Attempt)>, Failure> {
+    let mut goal = Goal::default();
+    let mut first = None;
+    let mut worked = None;
+    let was_missing = follower.position().is_none();
+    let ended = connected(&args.command, stop, relay, |transport| {
+        follower.follow(transport, |progress| {
+            if was_missing && first.is_none() {
+                say_also(format_args!("created:  a new replica in {}", args.dir.display()));
+            }
+            worked = Some(first.get_or_insert_with(Instant::now).elapsed());
+            let is_reached = goal.is_over(progress);
+            if !args.once {
+                report.show(progress, REPORT_INTERVAL);
+            }
+            let is_over = stop.is_stopped() || args.once && is_reached;
+            if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        })
+    });
+    let (result, attempt) = match ended {
+        Err(failure) if failure.is_shortage() && !args.once => {
+            let reason = format!("no thread or descriptor is left to start {failure}");
+            (Err(ReplicationError::Connection { reason }.into()), Attempt::default())
+        }
+        ended => ended?,
+    };
+    match result {
+        Ok(progress) => {
+            report.show(progress, Duration::ZERO);
+            let code = if args.once { goal.check(progress, stop)? } else { ExitCode::SUCCESS };
+            Ok(ControlFlow::Break(code))
+        }
+        Err(error) => Ok(ControlFlow::Continue((error, Attempt { worked, ..attempt }))),
+    }
+}
+
+/// What ended a session, if another is worth trying; `None` if a signal has stopped the follower.
+fn passing_cause(
+    args: &FollowArgs,
+    stop: &Stop,
+    error: Error,
+    attempt: &Attempt,
+    has_worked: bool,
+) -> Result<Option<String>, Failure> {
+    let reason = match error.root_cause() {
+        Error::Replication(ReplicationError::Connection { reason }) => reason,
+        cause if lacks_resources(cause) && !args.once => {
+            return Ok(Some(Failure::from(error).to_string()));
+        }
+        _ => return Err(error.into()),
+    };
+    let program = args.command[0].display();
+    let reason = match (stop.reason(), attempt.code, attempt.pause) {
+        (Some(signal), ..) if args.once => return Err(Failure::Stopped(signal)),
+        (Some(_), ..) => return Ok(None),
+        // A command that has worked is not mistyped. A shell that cannot fork, and a program that
+        // has no descriptor for its libraries, exit with the same codes.
+        (_, Some(code), _) if HOPELESS.contains(&code) && !has_worked => {
+            let text = format!("{program} exited with code {code}; check the command after --");
+            return Err(Failure::Request(text));
+        }
+        _ if attempt.is_login_failure() => {
+            format!("{program} exited with code {SSH_FAILED}, as after a failed login")
+        }
+        (.., Some(pause)) => format!("{reason}, after this process did not run for {pause:.1?}"),
+        _ => reason.clone(),
+    };
+    match args.once {
+        true => Err(Error::from(ReplicationError::Connection { reason }).into()),
+        false => Ok(Some(format!("connection lost: {reason}"))),
+    }
+}
