@@ -37,6 +37,7 @@
 //! - `sim`: a simulated disk, for testing power cuts and I/O errors.
 //! - `datawal`: `ringwal::datawal`, a drop-in replacement for the crate datawal 0.1.
 //! - `cli`: the `ringwal` command.
+//! - `cli-support`: what the commands `ringwal` and `ringwal-archive` share; not for other use.
 //! - `internals`: unstable, for this crate's own tools. Exposes the `io` module and the low-level
 //!   parts of [`format`](mod@format).
 
@@ -86,6 +87,9 @@ macro_rules! repeat_while {
     }};
 }
 
+#[cfg(feature = "cli-support")]
+#[doc(hidden)]
+pub mod cli_support;
 #[cfg(feature = "datawal")]
 pub mod datawal;
 pub mod error;

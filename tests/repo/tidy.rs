@@ -41,7 +41,7 @@ const LAYERS: [&[&str]; 8] = [
     &["compaction", "engine"],
     &["replication"],
     &["datawal", "kv", "machine", "streams", "wal"],
-    &["compat"],
+    &["cli_support", "compat"],
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
 const FACADE_LAYER: usize = 6;

@@ -7,7 +7,7 @@
 //! 4. All access to the standard streams goes through `output::stdio`, which documents how their
 //!    errors are handled.
 //!
-//! The command uses only the crate's public API.
+//! The command uses only the crate's public API, and its module `cli_support`.
 //!
 //! `cli` lists the commands. `commands` implements those that operate on a log, and `lab`
 //! implements `bench`, `probe` and `soak`. Both use `output`, `options` and `util`. `tests/repo`

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
 use ringwal::{Checkpoint, Error, Log, Seq};
 use serde_json::json;
@@ -16,7 +17,6 @@ use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::reading::verified;
 use crate::output::stdio::print;
-use crate::util::time;
 
 /// `ringwal checkpoint`.
 #[derive(Debug, clap::Args)]

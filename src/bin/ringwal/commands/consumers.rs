@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use indicatif::{BinaryBytes, HumanDuration};
+use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
 use ringwal::{ConsumerInfo, ConsumerOptions, Consumers, Error, Log, TailFrom};
 use serde_json::{Value, json};
@@ -18,7 +19,6 @@ use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::{print, say};
 use crate::util::text::count;
-use crate::util::time;
 
 /// `ringwal consumers`.
 #[derive(Debug, clap::Args)]

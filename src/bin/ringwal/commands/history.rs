@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ringwal::cli_support::time;
 use ringwal::replication::{Comparison, Epoch, EpochReason, History, ShardId};
 use ringwal::{Consumers, Log, Position, Seq, TailFrom};
 use serde_json::{Value, json};
@@ -14,7 +15,6 @@ use crate::output::json::exact;
 use crate::output::losses::report_other_shards;
 use crate::output::stdio::print;
 use crate::util::text::count;
-use crate::util::time;
 
 /// `ringwal history`.
 #[derive(Debug, clap::Args)]

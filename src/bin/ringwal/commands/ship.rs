@@ -6,12 +6,12 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
+use ringwal::cli_support::parse::parse_timeout;
 use ringwal::replication::{ShardId, StreamTransport, WalShipper};
 use ringwal::{ConsumerOptions, Log, TailFrom};
 
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log, writer_of};
-use crate::options::parse::parse_timeout;
 use crate::output::exit::Failure;
 use crate::output::losses::{other_files, report_files, report_other_shards};
 use crate::output::stdio::{say_also, say_in_background, stdin, stdout, stdout_is_terminal};

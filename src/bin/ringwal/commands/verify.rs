@@ -7,13 +7,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamsStats};
 use ringwal::{Error, Kind, Log, Loss, Recovery, Verdict};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
-use crate::options::parse::parse_bytes;
 use crate::output::damage::{damage_to_json, hint_if_covered};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use crate::options::parse::parse_bytes;
+use ringwal::cli_support::parse::parse_bytes;
+
 use crate::options::retention::parse_age;
 
 /// A limit, or none.

@@ -5,12 +5,12 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
+use ringwal::cli_support::parse::{MICROSECOND, parse_bytes, parse_size, parse_whole};
 use ringwal::io::Strategy;
 use ringwal::replication::ShardId;
 use ringwal::{BackendKind, Blocks, Builder, Durability, Log, RecoveryPolicy};
 
 use crate::options::consumer_limits::{Limit, parse_idle};
-use crate::options::parse::{MICROSECOND, parse_bytes, parse_size, parse_whole};
 
 /// The engine options, for the commands that open a log for writing.
 #[derive(Debug, Default, clap::Args)]

@@ -5,6 +5,5 @@ pub(crate) mod engine;
 pub(crate) mod format;
 pub(crate) mod log_dir;
 pub(crate) mod old_kind;
-pub(crate) mod parse;
 pub(crate) mod range;
 pub(crate) mod retention;

@@ -5,9 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use indicatif::HumanDuration;
+use ringwal::cli_support::parse::parse_time;
 use ringwal::{Builder, Reader, Record, Result, Seq, TailFrom};
-
-use crate::options::parse::parse_time;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RangeArgs {

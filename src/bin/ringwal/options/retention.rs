@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use ringwal::Retention;
-
-use crate::options::parse::{SECOND, parse_bytes, parse_duration};
+use ringwal::cli_support::parse::{SECOND, parse_bytes, parse_duration};
 
 /// Limits on the size and the age of a log.
 #[derive(Debug, clap::Args)]

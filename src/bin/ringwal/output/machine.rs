@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use indicatif::{BinaryBytes, HumanCount};
+use ringwal::cli_support::time;
 use ringwal::format::machine::{Body, Encoding, Entry, SOME_EXTENSION, Survey};
 use ringwal::replication::ShardId;
 use ringwal::{Log, Result};
@@ -13,7 +14,6 @@ use serde_json::{Value, json};
 
 use crate::output::json::exact;
 use crate::util::text::count;
-use crate::util::time;
 
 /// Writes an entry as a line of JSON. The bytes of a snapshot are left out.
 pub(super) fn write_entry(out: &mut dyn Write, seq: u64, entry: Entry<'_>) -> io::Result<()> {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::io::{self, BufWriter, Write};
 use std::path::Path;
 
+use ringwal::cli_support::escape::Escaped;
 use ringwal::format::machine::Entry;
 use ringwal::kv::KvRecord;
 use ringwal::streams::{Step, StreamId};
@@ -11,7 +12,6 @@ use ringwal::wal::format::EventRecord;
 use ringwal::{Error, Record, Result};
 
 use crate::options::format::{Format, Framing};
-use crate::output::escape::Escaped;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, Weight};
 use crate::output::machine::write_entry;

@@ -14,19 +14,23 @@
 use std::fmt;
 use std::io::{self, Read, StderrLock, StdinLock, StdoutLock, Write};
 use std::sync::{Arc, LazyLock, OnceLock};
+use std::time::Duration;
 
-use crate::output::escape::Escaped;
+use ringwal::cli_support::escape::Escaped;
+use ringwal::cli_support::printer::Printer;
+
 use crate::output::exit::Failure;
-use crate::output::printer::{LAST_LINES_WAIT, Printer};
 #[cfg(unix)]
 use crate::util::system::{self, Ready};
 use crate::util::text::count;
 
 /// The most messages that are kept while standard error is blocked.
 const MESSAGES_MAX: usize = 1000;
+/// How long a command that is ending waits for the reader of its last lines.
+pub(crate) const LAST_LINES_WAIT: Duration = Duration::from_secs(2);
 
 /// Prints the messages of a long-running command.
-static MESSAGES: OnceLock<Arc<Printer>> = OnceLock::new();
+static MESSAGES: OnceLock<Arc<Printer<Failure>>> = OnceLock::new();
 
 #[derive(Debug)]
 pub(crate) struct Stdout(StdoutLock<'static>);

@@ -5,8 +5,8 @@ use std::io::Write;
 
 use clap::error::{ContextKind, ContextValue, Error};
 use clap::{Arg, Command};
+use ringwal::cli_support::escape::is_control;
 
-use crate::output::escape::is_control;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::stdio::{
     print, say_also, stderr, stderr_is_terminal, stdout, stdout_is_terminal, unless_closed,

@@ -5,4 +5,3 @@ pub(crate) mod random;
 pub(crate) mod signal;
 pub(crate) mod system;
 pub(crate) mod text;
-pub(crate) mod time;

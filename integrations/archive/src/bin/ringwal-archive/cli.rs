@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringwal::cli_support::parse::{SECOND, parse_bytes, parse_duration, parse_time};
 use ringwal_archive::DEFAULT_NAME;
 
 use crate::credentials::Source;
-use crate::text::parse::{SECOND, parse_bytes, parse_duration, parse_time};
 
 const HOUR: Duration = Duration::from_hours(1);
 const CENTURY: Duration = Duration::from_hours(36_500 * 24);

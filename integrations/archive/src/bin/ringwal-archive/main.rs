@@ -3,7 +3,8 @@
 //! 1. Standard output carries results and standard error carries messages. Both go through
 //!    `output`, which removes secrets and escapes control characters.
 //! 2. `credentials` alone decides where a client gets its credentials.
-//! 3. The command uses only the public API of `ringwal` and `ringwal_archive`.
+//! 3. The command uses only the public API of `ringwal` and `ringwal_archive`, and
+//!    `ringwal::cli_support`.
 
 mod cli;
 mod credentials;
@@ -11,7 +12,6 @@ mod exit;
 mod maintain;
 mod metrics;
 mod output;
-mod printer;
 mod restore;
 mod run;
 #[path = "../../runtime.rs"]
@@ -19,7 +19,6 @@ mod runtime;
 mod signals;
 mod status;
 mod store;
-mod text;
 
 use std::process::ExitCode;
 use std::time::Duration;

@@ -4,51 +4,78 @@
 //! the names of objects.
 
 use std::io::{self, ErrorKind, Write as _};
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
+use ringwal::cli_support::escape::Escaped;
+use ringwal::cli_support::printer::Printer;
 use serde_json::Value;
 
 use crate::credentials;
 use crate::exit::Failure;
-use crate::printer::Printer;
-use crate::text::escape::Escaped;
 
 /// The largest integer that every JSON reader represents exactly.
 const EXACT_MAX: u64 = (1 << 53) - 1;
+/// The most lines that are kept for a stream that is blocked.
+const LINES_MAX: usize = 1000;
+/// How long a flush waits for the reader. A command that ends flushes up to three times.
+const FLUSH_WAIT: Duration = Duration::from_secs(1);
 
 static SECRETS: LazyLock<Vec<String>> = LazyLock::new(|| {
     let args = std::env::args_os().map(|arg| arg.to_string_lossy().into_owned());
     credentials::secrets(&credentials::environment(), args)
 });
 
-static STDOUT: LazyLock<Printer> = LazyLock::new(Printer::default);
-static STDERR: LazyLock<Printer> = LazyLock::new(Printer::default);
+/// Each stream has its own thread, so an error is shown even if standard output is stalled.
+static STDOUT: OnceLock<Arc<Printer<io::Error>>> = OnceLock::new();
+static STDERR: OnceLock<Arc<Printer<io::Error>>> = OnceLock::new();
 
 /// From now on, printing neither waits nor fails.
 pub(crate) fn print_in_background() -> Result<(), Failure> {
     let failed = |error| ringwal::Error::io("start a thread", "ringwal-archive", error);
-    STDERR.start(write_stderr).map_err(failed)?;
-    // An event that standard output refuses is still worth showing.
-    let write = |line: &str| write_stdout(line).inspect_err(|_| STDERR.add(line.to_owned()));
-    STDOUT.start(write).map_err(failed)?;
+    let messages = Printer::start(LINES_MAX, |line, dropped| {
+        if dropped > 0 {
+            write_stderr(&dropped_notice(dropped, "standard error"))?;
+        }
+        write_stderr(line)
+    });
+    let messages = messages.map_err(failed)?;
+    STDERR.get_or_init(|| messages);
+    let results = Printer::start(LINES_MAX, |line, dropped| {
+        if dropped > 0 {
+            say_plain(&dropped_notice(dropped, "standard output"));
+        }
+        // An event that standard output refuses is still worth showing.
+        write_stdout(line).inspect_err(|_| write_err(line.to_owned()))
+    });
+    let results = results.map_err(failed)?;
+    STDOUT.get_or_init(|| results);
     Ok(())
+}
+
+fn dropped_notice(dropped: u64, stream: &str) -> String {
+    format!("ringwal-archive: dropped {}: {stream} was blocked", count(dropped, "line"))
 }
 
 /// Waits briefly for standard output. Fails if it has refused the last line.
 pub(crate) fn flush_results() -> Result<(), Failure> {
-    STDOUT.flush().map_err(stdout_failed)
+    if let Some(printer) = STDOUT.get() {
+        printer.flush(FLUSH_WAIT).map_err(stdout_failed)?;
+    }
+    Ok(())
 }
 
 /// Waits briefly for standard error.
 pub(crate) fn flush_messages() {
-    let _ = STDERR.flush();
+    if let Some(printer) = STDERR.get() {
+        let _ = printer.flush(FLUSH_WAIT);
+    }
 }
 
 /// Like [`flush_results`], but waits for as long as the reader takes.
 pub(crate) async fn deliver_results() -> Result<(), Failure> {
-    while STDOUT.is_busy() {
+    while STDOUT.get().is_some_and(|printer| printer.is_busy()) {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     flush_results()
@@ -70,9 +97,12 @@ pub(crate) fn say(message: &str) {
 
 /// Writes lines to standard error. An archiver must outlive its terminal, so errors are ignored.
 pub(crate) fn say_plain(text: &str) {
-    let text = Escaped::lines(redact(text).as_bytes()).to_string();
-    if STDERR.is_started() {
-        STDERR.add(text);
+    write_err(Escaped::lines(redact(text).as_bytes()).to_string());
+}
+
+fn write_err(text: String) {
+    if let Some(printer) = STDERR.get() {
+        printer.add(text);
     } else {
         let _ = write_stderr(&text);
     }
@@ -95,8 +125,8 @@ pub(crate) fn report(is_json: bool, json: Value, text: &str) -> Result<(), Failu
 
 fn write_out(text: &str) -> Result<(), Failure> {
     let text = Escaped::lines(text.as_bytes()).to_string();
-    if STDOUT.is_started() {
-        STDOUT.add(text);
+    if let Some(printer) = STDOUT.get() {
+        printer.add(text);
         return Ok(());
     }
     write_stdout(&text).map_err(stdout_failed)

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use ringwal::cli_support::time;
 use ringwal::{Kind, Log, Seq};
 use ringwal_archive::{Error, Target};
 use serde_json::json;
@@ -13,7 +14,6 @@ use crate::exit::Failure;
 use crate::output::{self, Progress, count, one_line};
 use crate::signals::Signals;
 use crate::store;
-use crate::text::time;
 
 /// How often a standby asks for new entries.
 const POLL: Duration = Duration::from_secs(1);

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ringwal::cli_support::time;
 use ringwal::{Kind, Seq};
 use ringwal_archive::{Lag, Status, Timeline};
 use serde_json::{Value, json};
@@ -9,7 +10,6 @@ use serde_json::{Value, json};
 use crate::cli::{Args, StatusArgs};
 use crate::exit::Failure;
 use crate::output::{self, count, one_line};
-use crate::text::time;
 use crate::{metrics, store};
 
 const MAX_LAG_DEFAULT: Duration = Duration::from_secs(60);

@@ -3,9 +3,10 @@
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
+use ringwal::cli_support::parse::{parse_size, parse_threads};
+
 use crate::options::engine::EngineArgs;
 use crate::options::format::Framing;
-use crate::options::parse::{parse_size, parse_threads};
 use crate::options::retention::RetentionArgs;
 
 /// `ringwal append`.

@@ -5,12 +5,12 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 use ringwal::Record;
+use ringwal::cli_support::escape::Escaped;
+use ringwal::cli_support::time;
 
-use crate::output::escape::Escaped;
 use crate::output::exit::Failure;
 use crate::output::stdio::stdout_is_terminal;
 use crate::util::text::count;
-use crate::util::time;
 
 /// The command may print this many bytes for a record, plus [`OUTPUT_PER_BYTE`] times its size.
 const OUTPUT_BYTES: usize = 64 << 20;

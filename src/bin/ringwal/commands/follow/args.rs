@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::options::parse::parse_timeout;
+use ringwal::cli_support::parse::parse_timeout;
 
 /// `ringwal follow`.
 #[derive(Debug, clap::Args)]

@@ -32,8 +32,7 @@ use crate::commands::follow::retry::follow_with_retries;
 use crate::commands::follow::rewind::rewind;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
-use crate::output::printer::LAST_LINES_WAIT;
-use crate::output::stdio::say_in_background;
+use crate::output::stdio::{LAST_LINES_WAIT, say_in_background};
 use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::FollowArgs;

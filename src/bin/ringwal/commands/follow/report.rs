@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringwal::cli_support::printer::Printer;
 use ringwal::replication::Progress;
 use serde_json::json;
 
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::printer::Printer;
 use crate::output::stdio::print;
 use crate::util::text::count;
 
 pub(super) struct Report {
     json: bool,
     last: Option<(Progress, Instant)>,
-    pub(super) printer: Arc<Printer>,
+    pub(super) printer: Arc<Printer<Failure>>,
 }
 
 impl Report {

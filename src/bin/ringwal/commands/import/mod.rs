@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::ValueEnum;
+use ringwal::cli_support::parse::parse_bytes;
 use ringwal::datawal::{import, import_up_to_damage};
 
-use crate::options::parse::parse_bytes;
 use crate::output::exit::Failure;
 use crate::output::losses::report_other_files;
 use crate::output::new_dir;

@@ -10,6 +10,7 @@ use std::process::ExitCode;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringwal::cli_support::time;
 use ringwal::format::{self, State};
 use ringwal::replication::ShardId;
 use ringwal::{Island, Log, Salvage};
@@ -25,7 +26,6 @@ use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::print;
 use crate::util::text::{count, span};
-use crate::util::time;
 
 /// Number of bytes shown for each location.
 const SHOWN_BYTES: usize = 128;

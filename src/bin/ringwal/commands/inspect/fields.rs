@@ -4,6 +4,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringwal::cli_support::time;
 use ringwal::format::BatchHeader;
 use ringwal::format::v1::{is_v1, parse_either};
 use serde_json::{Value, json};
@@ -11,7 +12,6 @@ use serde_json::{Value, json};
 use super::batch::{Batch, Found};
 use super::hex::Hex;
 use crate::output::json::exact;
-use crate::util::time;
 
 /// Maximum number of records in the table.
 const RECORDS_SHOWN: usize = 16;

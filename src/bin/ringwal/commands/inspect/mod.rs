@@ -11,10 +11,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgGroup;
+use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 
 use crate::options::log_dir::{log_dir, require_log};
-use crate::options::parse::parse_bytes;
 use crate::output::exit::Failure;
 use crate::output::stdio::print;
 use batch::Batch;

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use hdrhistogram::Histogram;
 use indicatif::HumanCount;
+use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
 use ringwal::{Log, LogStats};
 use serde_json::json;
@@ -13,7 +14,6 @@ use serde_json::json;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::stdio::print;
-use crate::util::time;
 
 /// Number of intervals into which the log's time span is divided.
 const PARTS: usize = 20;

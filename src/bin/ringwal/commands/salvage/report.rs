@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
+use ringwal::cli_support::time;
 use ringwal::streams::{CutStream, StreamId};
 use ringwal::{CorruptionKind, Island, Kind, LostRecords, Salvage, Verdict};
 use serde_json::json;
@@ -13,7 +14,6 @@ use crate::commands::salvage::machine::StateLeft;
 use crate::output::damage::{damage_to_json, has_two_writers, lost_to_json};
 use crate::output::json::{cut_stream_to_json, exact, stream_to_json};
 use crate::util::text::{count, span};
-use crate::util::time;
 
 /// What the new log contains and what it lacks.
 pub(super) struct Outcome {

@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ringwal::cli_support::parse::{SECOND, parse_duration};
 use ringwal::replication::ShardId;
 use ringwal::streams::StreamsStats;
 use ringwal::{Error, Kind, Log};
 
 use crate::options::log_dir::{log_dir, require_log, writer_of};
-use crate::options::parse::{SECOND, parse_duration};
 use crate::output::exit::Failure;
 use crate::output::machine::MachineStats;
 use crate::output::stdio::print;

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use indicatif::{BinaryBytes, HumanCount};
+use ringwal::cli_support::time;
 use ringwal::{Histogram, LogStats, SegmentStats};
 use serde_json::{Value, json};
 
@@ -12,7 +13,6 @@ use crate::output::advice::log_arguments;
 use crate::output::json::{exact, kind_name};
 use crate::output::machine::MachineStats;
 use crate::util::text::{count, span};
-use crate::util::time;
 
 /// With more segments than this, only the first and last ones are listed.
 const LISTED_MAX: usize = 12;

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use ringwal::cli_support::parse::{
+    MICROSECOND, THREADS_MAX, parse_bytes, parse_secs, parse_size, parse_threads, parse_whole,
+};
 
 use crate::lab::bench::ingest::IngestCase;
 use crate::lab::measure::case::{Case, Mode};
 use crate::options::engine::EngineArgs;
-use crate::options::parse::{
-    MICROSECOND, THREADS_MAX, parse_bytes, parse_secs, parse_size, parse_threads, parse_whole,
-};
 use crate::output::exit::Failure;
 
 #[derive(Debug, clap::Args)]

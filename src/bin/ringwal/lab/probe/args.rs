@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::options::parse::parse_secs;
+use ringwal::cli_support::parse::parse_secs;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  ringwal probe /var/lib/myservice --html probe.html\n\n\

@@ -1,6 +1,7 @@
 //! The JSON report of `probe`. Unknown values are `null`. The objects `machine` and `disk` give the
 //! reasons in `unknown`.
 
+use ringwal::cli_support::time::rfc3339;
 use serde_json::{Map, Value, json};
 
 use crate::lab::measure::machine::disk::Fact;
@@ -8,7 +9,6 @@ use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Verdict;
 use crate::lab::process::command_line;
-use crate::util::time::rfc3339;
 
 pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
     let Findings { host, disk, mount, io, steal, .. } = findings;

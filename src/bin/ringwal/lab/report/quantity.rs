@@ -4,8 +4,7 @@ use std::fmt;
 use std::time::SystemTime;
 
 use indicatif::{BinaryBytes, HumanCount};
-
-use crate::util::time::rfc3339;
+use ringwal::cli_support::time::rfc3339;
 
 /// A duration in microseconds, shown in a suitable unit with two or three significant digits.
 #[derive(Clone, Copy, Debug)]

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use clap::builder::BoolishValueParser;
+use ringwal::cli_support::parse::{SECOND, parse_bytes, parse_duration, parse_whole};
 
 use crate::options::engine::BackendArg;
-use crate::options::parse::{SECOND, parse_bytes, parse_duration, parse_whole};
 use crate::output::exit::Failure;
 
 #[derive(Clone, Debug, clap::Args)]

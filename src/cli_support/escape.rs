@@ -8,19 +8,19 @@ use std::fmt;
 /// Bytes that are not UTF-8 are shown as `\xff`. Backslashes are left alone, so escaping twice
 /// changes nothing, and the result is for reading only: it cannot be decoded.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Escaped<'a> {
+pub struct Escaped<'a> {
     bytes: &'a [u8],
     keeps_newlines: bool,
 }
 
 impl<'a> Escaped<'a> {
     /// Keeps newlines.
-    pub(crate) fn lines(bytes: &'a [u8]) -> Escaped<'a> {
+    pub fn lines(bytes: &'a [u8]) -> Escaped<'a> {
         Escaped { bytes, keeps_newlines: true }
     }
 
     /// Escapes newlines too, so that one record cannot look like several.
-    pub(crate) fn one_line(bytes: &'a [u8]) -> Escaped<'a> {
+    pub fn one_line(bytes: &'a [u8]) -> Escaped<'a> {
         Escaped { bytes, keeps_newlines: false }
     }
 }
@@ -46,10 +46,31 @@ impl fmt::Display for Escaped<'_> {
 
 /// Returns whether `c` is a C0 or C1 control other than tab, DEL, a bidirectional control, or a
 /// Unicode line or paragraph separator.
-pub(crate) fn is_control(c: char) -> bool {
+pub fn is_control(c: char) -> bool {
     let is_bidi = matches!(
         c,
         '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
     );
     (c.is_control() && c != '\t') || is_bidi || matches!(c, '\u{2028}' | '\u{2029}')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn controls_and_invalid_bytes_are_escaped_and_text_is_kept() {
+        let bytes = ["é\t\\ 日本\x1b[2J\r\n\0\x7f\u{9b}\u{202e}".as_bytes(), b"\x9b\xc2"].concat();
+        let escaped = "é\t\\ 日本\\u001b[2J\\r\\n\\u0000\\u007f\\u009b\\u202e\\x9b\\xc2";
+        assert_eq!(Escaped::one_line(&bytes).to_string(), escaped);
+        assert_eq!(Escaped::lines(&bytes).to_string(), escaped.replace("\\n", "\n"));
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let text: String = ('\0'..='\u{2100}').collect();
+        let json = Escaped::lines(serde_json::to_string(&text).unwrap().as_bytes()).to_string();
+        assert!(!json.contains(is_control));
+        assert_eq!(serde_json::from_str::<String>(&json).unwrap(), text);
+    }
 }

@@ -114,7 +114,7 @@ fn a_time_honours_its_offset_and_is_utc_without_one() {
         assert_eq!(time(text), Ok((NOW_SECS - 3 * 3600) * NANOS), "{text}");
     }
     let nanos = NOW_SECS * NANOS + 250_000_000;
-    assert_eq!(time(&crate::util::time::show(nanos)), Ok(nanos));
+    assert_eq!(time(&crate::cli_support::time::show(nanos)), Ok(nanos));
     assert_eq!(time("@1766026800.25"), Ok(nanos));
     assert_eq!(time("2016-12-31T23:59:60Z"), time("2016-12-31T23:59:59Z"));
 }

@@ -12,15 +12,15 @@ use jiff::tz::Offset;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
 
 /// Maximum number of threads. More would exhaust the machine without adding throughput.
-pub(crate) const THREADS_MAX: usize = 1024;
-pub(crate) const SECOND: Duration = Duration::from_secs(1);
-pub(crate) const MICROSECOND: Duration = Duration::from_micros(1);
+pub const THREADS_MAX: usize = 1024;
+pub const SECOND: Duration = Duration::from_secs(1);
+pub const MICROSECOND: Duration = Duration::from_micros(1);
 
 /// The average month (30.44 days) and year (365.25 days).
 const MONTH_SECS: i64 = 2_630_016;
 const YEAR_SECS: i64 = 31_557_600;
 
-pub(crate) fn parse_threads(text: &str) -> Result<NonZeroUsize, String> {
+pub fn parse_threads(text: &str) -> Result<NonZeroUsize, String> {
     text.parse()
         .ok()
         .filter(|threads: &NonZeroUsize| threads.get() <= THREADS_MAX)
@@ -29,7 +29,7 @@ pub(crate) fn parse_threads(text: &str) -> Result<NonZeroUsize, String> {
 
 /// Parses a size such as `4096`, `64MB` or `1.5G`, rounded to whole bytes. Every unit is a power of
 /// 1024, in upper or lower case: `M`, `MB` and `MiB` are the same.
-pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
     const TOO_LARGE: &str = "the size must be less than 2^64 bytes and have at most 20 digits";
     // Copied text may contain no-break spaces.
     let text = unsigned(text)?.replace(char::is_whitespace, " ");
@@ -48,22 +48,22 @@ pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
 }
 
 /// [`parse_bytes`] for sizes in memory.
-pub(crate) fn parse_size(text: &str) -> Result<usize, String> {
+pub fn parse_size(text: &str) -> Result<usize, String> {
     usize::try_from(parse_bytes(text)?).map_err(|_| "the size exceeds the address space".to_owned())
 }
 
 /// Parses the duration of a measurement. A bare number is in seconds.
-pub(crate) fn parse_secs(text: &str) -> Result<Duration, String> {
+pub fn parse_secs(text: &str) -> Result<Duration, String> {
     parse_duration(text, SECOND, Duration::from_millis(1)..=Duration::from_mins(10))
 }
 
 /// Parses the timeout of a connection.
-pub(crate) fn parse_timeout(text: &str) -> Result<Duration, String> {
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
     parse_duration(text, SECOND, Duration::from_secs(1)..=Duration::from_hours(24))
 }
 
 /// Parses a duration such as `20s`, `1.5h` or `2h 30m`. A bare number is a multiple of `bare_unit`.
-pub(crate) fn parse_duration(
+pub fn parse_duration(
     text: &str,
     bare_unit: Duration,
     range: RangeInclusive<Duration>,
@@ -92,11 +92,7 @@ pub(crate) fn parse_duration(
 }
 
 /// Parses a duration into a whole number of `unit`s, which is also the unit of a bare number.
-pub(crate) fn parse_whole(
-    text: &str,
-    unit: Duration,
-    range: RangeInclusive<u64>,
-) -> Result<u64, String> {
+pub fn parse_whole(text: &str, unit: Duration, range: RangeInclusive<u64>) -> Result<u64, String> {
     if let Some(number) = text.parse().ok().filter(|number| range.contains(number)) {
         return Ok(number);
     }
@@ -110,7 +106,7 @@ pub(crate) fn parse_whole(
 
 /// Parses a point in time into nanoseconds since the Unix epoch: a date with an optional time and
 /// offset (UTC if there is none), Unix seconds after an `@`, or an age such as `15m`.
-pub(crate) fn parse_time(text: &str) -> Result<u64, String> {
+pub fn parse_time(text: &str) -> Result<u64, String> {
     time_before(Timestamp::now(), text.trim())
 }
 
