@@ -7,6 +7,7 @@ pub(crate) mod calls;
 mod consumer;
 mod corruption;
 mod machine;
+mod predicates;
 mod replication;
 
 use std::fmt;
@@ -22,7 +23,6 @@ pub use replication::ReplicationError;
 
 use crate::kind::{Kind, LABEL_BYTES, ShowLabel};
 use crate::seq::Seq;
-use crate::sys::SHORTAGES;
 
 /// The result of an operation on a log.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -320,34 +320,6 @@ impl Error {
             Error::Poisoned(cause) => cause.root_cause(),
             other => other,
         }
-    }
-
-    /// Whether the operating system has run out of disk space or another resource. Unlike a device
-    /// failure, that can be temporary.
-    pub(crate) fn is_shortage(&self) -> bool {
-        let Error::Io { source, .. } = self else { return false };
-        if matches!(
-            source.kind(),
-            io::ErrorKind::StorageFull
-                | io::ErrorKind::QuotaExceeded
-                | io::ErrorKind::FileTooLarge
-                | io::ErrorKind::OutOfMemory
-        ) {
-            return true;
-        }
-        source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno))
-    }
-
-    /// Whether a sync failed. A second one could succeed although the data is lost.
-    pub(crate) fn is_failed_sync(&self) -> bool {
-        matches!(self, Error::Io { op: calls::SYNC | calls::SYNC_DIR | calls::SYNC_PARENT, .. })
-    }
-
-    /// Whether the root cause is that the process or the system has too many open files.
-    pub(crate) fn lacks_descriptors(&self) -> bool {
-        let Error::Io { source, .. } = self.root_cause() else { return false };
-        source.kind() != io::ErrorKind::OutOfMemory
-            && source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno))
     }
 
     /// Converts a full-disk error from the creation of `path` to [`Error::NoSpace`].

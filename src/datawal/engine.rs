@@ -127,7 +127,7 @@ fn begin_unless_begun(dir: &Path, backend: BackendKind) -> Result<()> {
     match sync_parent(dir) {
         // No permission to sync the parent: making the directory's name durable is up to its
         // creator.
-        Err(Error::Io { source, .. }) if source.kind() == ErrorKind::PermissionDenied => {}
+        Err(error) if error.has_kind(ErrorKind::PermissionDenied) => {}
         synced => synced.map_err(to_anyhow).with_context(failed)?,
     }
     fs::remove_dir_all(&begun).with_context(failed)

@@ -97,7 +97,8 @@ pub(crate) fn leaving_slack<T>(
 
 /// Whether the disk is too full for the steps of an open or a cut.
 pub(crate) fn is_needed(storage: &dyn Storage) -> bool {
-    storage.ballast_lock().is_some_and(|lock| is_full(&require_free(storage, lock.step_bytes())))
+    let Some(lock) = storage.ballast_lock() else { return false };
+    require_free(storage, lock.step_bytes()).is_err_and(|error| error.is_disk_full())
 }
 
 /// Releases the ballast if it [is needed](is_needed), and returns whether it did.
@@ -120,8 +121,10 @@ pub(crate) fn lend<T>(storage: &dyn Storage, steps: impl FnOnce() -> Result<T>) 
 /// Runs `step`, and repeats it with the ballast's space if the disk is full. Unlike [`lend`], this
 /// costs nothing otherwise. A failed sync is never repeated.
 pub(crate) fn retry<T>(storage: &dyn Storage, mut step: impl FnMut() -> Result<T>) -> Result<T> {
-    let may_repeat =
-        |result: &Result<T>| is_full(result) && !result.as_ref().is_err_and(Error::is_failed_sync);
+    let may_repeat = |result: &Result<T>| match result {
+        Ok(_) => false,
+        Err(error) => error.is_disk_full() && !error.is_failed_sync(),
+    };
     let mut result = step();
     let Some(lock) = storage.ballast_lock() else { return result };
     if !may_repeat(&result) {
@@ -141,14 +144,6 @@ pub(crate) fn retry<T>(storage: &dyn Storage, mut step: impl FnMut() -> Result<T
     result
 }
 
-/// A limit on the size of files does not count, because free space would not help.
-fn is_full<T>(result: &Result<T>) -> bool {
-    let Err(Error::Io { source, .. } | Error::NoSpace { source, .. }) = result else {
-        return false;
-    };
-    matches!(source.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded)
-}
-
 /// Returns whether there was a ballast.
 fn release(storage: &dyn Storage) -> Result<bool> {
     let existed = remove(storage, BALLAST_NAME)?;
@@ -162,7 +157,7 @@ fn release(storage: &dyn Storage) -> Result<bool> {
 fn held_bytes(storage: &dyn Storage) -> Result<u64> {
     remove_if_shared(storage, BALLAST_NAME)?;
     match storage.open(BALLAST_NAME, Access::Read) {
-        Err(error) if has_kind(&error, ErrorKind::NotFound) => Ok(0),
+        Err(error) if error.is_missing() => Ok(0),
         opened => opened?.bytes(),
     }
 }
@@ -203,11 +198,11 @@ fn open_or_create(storage: &dyn Storage, name: &str) -> Result<Box<dyn StorageFi
     // A round fails only if another shard has removed the file between the two calls.
     for _ in 0..1000 {
         match storage.open(name, Access::Create) {
-            Err(error) if has_kind(&error, ErrorKind::AlreadyExists) => {}
+            Err(error) if error.has_kind(ErrorKind::AlreadyExists) => {}
             created => return created,
         }
         match storage.open(name, Access::Write) {
-            Err(error) if has_kind(&error, ErrorKind::NotFound) => {}
+            Err(error) if error.is_missing() => {}
             opened => return opened,
         }
     }
@@ -217,13 +212,9 @@ fn open_or_create(storage: &dyn Storage, name: &str) -> Result<Box<dyn StorageFi
 /// Returns whether the file existed.
 fn remove(storage: &dyn Storage, name: &str) -> Result<bool> {
     match storage.remove(name) {
-        Err(error) if has_kind(&error, ErrorKind::NotFound) => Ok(false),
+        Err(error) if error.is_missing() => Ok(false),
         removed => removed.map(|()| true),
     }
-}
-
-fn has_kind(error: &Error, kind: ErrorKind) -> bool {
-    matches!(error, Error::Io { source, .. } if source.kind() == kind)
 }
 
 #[cfg(test)]
@@ -266,7 +257,8 @@ mod tests {
         let disk = with_ballast(BALLAST_BYTES);
         let slack_bytes = disk.ballast_lock().unwrap().slack_bytes();
         assert!(leaving_slack(&disk, BALLAST_BYTES - 2 * slack_bytes, || Ok(())).is_ok());
-        assert!(is_full(&leaving_slack(&disk, BALLAST_BYTES - slack_bytes / 2, || Ok(()))));
+        let refused = leaving_slack(&disk, BALLAST_BYTES - slack_bytes / 2, || Ok(()));
+        assert!(refused.unwrap_err().is_disk_full());
     }
 
     #[test]

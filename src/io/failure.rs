@@ -3,8 +3,6 @@
 //! An operation is a sequence of calls, and the same errno means something else in each. The engine
 //! does not know those calls, so it decides on a [`FileFailure`].
 
-use std::io::ErrorKind;
-
 use crate::error::{Error, calls};
 
 /// A failed file operation.
@@ -27,14 +25,12 @@ pub(crate) enum FailureKind {
 
 impl FailureKind {
     pub(crate) fn of(error: &Error) -> FailureKind {
-        let Error::Io { op, source, .. } = error else { return FailureKind::Other };
+        let Error::Io { op, .. } = error else { return FailureKind::Other };
         // Every storage puts the name of the call that failed into its error.
         match *op {
             // From a create, or from the check of the log's path, this errno means that the
             // directory is gone.
-            calls::RENAME | calls::OPEN if source.kind() == ErrorKind::NotFound => {
-                FailureKind::Deleted
-            }
+            calls::RENAME | calls::OPEN if error.is_missing() => FailureKind::Deleted,
             calls::RENAME if error.is_shortage() => FailureKind::NotRenamed,
             _ if error.is_shortage() => FailureKind::Shortage,
             _ => FailureKind::Other,
@@ -50,6 +46,8 @@ impl From<Error> for FileFailure {
 
 #[cfg(test)]
 mod tests {
+    use std::io::ErrorKind;
+
     use super::*;
 
     #[test]

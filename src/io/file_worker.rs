@@ -331,7 +331,7 @@ fn execute_once<F>(
 /// Removes a spare, unless another program has already deleted it.
 fn remove_spare(storage: &dyn Storage, name: &str) -> Result<()> {
     match storage.remove(name) {
-        Err(Error::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => Ok(()),
+        Err(error) if error.is_missing() => Ok(()),
         removed => removed,
     }
 }

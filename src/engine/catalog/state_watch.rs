@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use crate::engine::recovery::list;
 use crate::engine::recovery::live::is_successor;
-use crate::engine::recovery::snapshot::is_missing;
 use crate::error::{Error, Result};
 use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, newest};
 use crate::io::{Access, Storage, StorageFile};
@@ -53,7 +52,7 @@ impl StateWatch {
             // The listing has the better error for a path that is no directory. It may also find a
             // `state` that was created just now.
             Err(_) if !list(storage)?.contains(&name) => return Ok(None),
-            Err(error) if is_missing(&error) => storage.open(&name, Access::Read)?,
+            Err(error) if error.is_missing() => storage.open(&name, Access::Read)?,
             Err(error) => return Err(error),
         };
         let slots = read(&*file)?;

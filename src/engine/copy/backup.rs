@@ -30,7 +30,7 @@ use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
 use crate::engine::recovery::live::{Suspect, Suspicion};
-use crate::engine::recovery::snapshot::{DirSnapshot, changes_all_the_time, is_missing};
+use crate::engine::recovery::snapshot::{DirSnapshot, changes_all_the_time};
 use crate::engine::recovery::{self, Loss, Recovered, SegmentInfo, known};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{EpochReason, HEADER_SIZE, History, State};
@@ -342,7 +342,7 @@ impl Copier<'_> {
         }
         let from = match snapshot.open(name, Access::Read) {
             Ok(from) => from,
-            Err(error) if is_missing(&error) => return Ok(false),
+            Err(error) if error.is_missing() => return Ok(false),
             Err(error) => return Err(error),
         };
         let bytes = bytes.map_or_else(|| from.bytes(), Ok)?;
@@ -414,14 +414,14 @@ impl Copier<'_> {
     /// Whether the named segment still has the same first header, and so the same salt, as its
     /// copy.
     fn is_unchanged(&self, name: &str) -> Result<bool> {
-        let head = |storage: &dyn Storage| {
+        let head = |storage: &dyn Storage| -> Result<_> {
             let mut head = [0; HEADER_SIZE];
             let len = storage.open(name, Access::Read)?.read_at(&mut head, 0)?;
             Ok((head, len))
         };
         match head(&*self.source.storage) {
             Ok(found) => Ok(found == head(self.copy)?),
-            Err(error) if is_missing(&error) => Ok(false),
+            Err(error) if error.is_missing() => Ok(false),
             Err(error) => Err(error),
         }
     }

@@ -10,7 +10,6 @@ use std::path::Path;
 use crate::engine::dir::target_dir::found;
 use crate::engine::options::LogOptions;
 use crate::engine::recovery;
-use crate::engine::recovery::snapshot::is_missing;
 use crate::error::{Error, Result};
 use crate::io::{Access, StdStorage, Storage};
 use crate::segment::name;
@@ -103,7 +102,7 @@ pub(crate) fn create_all(dir: &Path) -> Result<()> {
 fn is_lock(storage: &StdStorage, name: &str) -> Result<bool> {
     const BYTES_MAX: u64 = 16;
     let file = match storage.open(name, Access::Read) {
-        Err(error) if is_missing(&error) => return Ok(true),
+        Err(error) if error.is_missing() => return Ok(true),
         opened => opened?,
     };
     let mut bytes = [0; BYTES_MAX as usize];

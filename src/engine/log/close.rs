@@ -1,6 +1,5 @@
 //! Closing a log, and quiescing it for truncation and rotation.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use crate::engine::catalog::file_cache::FileCache;
@@ -99,7 +98,7 @@ impl OpenLog {
             for name in recycled {
                 match self.storage.remove(&name) {
                     // Another program has deleted it.
-                    Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+                    Err(error) if error.is_missing() => {}
                     removed => removed?,
                 }
             }

@@ -138,7 +138,7 @@ impl StateFile {
             storage.remove(&temp)?;
         }
         let mut file = storage.open(&temp, Access::Create).map_err(|error| match error {
-            Error::Io { source, .. } if source.kind() == io::ErrorKind::AlreadyExists => {
+            error if error.has_kind(io::ErrorKind::AlreadyExists) => {
                 Error::Locked { path: storage.dir().join(&temp), pid: None }
             }
             error => error,

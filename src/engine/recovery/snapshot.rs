@@ -58,7 +58,7 @@ pub(crate) fn look_again<T>(
                 let place = (damage.path, damage.offset, Some((damage.first_seq, damage.kind)));
                 (place, Ok(found))
             }
-            Err(error) if is_missing(&error) => {
+            Err(error) if error.is_missing() => {
                 let path = if let Error::Io { path, .. } = &error { path } else { dir };
                 ((path.to_path_buf(), 0, None), Err(error))
             }
@@ -134,9 +134,9 @@ impl DirSnapshot {
                     are_pinned &= file.pin()? || nth >= live;
                     files.insert(name, SnapshotFile::Open(file.into()));
                 }
-                Err(error) if is_missing(&error) && nth < live => return Ok(None),
+                Err(error) if error.is_missing() && nth < live => return Ok(None),
                 // A retry would only miss the next file that the writer removes.
-                Err(error) if is_missing(&error) => names.retain(|listed| *listed != name),
+                Err(error) if error.is_missing() => names.retain(|listed| *listed != name),
                 Err(error) if error.is_shortage() && !files.is_empty() => {
                     // Close half of the files, to leave descriptors for the reader and the process.
                     for _ in 0..files.len().div_ceil(2) {
@@ -184,7 +184,7 @@ fn content(storage: &dyn Storage, name: &str) -> Result<Option<Vec<u8>>> {
     const BYTES_MAX: u64 = 1 << 20;
     let file = match storage.open(name, Access::Read) {
         Ok(file) => file,
-        Err(error) if is_missing(&error) => return Ok(None),
+        Err(error) if error.is_missing() => return Ok(None),
         Err(error) => return Err(error),
     };
     let mut bytes = vec![0; file.bytes()?.min(BYTES_MAX) as usize];
@@ -194,7 +194,7 @@ fn content(storage: &dyn Storage, name: &str) -> Result<Option<Vec<u8>>> {
 }
 
 pub(crate) fn is_missing(error: &Error) -> bool {
-    matches!(error, Error::Io { source, .. } if source.kind() == ErrorKind::NotFound)
+    error.is_missing()
 }
 
 impl StorageView for DirSnapshot {
@@ -211,7 +211,7 @@ impl StorageView for DirSnapshot {
             Some(SnapshotFile::Open(file)) => Ok(Box::new(HeldFile(Arc::clone(file)))),
             Some(SnapshotFile::Content(bytes)) => Ok(Box::new(FileContent(Arc::clone(bytes)))),
             None => self.storage.open(name, Access::Read).map_err(|error| {
-                let was_there = is_missing(&error) && self.names.iter().any(|was| was == name);
+                let was_there = error.is_missing() && self.names.iter().any(|was| was == name);
                 if was_there { removed_meanwhile(self.storage.dir(), name) } else { error }
             }),
         }

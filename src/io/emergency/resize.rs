@@ -1,6 +1,5 @@
 //! Grows and shrinks emergency files.
 
-use std::io::ErrorKind;
 use std::ops::RangeInclusive;
 use std::sync::atomic::Ordering;
 
@@ -72,7 +71,7 @@ impl EmergencyFiles {
         let mut held = self.names.iter().zip(sizes).filter(|(_, size)| size.bytes > 0);
         // To a watcher of the directory, closing a file that was open for writing is a change.
         held.any(|(name, _)| match storage.open(name, Access::Read) {
-            Err(Error::Io { source, .. }) => source.kind() == ErrorKind::NotFound,
+            Err(error @ Error::Io { .. }) => error.is_missing(),
             _ => storage.is_shared(name),
         })
     }
@@ -114,7 +113,7 @@ fn reallocate(storage: &dyn Storage, file: &dyn StorageFile, bytes: u64) -> Resu
 fn open_existing(storage: &dyn Storage, name: &str) -> Result<Option<Box<dyn StorageFile>>> {
     remove_if_shared(storage, name)?;
     match storage.open(name, Access::Write) {
-        Err(Error::Io { source, .. }) if source.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) if error.is_missing() => Ok(None),
         opened => opened.map(Some),
     }
 }

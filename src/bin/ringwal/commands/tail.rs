@@ -20,7 +20,7 @@ use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
-use crate::output::shortage::is_shortage;
+use crate::output::shortage::lacks_threads_or_descriptors;
 use crate::output::stdio::{say, say_also, say_in_background, sync_stdout};
 
 /// The number of records printed without `--from`.
@@ -134,7 +134,7 @@ impl Source {
             let mut chunk = from_fn(|| {
                 let next = || self.next_within(Duration::ZERO);
                 let next = (bytes < COMMIT_BYTES).then(|| first.take().or_else(next))??;
-                if next.as_ref().is_err_and(is_shortage) {
+                if next.as_ref().is_err_and(lacks_threads_or_descriptors) {
                     // End the chunk in the usual way, to learn whether its records are written.
                     shortage = next.err();
                     return None;
@@ -274,7 +274,7 @@ fn print_tail(args: &TailArgs, dir: &Path, source: Source) -> Result<(), Failure
     loop {
         let ended = opened.and_then(|mut it| print_source(args, dir, &mut it, start, &mut printed));
         let failure = match ended {
-            Err(failure) if args.follow && failure.is_shortage() => failure,
+            Err(failure) if args.follow && failure.lacks_threads_or_descriptors() => failure,
             ended => return ended,
         };
         if reported_at != Some(printed) {

@@ -8,9 +8,9 @@ use crate::output::exit::Failure;
 use crate::util::system::{errno, has_errno};
 
 impl Failure {
-    pub(crate) fn is_shortage(&self) -> bool {
+    pub(crate) fn lacks_threads_or_descriptors(&self) -> bool {
         match self {
-            Failure::Log(error) => is_shortage(error),
+            Failure::Log(error) => lacks_threads_or_descriptors(error),
             Failure::Setup(_, error) | Failure::Raw(_, error) | Failure::Output(error) => {
                 has_shortage_code(error)
             }
@@ -19,7 +19,7 @@ impl Failure {
     }
 }
 
-pub(crate) fn is_shortage(error: &Error) -> bool {
+pub(crate) fn lacks_threads_or_descriptors(error: &Error) -> bool {
     matches!(error.root_cause(), Error::Io { source, .. } if has_shortage_code(source))
 }
 

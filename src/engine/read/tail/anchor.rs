@@ -5,7 +5,6 @@
 //! segment's random salt and a timestamp. Only a truncation recorded in `state` may remove that
 //! batch.
 
-use crate::engine::recovery::snapshot::is_missing;
 use crate::error::Result;
 use crate::format::v1::parse_either;
 use crate::format::{BatchHeader, HEADER_SIZE, State};
@@ -106,7 +105,7 @@ fn open_segment(
     segment: u64,
 ) -> Result<Option<Box<dyn StorageFile>>> {
     match storage.open(&segment_filename(shard, segment), Access::Read) {
-        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) if error.is_missing() => Ok(None),
         opened => opened.map(Some),
     }
 }

@@ -32,7 +32,6 @@ use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::anchor::{Anchor, BatchMark};
 use crate::engine::recovery::live::{check_same_log, replaced};
-use crate::engine::recovery::snapshot::is_missing;
 use crate::engine::recovery::{SegmentInfo, known, list, lost_state, older_state};
 use crate::error::{Error, Result};
 use crate::format::State;
@@ -103,7 +102,7 @@ impl Proof {
         let segments = segments_among(self.shard, list(&*self.storage)?);
         let damage = match older_state(&*self.storage, &self.state, &segments) {
             // A writer has removed the file, and no writer opens a log with an older `state`.
-            Err(error) if is_missing(&error) => None,
+            Err(error) if error.is_missing() => None,
             found => found?,
         };
         // A writer may also have finished a cut since `state` was read.
@@ -150,7 +149,7 @@ impl Proof {
             let last = self.last_batch.filter(|last| last.segment == segment.first_seq.get());
             let of_file = || self.storage.open(&segment.name, Access::Read)?.bytes();
             match last.map_or_else(of_file, |last| Ok(last.offset + last.header.frame_bytes())) {
-                Err(error) if is_missing(&error) => Ok((segment.first_seq, 0)),
+                Err(error) if error.is_missing() => Ok((segment.first_seq, 0)),
                 bytes => Ok((segment.first_seq, bytes?)),
             }
         };
@@ -334,7 +333,7 @@ impl Proof {
         let file = match self.files.get(active, || true) {
             Ok(file) => file,
             // The file was removed after the listing; the next poll lists again.
-            Err(error) if is_missing(&error) => return Ok(()),
+            Err(error) if error.is_missing() => return Ok(()),
             Err(error) => return Err(error),
         };
         let scanner = SegmentScanner::new(file, self.shard.get(), self.files.origin, first_seq)?;

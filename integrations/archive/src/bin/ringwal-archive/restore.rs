@@ -136,7 +136,7 @@ pub(crate) async fn follow(
                 Err(error) => {
                     if may_be_damaged_reply(&error) && retries < RETRIES_MAX {
                         retries += 1;
-                    } else if !is_shortage(&error) {
+                    } else if !lacks_resources(&error) {
                         return Err(error.into());
                     }
                     pause = (pause * 2).min(PAUSE_MAX);
@@ -162,7 +162,7 @@ fn may_be_damaged_reply(error: &Error) -> bool {
 }
 
 /// Whether this machine lacks disk space, memory, threads or descriptors.
-fn is_shortage(error: &Error) -> bool {
+fn lacks_resources(error: &Error) -> bool {
     let Error::Log(error) = error else { return matches!(error, Error::Memory { .. }) };
     match error.root_cause() {
         ringwal::Error::NoSpace { .. } => true,

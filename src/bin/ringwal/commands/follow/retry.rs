@@ -16,7 +16,7 @@ use crate::commands::follow::report::Report;
 use crate::output::diverged;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::relay::Relay;
-use crate::output::shortage::is_shortage;
+use crate::output::shortage::lacks_threads_or_descriptors;
 use crate::output::stdio::say_also;
 use crate::util::signal::Stop;
 
@@ -72,7 +72,7 @@ pub(super) fn follow_with_retries(
 
 /// Whether the replica has run out of disk space, threads or descriptors.
 fn lacks_resources(error: &Error) -> bool {
-    matches!(error.root_cause(), Error::NoSpace { .. }) || is_shortage(error)
+    matches!(error.root_cause(), Error::NoSpace { .. }) || lacks_threads_or_descriptors(error)
 }
 
 /// Runs one session. Returns the exit code if the follower is done.
@@ -102,7 +102,7 @@ fn follow(
         })
     });
     let (result, attempt) = match ended {
-        Err(failure) if failure.is_shortage() && !args.once => {
+        Err(failure) if failure.lacks_threads_or_descriptors() && !args.once => {
             let reason = format!("no thread or descriptor is left to start {failure}");
             (Err(ReplicationError::Connection { reason }.into()), Attempt::default())
         }
