@@ -43,14 +43,13 @@ lint() {
 }
 
 # These files are older than the linters.
-exempt=(':!scripts/dashboard/check.py'
-    ':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts,sanitize}.sh)
+exempt=(':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts,sanitize}.sh)
 lint shellcheck '*.sh' .ci/run "${exempt[@]}"
 if [ "$(uname)" = Linux ]; then
     lint 'cc -fsyntax-only -Wall -Wextra -Wpedantic -Wshadow -Werror' 'scripts/*.c'
 fi
-lint 'ruff check --no-cache' '*.py' "${exempt[@]}"
-lint 'mypy --strict --cache-dir target/mypy' '*.py' ':!tests' ':!*/test_*.py' "${exempt[@]}"
+lint 'ruff check --no-cache' '*.py'
+lint 'mypy --strict --cache-dir target/mypy' '*.py' ':!tests' ':!*/test_*.py'
 lint actionlint '.github/workflows/*.yml'
 
 say "each mutation matches the source exactly once"

@@ -10,6 +10,8 @@ if [[ ! $percent =~ ^[1-9][0-9]{0,3}$ ]]; then
     exit 2
 fi
 scaled() { echo $((($1 * percent + 99) / 100)); }
+damage_places=all
+[ "$percent" -ge 100 ] || damage_places=$(scaled 2000)
 
 declare -A commands=(
     [properties]="env RINGWAL_FULL_TESTS=1 PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$(scaled 256) ci/test.sh"
@@ -23,13 +25,12 @@ declare -A commands=(
     [features]="ci/features.sh full"
     [shipping]="env RINGWAL_SHIPPING_KILLS=$(scaled 500) RINGWAL_SHIPPING_SWAPS=$(scaled 100) ci/test.sh --test cli shipping::"
     [alerts]="scripts/alerts.sh"
-    [damage]="env RINGWAL_FULL_TESTS=1 scripts/damage-table.sh $([ "$percent" -ge 100 ] || scaled 2000)"
+    [damage]="env RINGWAL_FULL_TESTS=1 RINGWAL_DAMAGE_SEED=$seed RINGWAL_DAMAGE_PLACES=$damage_places cargo test --locked --all-features --test damage nothing_with_a_witness -- --nocapture"
     [damage-combined]="env RINGWAL_DAMAGE_SEED=$seed RINGWAL_DAMAGE_TRIALS=$(scaled 20000) ci/test.sh --test damage combined -- --nocapture"
-    [dashboard]="scripts/dashboard.sh"
     [datawal-import]="env ROUNDS=$(scaled 300) SEED=$seed scripts/datawal-import.sh"
     [datawal-suite]="scripts/datawal-suite.sh"
     [interface]="scripts/interface.sh --complete"
-    [kills]="scripts/kill-cycles.sh $(scaled 3000)"
+    [kills]="env RINGWAL_KILL_SEED=$seed RINGWAL_KILL_CYCLES=$(scaled 3000) cargo test --locked --all-features --test kill killed_writers -- --nocapture"
     [machine-crates]="env VALUES=$(scaled 10000) SEED=$seed scripts/machine-crates.sh"
     [releases]="scripts/releases.sh check"
     [spool]="env RINGWAL_SPOOL_KILLS=$(scaled 2000) cargo test --locked --all-features --example spool"

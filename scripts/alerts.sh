@@ -24,4 +24,4 @@ if ! command -v promtool >/dev/null; then
     fi
 fi
 promtool check rules $rules
-promtool test rules scripts/dashboard/alerts-test.yml
+promtool test rules scripts/alerts-test.yml

@@ -1,7 +1,5 @@
 //! Measures with criterion, and keeps the times for ratios between measurements.
 
-#![allow(dead_code, reason = "each benchmark uses its own part")]
-
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -12,20 +10,6 @@ use criterion::{Criterion, Throughput};
 static TIMES: Mutex<BTreeMap<String, (Duration, u64)>> = Mutex::new(BTreeMap::new());
 
 /// Measures `run`, which runs the given number of rounds and returns the time that they took.
-pub(crate) fn measure(
-    criterion: &mut Criterion,
-    group: &str,
-    name: &str,
-    mut run: impl FnMut(u64) -> Duration,
-) {
-    measure_as(criterion, group, name, |rounds| {
-        let elapsed = run(rounds);
-        count(&format!("{group}/{name}"), elapsed, rounds);
-        elapsed
-    });
-}
-
-/// As [`measure`], for a `run` that adds its own times.
 pub(crate) fn measure_as(
     criterion: &mut Criterion,
     group: &str,

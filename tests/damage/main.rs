@@ -5,7 +5,7 @@
 //!
 //! A run samples places of each kind by a seed, and prints a table of the outcomes.
 //! `RINGWAL_DAMAGE_SEED=n` changes the sample. `RINGWAL_DAMAGE_PLACES` sets the number of places
-//! per kind and shape, or `all`, as `scripts/damage-table.sh` does.
+//! per kind and shape, or `all`, as `ci/nightly.sh damage` does.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 

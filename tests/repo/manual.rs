@@ -95,7 +95,6 @@ const CHECKS: &[&[&str]] = &[
         "random_lives_break_no_promise",
         "killed_writers_lose_nothing_and_the_next_one_goes_on",
         "killed_writers_of_streams_lose_nothing_and_the_next_one_goes_on",
-        "scripts/kill-cycles.sh",
     ],
     // 12. Flipped bits; zeroed, garbled, swapped or stale blocks; truncated, extended, missing,
     // duplicated or renamed files; wrong reads.
