@@ -93,6 +93,7 @@ fn after_a_bad_line_nothing_was_imported() {
         ("{\"next_seq\":1,\"kind\":\"streams\"}\n{\"text\":\"a\"}\n", "fit a log of streams"),
         ("{\"next_seq\":1,\"kind\":\"events\"}\n{\"data_b64\":\"YQ==\"}\n", "fit an event log"),
         ("{\"stream\":7,\"step\":\"record\",\"index\":0,\"text\":\"a\"}\n", "those of export"),
+        ("{\"key_b64\": \"YQ==\", \"value_b64\": \"Yg==\"}\n", "call its import_jsonl"),
     ] {
         let input = lines.as_bytes();
         // The source comes first, and is standard input.

@@ -171,6 +171,24 @@ fn after_a_gap_a_new_replica_follows_and_higher_limits_prevent_the_next() {
 }
 
 #[test]
+fn a_former_leader_that_follows_too_late_is_not_told_to_raise_limits() {
+    for pair in Pair::of_each_kind() {
+        let promoted = run(&["promote"], &pair.replica);
+        assert_says(&promoted, 0, "no cursors; if its leader had consumers, each starts anew");
+        let pair = pair.swapped();
+        for _ in 0..3 {
+            pair.open(&pair.leader).write(2).free();
+        }
+        assert_exit(&run(&["demote"], &pair.replica), 0);
+        let refused = once(&pair.replica, &pair.leader);
+        assert_says(&refused, 1, "has not been following as standby; keep this replica elsewhere");
+        assert!(!stderr(&refused).contains("limits"), "{refused:?}");
+        pair.start_new_replica();
+        pair.assert_takes_over_with(2);
+    }
+}
+
+#[test]
 fn an_incomplete_replica_catches_up_or_is_replaced_if_it_began_too_late() {
     for is_late in [false, true] {
         for pair in Pair::of_each_kind() {

@@ -97,12 +97,15 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         }
     }
     // A standby of an archive, or a follower of an earlier release, has received no cursors.
+    // Nothing tells that from a leader without consumers.
     let which = match (listed.is_empty(), of_leader.is_empty()) {
-        (true, _) => "the replica has no cursors, so every",
-        (false, true) => "the replica has no cursors of its leader, so any other",
-        (false, false) => "any other",
+        (true, _) => "the replica has no cursors; if its leader had consumers, each",
+        (false, true) => {
+            "the replica has no cursors of its leader; if that had other consumers, each"
+        }
+        (false, false) => "any other consumer",
     };
-    say(format_args!("ringwal: {which} consumer starts anew at the first record"))?;
+    say(format_args!("ringwal: {which} starts anew at the first record"))?;
     if shard == ShardId::SINGLE {
         report_other_shards(&dir, shard, "promote")?;
     }

@@ -1,17 +1,20 @@
-//! The advice for a replica that has diverged from its leader, or that refuses a superseded one.
+//! The advice for a replica that has diverged from its leader, refuses a superseded one, or comes
+//! to a new one too late.
 //!
 //! The library's message must cover every replica. This one names only commands that work for the
 //! replica at hand.
 
-use ringwal::ReplicationError::{Diverged, Superseded};
+use ringwal::ReplicationError::{Diverged, Gap, Superseded};
 use ringwal::replication::Replica;
 use ringwal::{Error, Seq};
 
 use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 
-/// The failure for `error`, if it is one of these two.
-pub(crate) fn explain(error: &Error, replica: &Replica) -> Option<Failure> {
+const REPLACE: &str = "keep this replica elsewhere, and start a new replica in an empty directory";
+
+/// The failure for `error`, if it is one of these three. `name` is the follower's.
+pub(crate) fn explain(error: &Error, replica: &Replica, name: &str) -> Option<Failure> {
     let shard = shard_option();
     let message = match *error.root_cause() {
         Error::Replication(Diverged { seq, last_common }) => {
@@ -42,6 +45,16 @@ pub(crate) fn explain(error: &Error, replica: &Replica) -> Option<Failure> {
              anyway, {}",
             way_back(replica, Some(common))
         ),
+        // No limit has caused this gap, as when a former leader follows for the first time.
+        Error::Replication(Gap { next_seq, first_seq })
+            if matches!(replica.is_named(name), Ok(false)) =>
+        {
+            format!(
+                "the replica needs record {next_seq} and the one before it, but the leader now \
+                 begins at record {first_seq}; a leader keeps records only for its consumers, and \
+                 this replica has not been following as {name}; {REPLACE}"
+            )
+        }
         _ => return None,
     };
     Some(Failure::Loss(message))
@@ -49,8 +62,6 @@ pub(crate) fn explain(error: &Error, replica: &Replica) -> Option<Failure> {
 
 /// How the replica can follow its leader again, without destroying the records that only it has.
 fn way_back(replica: &Replica, last_common: Option<Seq>) -> String {
-    const REPLACE: &str =
-        "keep this replica elsewhere, and start a new replica in an empty directory";
     let Some(common) = last_common else { return REPLACE.to_owned() };
     let shard = shard_option();
     match replica.rewind_target(common) {

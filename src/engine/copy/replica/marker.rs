@@ -46,8 +46,10 @@ impl Replica {
         self.storage.open(&name(self.options.shard), access)
     }
 
-    /// Whether the replica last followed a leader as the consumer `name`.
-    pub(crate) fn is_named(&self, name: &str) -> Result<bool> {
+    /// Whether the replica last followed a leader as the consumer `name`. For the advice of
+    /// `ringwal follow`; not stable.
+    #[doc(hidden)]
+    pub fn is_named(&self, name: &str) -> Result<bool> {
         self.opened()?;
         let mut stored = [0; 1 + CONSUMER_NAME_BYTES_MAX];
         self.marker(Access::Read)?.read_at(&mut stored, 0)?;

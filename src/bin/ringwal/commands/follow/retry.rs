@@ -29,10 +29,10 @@ pub(super) fn follow_with_retries(
     stop: &Stop,
     report: &mut Report,
 ) -> Result<ExitCode, Failure> {
+    let name = args.name.as_deref().unwrap_or_default();
     let open = || {
         let replica = Log::builder(&args.dir).shard(ShardId::new(args.shard)).replica()?;
-        Follower::new(replica, args.name.as_deref().unwrap_or_default())
-            .map(|follower| follower.timeout(args.timeout))
+        Follower::new(replica, name).map(|follower| follower.timeout(args.timeout))
     };
     let mut delay = Duration::ZERO;
     let mut has_worked = false;
@@ -47,7 +47,7 @@ pub(super) fn follow_with_retries(
             },
         };
         if let Ok(follower) = &opened
-            && let Some(failure) = diverged::explain(&error, follower.replica())
+            && let Some(failure) = diverged::explain(&error, follower.replica(), name)
         {
             return Err(failure);
         }

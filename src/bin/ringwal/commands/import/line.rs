@@ -126,6 +126,12 @@ fn record(line: &Value, now: u64) -> Result<Record, String> {
             return Err("this line is from dump; import reads those of export".to_owned());
         }
         (None, Some(text)) => (text.as_bytes().to_vec(), true),
+        (None, None) if line.get("key_b64").is_some() => {
+            let why = "this line is from the export_jsonl of a key-value store; open a store and \
+                       call its import_jsonl, because this command reads the lines of `ringwal \
+                       export`";
+            return Err(why.to_owned());
+        }
         _ => return Err("expected one of the fields data_b64 and text".to_owned()),
     };
     let names = line.as_object().into_iter().flat_map(|fields| fields.keys());

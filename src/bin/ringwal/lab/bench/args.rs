@@ -20,6 +20,9 @@ use crate::output::exit::Failure;
 Example:
   ringwal bench /srv --threads 1,16,64 --size 100
 
+With the defaults, a run has 12 cases and 3 rounds, and takes several minutes. The time grows with \
+the cases, --rounds and --secs. For a quick look, give --threads 16 --size 100 --rounds 1.
+
 Lists are comma-separated, and every combination is a case. Each round uses new files in a \
 temporary directory, which is removed afterwards. A case has two logs on disk at once, three with \
 --beside-std, and twice as many with --grow. Segments and baseline files are allocated in the same \
@@ -432,6 +435,15 @@ pub(crate) mod tests {
         assert!(parse(&["--size", "1"]).recoveries().unwrap().is_empty());
         let many = parse(&["--mode", "recovery", "--size", "1"]).recoveries();
         assert!(matches!(many, Err(Failure::Request(_))), "{many:?}");
+    }
+
+    #[test]
+    fn the_help_states_the_length_of_a_default_run() {
+        let args = parse(&[]);
+        let run = format!("{} cases and {} rounds", args.cases().unwrap().len(), args.rounds);
+        let command = <BenchOnly as clap::CommandFactory>::command();
+        assert!(command.get_after_help().unwrap().to_string().contains(&run), "{run}");
+        assert_eq!(args.secs, Duration::from_secs(1), "the stated time is for this duration");
     }
 
     #[test]
