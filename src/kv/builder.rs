@@ -147,7 +147,7 @@ impl DataWalBuilder {
     /// replaced; [`Stats::reserve_segments`] reports how many are ready.
     ///
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
-    /// [use these segments]: crate::manual::retention#running-out-of-space
+    /// [use these segments]: crate::manual::full_disks#a-key-value-store-or-streams
     pub fn reserve_segments(self, count: usize) -> DataWalBuilder {
         self.engine(|engine| engine.reserve_segments(count))
     }

@@ -2,10 +2,12 @@
 //!
 //! - **Start:** [Getting started](getting_started), [Durability](durability), [Glossary](glossary)
 //! - **Build:** [State machines](machine), [Async tasks](tasks), [Consumers](consumers),
-//!   [Event log](events), [Key-value store](kv), [Streams](streams), [Tuning](tuning)
+//!   [Spools](spools), [Event log](events), [Key-value store](kv), [Streams](streams),
+//!   [Shards](shards), [Raft](raft), [Tuning](tuning)
 //! - **Operate:** [The command](command), [Monitoring](monitoring),
-//!   [Retention and compaction](retention), [Backup](backup), [Replication](replication),
-//!   [Recovery](recovery), [Benchmarking](benchmarking), [Upgrading](upgrading)
+//!   [Retention and compaction](retention), [Full disks](full_disks), [Backup](backup),
+//!   [Replication](replication), [Failover](failover), [Recovery](recovery),
+//!   [Benchmarking](benchmarking), [Upgrading](upgrading)
 //! - **Internals:** [Backends and platforms](backends), [Testing](testing),
 //!   [Measurements](measurements)
 //!
@@ -37,6 +39,8 @@ pages! {
     consumers: "consumers.md",
     durability: "durability.md",
     events: "events.md",
+    failover: "failover.md",
+    full_disks: "full-disks.md",
     #[cfg(any(feature = "machine", not(doctest)))]
     getting_started: "getting-started.md",
     glossary: "glossary.md",
@@ -45,9 +49,12 @@ pages! {
     machine: "machine.md",
     measurements: "measurements.md",
     monitoring: "monitoring.md",
+    raft: "raft.md",
     recovery: "recovery.md",
     replication: "replication.md",
     retention: "retention.md",
+    shards: "shards.md",
+    spools: "spools.md",
     streams: "streams.md",
     tasks: "tasks.md",
     testing: "testing.md",

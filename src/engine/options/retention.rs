@@ -79,7 +79,7 @@ impl Retention {
     ///
     /// The consumers' own limits then do not apply: no record is freed before all of them have
     /// committed it. While there is no consumer, [`beyond_checkpoint`](Self::beyond_checkpoint) has
-    /// no effect. See the [manual](crate::manual::retention#refusing-appends).
+    /// no effect. See the [manual](crate::manual::spools).
     ///
     /// - The limit counts padding, so a record that is committed alone takes a whole block. A
     ///   record larger than about three quarters of the limit never fits.

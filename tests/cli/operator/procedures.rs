@@ -33,8 +33,8 @@ fn the_steps_for_a_full_disk_free_what_a_consumer_held() {
     assert_exit(&run(&["checkpoint", "--set", "4710"], &dir), 0);
     assert_exit(&run(&["consumers", "--set", "audit"], &dir), 0);
 
-    let page = include_str!("../../../docs/retention.md");
-    assert_eq!(follow(page, "## Running out of space", root.path()), [0; 5]);
+    let page = include_str!("../../../docs/full-disks.md");
+    assert_eq!(follow(page, "## Freeing space", root.path()), [0; 5]);
     assert_eq!(json(&run(&["verify", "--json"], &dir))["first_seq"], 4711);
 }
 

@@ -19,13 +19,12 @@ use super::{PROGRAM, append, assert_says, kill, once};
 use crate::command::{Writer, assert_exit, run, stderr};
 
 fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
-    blocks_of(include_str!("../../../docs/replication.md"), heading)
+    blocks_of(include_str!("../../../docs/failover.md"), heading)
 }
 
-/// The code blocks of a section.
+/// The code blocks from a heading to the next.
 fn blocks_of<const COUNT: usize>(page: &'static str, heading: &str) -> [&'static str; COUNT] {
-    let section = page.split_once(heading).unwrap().1;
-    let section = section.split_once("\n### ").unwrap().0;
+    let section = page.split_once(heading).unwrap().1.split("\n##").next().unwrap();
     let blocks = section.split("```sh\n").skip(1).map(|it| it.split_once("```").unwrap().0);
     // The archive's tests run its command.
     let blocks = blocks.filter(|it| !it.contains("ringwal-archive"));
@@ -44,7 +43,7 @@ impl Hosts {
     fn with(create: impl FnOnce(&Path)) -> Hosts {
         let hosts = Hosts::empty();
         create(&hosts.log("db1"));
-        let [follow] = blocks("## Followers");
+        let [follow] = blocks_of(include_str!("../../../docs/replication.md"), "## Followers");
         hosts.run(follow).unwrap();
         hosts
     }
@@ -65,7 +64,7 @@ impl Hosts {
     }
 
     fn command<'a>(&self, mut host: &'a str, line: &'a str) -> Command {
-        let mut words = line.strip_prefix("ringwal ").unwrap().split(' ');
+        let mut words = line.strip_prefix("ringwal ").unwrap().trim_end_matches(" &").split(' ');
         let mut command = Command::new(PROGRAM);
         while let Some(word) = words.next() {
             if word == "--" {
@@ -84,11 +83,11 @@ impl Hosts {
         command
     }
 
-    /// Runs a block up to its first failure, and returns the message of that. A follower that would
-    /// run for ever is stopped once it has caught up.
+    /// Runs a block up to its first failure, and returns the message of that. A follower in the
+    /// background is stopped once it has caught up, so `kill` has nothing to do.
     fn run(&self, block: &str) -> Result<(), String> {
         let mut host = "";
-        for line in block.lines() {
+        for line in block.lines().filter(|line| *line != "kill %1; wait") {
             if let Some(comment) = line.strip_prefix("# ") {
                 host = comment.split_once(':').unwrap().0;
                 continue;
@@ -98,7 +97,7 @@ impl Hosts {
                 continue;
             }
             let mut process = Writer::spawn(self.command(host, line));
-            let is_endless = line.contains(" -- ") && !line.contains("--once");
+            let is_endless = line.ends_with(" &");
             let mut printed = std::io::BufRead::lines(&mut process.stdout).map(Result::unwrap);
             if printed.any(|it| is_endless && it.ends_with("lag 0 records")) {
                 process.signal(libc::SIGTERM);
@@ -131,7 +130,7 @@ impl Hosts {
 
 #[test]
 fn the_switchover_loses_nothing() {
-    let (hosts, [switch]) = (Hosts::new(), blocks("### Switching over"));
+    let (hosts, [switch]) = (Hosts::new(), blocks("## Switching over"));
     append("late\n", &hosts.log("db1"));
     hosts.run(switch).unwrap();
     hosts.assert_swapped("late\n");
@@ -139,7 +138,7 @@ fn the_switchover_loses_nothing() {
 
 #[test]
 fn the_failover_loses_nothing_if_the_old_disk_can_be_reached() {
-    let (hosts, [fetch, promote, rejoin, _, _]) = (Hosts::new(), blocks("### Failing over"));
+    let (hosts, [fetch, promote, rejoin, _, _]) = (Hosts::new(), blocks("## Failing over"));
     hosts.crash();
     hosts.run(&[fetch, promote, rejoin].concat()).unwrap();
     hosts.assert_swapped("late\n");
@@ -147,7 +146,7 @@ fn the_failover_loses_nothing_if_the_old_disk_can_be_reached() {
 
 #[test]
 fn the_failover_keeps_what_only_the_old_leader_has_in_a_backup() {
-    let (hosts, [_, promote, rejoin, rewind, _]) = (Hosts::new(), blocks("### Failing over"));
+    let (hosts, [_, promote, rejoin, rewind, _]) = (Hosts::new(), blocks("## Failing over"));
     hosts.crash();
     let stopped = hosts.run(&[promote, rejoin].concat()).unwrap_err();
     assert!(stopped.contains("--rewind-to 4711"), "{stopped}");
@@ -158,7 +157,7 @@ fn the_failover_keeps_what_only_the_old_leader_has_in_a_backup() {
 
 #[test]
 fn a_corrupt_leader_is_replaced_by_its_standby_and_gets_a_fresh_copy() {
-    let (hosts, [fetch, promote, _, _, copy]) = (Hosts::new(), blocks("### Failing over"));
+    let (hosts, [fetch, promote, _, _, copy]) = (Hosts::new(), blocks("## Failing over"));
     std::fs::write(hosts.log("db1").join("wal-00000000000000000001.seg"), "garbage").unwrap();
     assert!(hosts.run(fetch).unwrap_err().contains("damaged"));
     hosts.run(&[promote, copy].concat()).unwrap();
@@ -167,8 +166,8 @@ fn a_corrupt_leader_is_replaced_by_its_standby_and_gets_a_fresh_copy() {
 
 #[test]
 fn a_mistyped_path_stops_the_switchover_and_the_failover_and_creates_nothing() {
-    let (hosts, [switch]) = (Hosts::new(), blocks("### Switching over"));
-    let [fetch, ..] = blocks::<5>("### Failing over");
+    let (hosts, [switch]) = (Hosts::new(), blocks("## Switching over"));
+    let [fetch, ..] = blocks::<5>("## Failing over");
     hosts.crash();
     for (block, host, command) in [
         (fetch, "db1", "recover --must-exist"),
@@ -185,7 +184,7 @@ fn a_mistyped_path_stops_the_switchover_and_the_failover_and_creates_nothing() {
 
 #[test]
 fn an_old_leader_that_cannot_be_rewound_gets_a_fresh_copy() {
-    let [fetch, promote, rejoin, _, copy] = blocks("### Failing over");
+    let [fetch, promote, rejoin, _, copy] = blocks("## Failing over");
     for kind in KINDS {
         let open = |dir: &Path| Service::open(kind, dir).unwrap();
         let hosts = Hosts::with(|log| _ = open(log).write(1));
@@ -206,7 +205,7 @@ fn an_old_leader_that_cannot_be_rewound_gets_a_fresh_copy() {
 #[test]
 fn a_lost_standby_is_replaced_while_a_write_waits_for_it() {
     const TIMEOUT: Duration = Duration::from_secs(120);
-    let [replace] = blocks("### Replacing a lost standby");
+    let [replace] = blocks("## Replacing a lost standby");
     for kind in KINDS {
         let open = |dir: &Path| Service::open(kind, dir).unwrap();
         let hosts = Hosts::with(|log| {

@@ -197,8 +197,8 @@ fn a_restore_to_a_record_inside_a_write_batch_ends_before_it_and_says_so() {
 /// Runs the archive's command under "Failing over", with a directory in place of the bucket.
 #[cfg(unix)]
 fn fetch_as_in_the_manual(it: &Fixture) -> String {
-    let manual = include_str!("../../../../docs/replication.md");
-    let section = manual.split_once("### Failing over").unwrap().1.split("\n### ").next().unwrap();
+    let manual = include_str!("../../../../docs/failover.md");
+    let section = manual.split_once("## Failing over").unwrap().1.split("\n##").next().unwrap();
     let lines: Vec<_> =
         section.lines().filter_map(|it| it.strip_prefix("ringwal-archive ")).collect();
     let [line] = lines[..] else { panic!("{lines:?}") };

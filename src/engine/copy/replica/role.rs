@@ -221,7 +221,7 @@ impl Replica {
     /// Makes the replica an ordinary log. Returns its last record.
     ///
     /// The leader's consumers become the log's own, at the positions that the follower last
-    /// received; see the [manual](crate::manual::replication#consumers-after-a-promotion). If the
+    /// received; see the [manual](crate::manual::failover#consumers-after-a-promotion). If the
     /// call is interrupted, repeat it.
     ///
     /// If the replica has a consumer of the same name, the leader's cursor is used, unless the

@@ -1,5 +1,6 @@
-//! Runs the procedures of the page on state machines. The service `orders` runs in this process.
+//! Runs the manual's procedures for state machines. The service `orders` runs in this process.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::Duration;
 
@@ -7,7 +8,7 @@ use ringwal::machine::{Durable, StateMachine};
 use ringwal::{Error, MachineError};
 use serde::{Deserialize, Serialize};
 
-use super::Hosts;
+use super::{Hosts, blocks};
 use crate::command::{Writer, assert_exit};
 
 /// Only a hang takes this long.
@@ -77,10 +78,6 @@ fn start<S: StateMachine<Command = u64, Reply = u64>>(dir: &Path, name: &str) ->
     Box::new(Durable::<S>::builder(dir).follower(name, TIMEOUT).open().unwrap())
 }
 
-fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
-    super::blocks_of(include_str!("../../../../docs/machine.md"), heading)
-}
-
 struct Site {
     service: Box<dyn Service>,
     follower: Option<Writer>,
@@ -107,7 +104,7 @@ impl Site {
             match line.split(' ').collect::<Vec<_>>()[..] {
                 ["#", name, ..] => host = name.strip_suffix(':').unwrap(),
                 ["ringwal", .., "&"] => {
-                    let command = self.hosts.command(host, line.trim_end_matches(" &"));
+                    let command = self.hosts.command(host, line);
                     assert!(self.follower.is_none());
                     // Its first report shows that it is connected.
                     self.follower.insert(Writer::spawn(command)).read_acks(1);
@@ -116,6 +113,7 @@ impl Site {
                     assert_exit(&self.hosts.command(host, line).output().unwrap(), 0)
                 }
                 ["kill", "%1;", "wait"] => self.stop_follower(),
+                ["mkdir", dir] => std::fs::create_dir(path(dir)).unwrap(),
                 ["mv", from, to] => std::fs::rename(path(from), path(to)).unwrap(),
                 ["orders", ref words @ ..] => self.service.obey(words),
                 [program, "start", "--follower", name] => {
@@ -147,10 +145,15 @@ impl Site {
 
     fn upgraded() -> Site {
         let mut site = Site::new();
-        let [upgrade] = blocks("### A rolling upgrade");
-        site.run(upgrade);
+        site.upgrade("/backup/orders-v1");
         assert_eq!(site.service.order(2), 201);
         site
+    }
+
+    fn upgrade(&mut self, backup: &str) {
+        let [stop, start] = blocks("### A rolling upgrade");
+        let [switch] = blocks("## Switching over");
+        self.run(&[stop, switch, start].concat().replace("/backup/orders-v1", backup));
     }
 }
 
@@ -191,4 +194,16 @@ fn the_backup_undoes_an_upgrade_on_both_machines() {
     assert!(matches!(refused, Err(Error::Machine(MachineError::Version { .. }))), "{refused:?}");
     assert_eq!(site.service.order(3), 4);
     assert_eq!(site.fail_over::<1>("db2"), 4);
+}
+
+#[test]
+fn a_repeated_upgrade_fails_before_it_stops_the_service_and_succeeds_with_another_backup() {
+    let [_, discard] = blocks("### Going back");
+    let mut site = Site::upgraded();
+    site.run(discard);
+    let repeated = catch_unwind(AssertUnwindSafe(|| site.upgrade("/backup/orders-v1")));
+    assert!(repeated.is_err());
+    assert_eq!(site.service.order(3), 4);
+    site.upgrade("/backup/orders-v1-again");
+    assert_eq!(site.service.order(2), 204);
 }
