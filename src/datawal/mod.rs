@@ -43,7 +43,7 @@
 //!    `fsync` and `rotate` on the old handle then fail, because no program could find the records.
 //!    datawal fails only if no directory exists.
 //! 7. *A segment is a number* that [`RecordLog::rotate`] increments, and a [`RecordRef`] is a
-//!    position in datawal's format. Neither refers to a ringwal file.
+//!    location in datawal's format. Neither refers to a ringwal file.
 //! 8. *The directory may hold other files*, which stay unchanged. Only these names are reserved:
 //!    `state`, `lock`, `ringwal-begun.partial`, `wal-*.seg` and `spare-*`.
 //!
@@ -67,7 +67,7 @@
 //! # Costs
 //!
 //! [`DataWal::keys`] cannot fail, so all keys stay in memory. Each live key costs its length, 72
-//! bytes for two positions and a vector, and its share of free table slots. [`kv`](crate::kv) needs
+//! bytes for two locations and a vector, and its share of free table slots. [`kv`](crate::kv) needs
 //! 42 to 85 bytes per key, whatever its length. Both keep values on disk.
 //!
 //! An open log preallocates its last file: 256 KiB for the first, up to 8 MiB for later ones.
@@ -96,7 +96,7 @@
 //! | `get(k)?`, `dir()` | the same |
 //! | `contains_key(k)`, `len()`, `is_empty()` | with `?`: an error once the store has failed |
 //! | `keys()`, `items()?` | `keys()?`, `items()?`, sorted; `iter()` returns one at a time |
-//! | `ref_of(k)` | none; record positions are private to the store |
+//! | `ref_of(k)` | none; record locations are private to the store |
 //! | `compact_to(&dir)?` | the same, or `compact()?` in place |
 //! | `stats.live_keys`, `records_written`, `bytes_written` | `keys`, `records`, `bytes` |
 //! | `export_jsonl(&path)?` | the same, with a space after `:` and `,`; `import_jsonl` reads both |

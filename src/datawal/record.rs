@@ -1,4 +1,4 @@
-//! The public record, position and report types.
+//! The public record, location and report types.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use crate::datawal::entry::Entry;
 use crate::datawal::format::{RecordType, record_wire_size};
 use crate::{Error, Recovery, Result};
 
-/// The position that a record would have in a datawal file. Positions identify and order records,
+/// The location that a record would have in a datawal file. Locations identify and order records,
 /// and survive a reopen. They are not offsets in ringwal's files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct RecordRef {
@@ -72,7 +72,7 @@ impl RecoveryReport {
     }
 }
 
-/// The position of the next record, in a pass over all records from the first one on.
+/// The location of the next record, in a pass over all records from the first one on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cursor {
     pub(crate) segment: u32,
@@ -81,7 +81,7 @@ pub(crate) struct Cursor {
     pub(crate) txid: u64,
 }
 
-/// A record in the log, with its position and number.
+/// A record in the log, with its location and number.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LoggedRecord<'a> {
     pub(crate) record_type: RecordType,
@@ -94,7 +94,7 @@ pub(crate) struct LoggedRecord<'a> {
 impl Cursor {
     pub(crate) const FIRST: Cursor = Cursor { segment: 1, offset: 0, txid: 0 };
 
-    /// Advances by a record. Returns its position.
+    /// Advances by a record. Returns its location.
     pub(crate) fn advance(&mut self, key: &[u8], payload: &[u8]) -> RecordRef {
         // The limits of both lengths are far below the limits of these types.
         let size = record_wire_size(key.len() as u32, payload.len() as u32);

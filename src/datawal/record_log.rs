@@ -36,7 +36,7 @@ pub struct RecordLog {
     dir: PathBuf,
     log: Log,
     backend: BackendKind,
-    /// The position of the next record.
+    /// The location of the next record.
     cursor: Cursor,
     report: RecoveryReport,
     poisoned: Option<&'static str>,
@@ -65,7 +65,7 @@ impl RecordLog {
         RecordLog::open_replaying(dir, backend, &mut |_, _| ())
     }
 
-    /// Opens the log and calls `on_record` with every record and its position in the engine.
+    /// Opens the log and calls `on_record` with every record and its location in the engine.
     pub(crate) fn open_replaying(
         dir: &Path,
         backend: BackendKind,
@@ -151,7 +151,7 @@ impl RecordLog {
         self.append_placed(record_type, key, payload, Durability::Written).map(|(_, place)| place)
     }
 
-    /// Appends a record. Returns its position in the engine, and its position for the caller.
+    /// Appends a record. Returns its location in the engine, and its location for the caller.
     pub(crate) fn append_placed(
         &mut self,
         record_type: RecordType,
@@ -252,7 +252,7 @@ impl RecordLog {
         self.backend
     }
 
-    /// Reads a record by its position in the engine.
+    /// Reads a record by its location in the engine.
     pub(crate) fn read(&mut self, place: crate::RecordRef) -> crate::Result<crate::Record> {
         match self.log.read(place) {
             Err(Error::Poisoned(_)) => {}

@@ -51,7 +51,7 @@ pub struct DataWal {
     places: PagedMap<Vec<u8>, KeyPlace>,
 }
 
-/// The position of a put, for the engine and for the caller.
+/// The location of a put, for the engine and for the caller.
 #[derive(Clone, Copy, Debug)]
 struct KeyPlace {
     record: crate::RecordRef,
@@ -109,7 +109,7 @@ impl DataWal {
         self.places.get(key).is_some()
     }
 
-    /// The position of the newest put of a key, if the key exists. Reads nothing from disk.
+    /// The location of the newest put of a key, if the key exists. Reads nothing from disk.
     pub fn ref_of(&self, key: &[u8]) -> Option<RecordRef> {
         self.places.get(key).map(|place| place.public)
     }

@@ -1,4 +1,4 @@
-//! A record as readers return it, and its position in the log.
+//! A record as readers return it, and its location in the log.
 
 #[cfg(doc)]
 use crate::error::Error;
@@ -6,18 +6,19 @@ use crate::format::RECORD_HEAD_SIZE;
 use crate::segment::window::Slice;
 use crate::seq::Seq;
 
-/// The position of a record, for [`Log::read`](crate::Log::read).
+/// The location of a record, for [`Log::read`](crate::Log::read). To identify a record across
+/// copies of a log, use its [`Position`](crate::Position) instead.
 ///
-/// A position is valid until its record is truncated. After that, reading it fails with
-/// [`Error::Truncated`], even if another record took the same position after a
-/// [`truncate_after`](crate::Log::truncate_after). Reading a position that the log never returned
+/// A location is valid until its record is truncated. After that, reading it fails with
+/// [`Error::Truncated`], even if another record took the same location after a
+/// [`truncate_after`](crate::Log::truncate_after). Reading a location that the log never returned
 /// also fails ([`Error::OutOfRange`], [`Error::Truncated`] or [`Error::NotThere`]), unless a whole
 /// record of exactly that length happens to be there.
 ///
-/// A position rebuilt with [`new`](RecordRef::new) gets fewer checks. A read does not check the
-/// enclosing batch, which holds the sequence number, so all parts must come from the same position.
-/// A rebuilt position also cannot detect `truncate_after`, so the caller must discard stored
-/// positions after the truncation point.
+/// A location rebuilt with [`new`](RecordRef::new) gets fewer checks. A read does not check the
+/// enclosing batch, which holds the sequence number, so all parts must come from the same location.
+/// A rebuilt location also cannot detect `truncate_after`, so the caller must discard stored
+/// locations after the truncation point.
 ///
 /// ```
 /// let dir = tempfile::tempdir()?;
@@ -37,7 +38,7 @@ pub struct RecordRef {
     pub(crate) cuts: CutCount,
 }
 
-/// The number of tail truncations before a segment was created, if known. Two positions of one
+/// The number of tail truncations before a segment was created, if known. Two locations of one
 /// record may differ in it, so comparisons ignore it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CutCount(pub(crate) Option<u16>);
@@ -69,12 +70,12 @@ impl std::hash::Hash for CutCount {
 const _: () = assert!(size_of::<RecordRef>() == 32);
 
 impl RecordRef {
-    /// Rebuilds a position from its stored parts.
+    /// Rebuilds a location from its stored parts.
     pub fn new(seq: Seq, segment: Seq, offset: u64, bytes: u32) -> RecordRef {
         RecordRef { seq, segment, offset, bytes, cuts: CutCount::default() }
     }
 
-    /// The position of the next record in the same atomic batch, given its length.
+    /// The location of the next record in the same atomic batch, given its length.
     pub fn next(&self, bytes: u32) -> RecordRef {
         let bytes_before = RECORD_HEAD_SIZE as u64 + u64::from(self.bytes);
         let offset = self.offset.saturating_add(bytes_before);
@@ -107,7 +108,7 @@ impl RecordRef {
 /// A record and its clones share the buffer that the record was read into, and keep it alive. The
 /// buffer is up to 1 MiB plus the batch that spans its start, and up to twice that after large
 /// batches. To keep a few records out of many, call [`into_data`](Self::into_data). A record read
-/// by its position or its number has its own buffer.
+/// by its location or its number has its own buffer.
 #[derive(Clone, Debug)]
 pub struct Record {
     pub(crate) data: Slice,
@@ -129,7 +130,7 @@ impl Record {
     }
 
     /// Returns the payload as a `Vec`. It is copied unless the record is the only owner of its
-    /// buffer and fills most of it, as a record read by its position does.
+    /// buffer and fills most of it, as a record read by its location does.
     pub fn into_data(self) -> Vec<u8> {
         self.into_data_after(0)
     }
@@ -139,7 +140,7 @@ impl Record {
         self.data.into_vec_after(bytes)
     }
 
-    /// The position, for [`Log::read`](crate::Log::read).
+    /// The location, for [`Log::read`](crate::Log::read).
     pub fn record_ref(&self) -> RecordRef {
         self.record_ref
     }

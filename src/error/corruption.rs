@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::seq::Seq;
 
-/// Damage to acknowledged data: its position, the affected records, and the evidence.
+/// Damage to acknowledged data: its location, the affected records, and the evidence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Corruption {

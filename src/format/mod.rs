@@ -44,7 +44,7 @@
 //! 6. every CRC matches: together they cover every byte of the payload.
 //!
 //! No checksum covers the padding, and readers ignore it. The segment scanner accepts a valid frame
-//! only if its sequence number and salt also match its position.
+//! only if its sequence number and salt also match its location.
 //!
 //! Parsing yields an unverified [`BatchHeader`]. Only a [`VerifiedBatch`] gives access to records.
 //!

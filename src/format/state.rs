@@ -92,7 +92,7 @@ pub struct State {
     pub vote: Vec<u8>,
 }
 
-/// The position up to which the application has applied the log.
+/// The record up to which the application has applied the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The last record that the checkpoint covers.

@@ -19,7 +19,7 @@
 //! 4 removes deletes too, which is safe because segments are freed in order, so every record that
 //! they delete is gone as well.
 //!
-//! Damage to dead records does not stop compaction, which then reads the live records by position.
+//! Damage to dead records does not stop compaction, which then reads the live records by location.
 //! A damaged live record keeps its segment and all later ones. The other live records of that
 //! segment are copied once, so a retry writes nothing, and it seals no segment until it gets past
 //! the damage. Later segments are not copied, since that would free nothing.
@@ -234,7 +234,7 @@ impl Store {
         Ok(())
     }
 
-    /// Copies the live records of a damaged segment by position, which skips any damage between
+    /// Copies the live records of a damaged segment by location, which skips any damage between
     /// them. Returns the live records that are damaged themselves.
     fn copy_by_slot(&self, segment: &Segment, copies: &mut Copies) -> Result<Damaged> {
         let mut slots = Vec::new();

@@ -20,7 +20,7 @@ use crate::random::random_bytes;
 use crate::wakers::may_block;
 use crate::{Builder, Log, RecordRef, Result};
 
-/// The callback that replay invokes with the position and bytes of each record.
+/// The callback that replay invokes with the location and bytes of each record.
 type OnRecord<'a> = &'a mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 
 /// An open key-value log; see [the module](crate::kv).

@@ -1,4 +1,4 @@
-//! The hash index: the position of each key's newest record, and the ordering of its writers.
+//! The hash index: the location of each key's newest record, and the ordering of its writers.
 //!
 //! ```text
 //! shard 0..64, by the key's hash
@@ -72,7 +72,7 @@ struct PendingKey {
     published: u64,
 }
 
-/// A put or a delete, and its position in the log.
+/// A put or a delete, and its location in the log.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IndexEntry {
     pub(crate) hash: KeyHash,

@@ -1,7 +1,7 @@
 //! A durable key-value store whose only file format is the log.
 //!
 //! Every put and delete is one record, and the newest record of a key determines its value. An
-//! in-memory hash index maps each key to the position of that record.
+//! in-memory hash index maps each key to the location of that record.
 //!
 //! ```
 //! use ringwal::kv::{DataWal, WriteBatch};
@@ -90,7 +90,7 @@
 // | `at`, `write` | the write path: blocking, submitted and async |
 // | `write_gate`, `pending_writes` | writes in progress; writes that no thread waits for |
 // | `record`, `batch` | the bytes of a put and of a delete; write batches |
-// | `index` | the position of each key's newest record; write ordering |
+// | `index` | the location of each key's newest record; write ordering |
 // | `snapshot`, `sort` | all keys as of one number; sorting by key |
 // | `compact`, `plan` | compaction in place: the steps, and how far |
 // | `damaged` | the damaged records that stop a compaction |

@@ -64,7 +64,7 @@ impl Compacted {
     }
 }
 
-/// A live record, and its position at the time of the scan.
+/// A live record, and its location at the time of the scan.
 struct Found {
     stream: Arc<StreamCell>,
     step: LiveStep,

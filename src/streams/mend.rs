@@ -106,7 +106,7 @@ impl Salvage {
         self.for_each_record(&mut |position, bytes| {
             replay.take(self.dir(), *last.insert(position), bytes)
         })?;
-        // No record is read back, so any position serves for a placeholder.
+        // No record is read back, so any location serves for a placeholder.
         if let Some(position) = last {
             placeholders(fill).try_for_each(|bytes| replay.take(self.dir(), position, &bytes))?;
         }

@@ -75,7 +75,7 @@
 //! | save the vote | [`StreamBatch::set_meta`], `submit_async`, and await the `Commit` |
 //! | append entries | [`StreamBatch::append`] each, `submit_async`, and `Commit::on_done` |
 //! | remove entries that conflict | [`StreamBatch::truncate_after`]; no need to wait |
-//! | purge | [`StreamBatch::truncate_before`], with the purged position in the metadata |
+//! | purge | [`StreamBatch::truncate_before`], with the purged log id in the metadata |
 //! | read entries | [`Stream::entries`] |
 //!
 //! Entries are readable when `submit_async` returns, and durable when the `on_done` callback runs.
@@ -142,7 +142,7 @@
 // | `id`, `record` | stream identifiers; the record format |
 // | `open`, `shared` | the open log with its compactor; the state that handles share |
 // | `table` | the streams in memory, by id |
-// | `state` | the bounds of a stream, and the position of each record |
+// | `state` | the bounds of a stream, and the location of each record |
 // | `write`, `share` | the write path; each stream's share of the queue |
 // | `read` | the read path |
 // | `replay`, `mend` | rebuilding the streams from the log; repair after lost records |

@@ -18,7 +18,7 @@ use crate::{Builder, Log, RecordRef, Result};
 /// The percentage of garbage at which compaction starts: each copied byte then frees another.
 const GARBAGE_PERCENT: u8 = 50;
 
-/// The callback that replay invokes with the position and bytes of each record.
+/// The callback that replay invokes with the location and bytes of each record.
 pub(crate) type OnRecord<'a> = &'a mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 
 /// The options that streams add to the engine's.

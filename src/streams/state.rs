@@ -1,4 +1,4 @@
-//! The in-memory state of a stream: its bounds, its metadata, and the position of each record.
+//! The in-memory state of a stream: its bounds, its metadata, and the location of each record.
 //!
 //! This module has no locks and no I/O. A step has the same effect whether it was just appended or
 //! comes from [`replay`](super::replay).

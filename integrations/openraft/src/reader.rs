@@ -29,7 +29,7 @@ impl<C: RaftTypeConfig> GroupReader<C> {
         GroupReader { stream, _types: PhantomData }
     }
 
-    /// The position of the last entry, if there is one.
+    /// The log id of the last entry, if there is one.
     pub(crate) async fn last_log_id(&self) -> io::Result<Option<LogIdOf<C>>> {
         let range = self.stream.range().map_err(io_error)?;
         let last = self.read(range.end.saturating_sub(1).., usize::MAX).await?;

@@ -234,7 +234,7 @@ impl FileCache {
         read_bytes(&*file, offset, u64::from(record_ref.bytes))
     }
 
-    /// Reads the bytes at a position, from the record header on, and checks that its record is
+    /// Reads the bytes at a location, from the record header on, and checks that its record is
     /// still live. It does not verify them.
     pub(crate) fn read_live(&self, segments: &Segments, record_ref: RecordRef) -> Result<Read> {
         let seq = record_ref.seq;
@@ -298,7 +298,7 @@ impl FileCache {
         Err(Error::Corrupt(damage))
     }
 
-    /// Whether the record is intact in its segment, but not at the position in `record_ref`.
+    /// Whether the record is intact in its segment, but not at the location in `record_ref`.
     fn is_at_other_position(
         &self,
         file: Arc<dyn StorageFile>,

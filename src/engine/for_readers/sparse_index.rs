@@ -33,7 +33,7 @@ const ENTRIES_PER_SEGMENT: u64 = 128;
 const STEP_BYTES_MIN: u64 = 512;
 const STEP_BYTES_MAX: u64 = 256 << 10;
 
-/// The position of a batch.
+/// The location of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SparseEntry {
     pub(crate) first_seq: u64,

@@ -6,7 +6,7 @@
 //! - `tail/`: follows a log of this process or of another one.
 //! - `appended`: reads a record that may not be written yet.
 //! - `position`, `batches`: the identity of a record, and batches outside their log.
-//! - `slot`: a record's position in 20 bytes.
+//! - `slot`: a record's location in 20 bytes.
 
 mod appended;
 pub(crate) mod batches;

@@ -69,7 +69,7 @@ impl<'r> Replayed<'r> {
         self.data
     }
 
-    /// The record's position, for [`Log::read`].
+    /// The record's location, for [`Log::read`].
     pub fn record_ref(&self) -> RecordRef {
         self.record_ref
     }

@@ -1,4 +1,4 @@
-//! A record's position in 20 bytes, for indexes that store one per record.
+//! A record's location in 20 bytes, for indexes that store one per record.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -55,7 +55,7 @@ impl Slot {
         RECORD_HEAD_SIZE as u64 + u64::from(self.bytes)
     }
 
-    /// The error for a record at this position that has a valid checksum but does not match the
+    /// The error for a record at this location that has a valid checksum but does not match the
     /// index.
     pub(crate) fn not_the_record(&self, dir: &Path) -> Error {
         let place = self.place();
@@ -66,7 +66,7 @@ impl Slot {
 }
 
 impl Log {
-    /// The slot for a position that this log returned.
+    /// The slot for a location that this log returned.
     #[inline]
     pub(crate) fn slot_of(&self, place: RecordRef) -> Result<Slot> {
         Slot::of(place).ok_or_else(|| {
