@@ -113,7 +113,8 @@ pub struct Recovery {
     /// The segment and the offset at which the cut begins.
     pub cut_at: Option<(PathBuf, u64)>,
     /// The files in which this or an earlier recovery saved the batches that it cut off, oldest
-    /// first. The log does not need them; see the [manual](crate::manual::recovery#saved-torn-tails).
+    /// first. The log does not need them; see the
+    /// [manual](crate::manual::recovery#saved-torn-tails).
     pub torn_tails: Vec<PathBuf>,
     /// The first damage to acknowledged records, for a read-only scan. A writable open fails with
     /// it instead.
