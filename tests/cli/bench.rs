@@ -8,8 +8,8 @@ use std::process::Command;
 #[cfg(unix)]
 use crate::command::Writer;
 use crate::command::{BACKENDS, assert_exit, memory_dir, run, stderr};
+use crate::lab::{self, Run};
 use serde_json::Value;
-use tempfile::TempDir;
 
 /// A minimal run that does not drop the system's caches.
 const TINY: [&str; 9] =
@@ -25,20 +25,8 @@ fn bench_rounds(rounds: &str, more: &[&str]) -> (String, Value) {
         true => &[],
         false => &["--segment-bytes", "4MiB"],
     };
-    bench_in(&memory_dir(), rounds, &[more, small].concat())
-}
-
-fn bench_in(parent: &TempDir, rounds: &str, more: &[&str]) -> (String, Value) {
-    let dir = parent.path().join("measured");
-    fs::create_dir(&dir).unwrap();
-    let json = parent.path().join("results.json");
-    let args =
-        [&TINY, more, &["--wide", "--rounds", rounds, "--json", json.to_str().unwrap()]].concat();
-    let output = run(&args, &dir);
-    assert_exit(&output, 0);
-    assert_eq!(fs::read_dir(&dir).unwrap().count(), 0, "something was left behind");
-    let results = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
-    (String::from_utf8(output.stdout).unwrap(), results)
+    let run = Run::of(&[&TINY, more, small, &["--wide", "--rounds", rounds]].concat().join(" "));
+    (run.stdout, run.json)
 }
 
 /// The rows of the table whose heading starts with `first`, as pairs of column name and cell.
@@ -78,23 +66,23 @@ const FIGURES: [&str; 13] = [
 
 #[test]
 fn a_run_prints_a_table_and_writes_all_of_it_as_json() {
-    let (table, results) = bench_in(&tempfile::tempdir().unwrap(), "1", &[]);
-    let cases = rows(&table, "mode ");
+    let Run { stdout: table, json: results, .. } = &*lab::BENCH;
+    let cases = rows(table, "mode ");
     assert_eq!(cases.len(), 2, "{table}");
-    for (row, threads) in cases.iter().zip(["1", "2"]) {
+    for (row, threads) in cases.iter().zip(["1", "4"]) {
         let expected = [("mode", "blocking"), ("threads", threads), ("size", "100")];
         for (name, value) in expected {
             assert!(row.contains(&(name.into(), value.into())), "{row:?}");
         }
     }
-    assert!(rows(&table, "floor ").len() >= 5, "{table}");
+    assert!(rows(table, "floor ").len() >= 5, "{table}");
 
     assert_keys(
-        &results,
+        results,
         &["version", "command", "seconds", "rounds", "hogs", "synced", "processors"],
     );
     assert_keys(
-        &results,
+        results,
         &["filesystem", "device", "direct_io_of_floors", "left_out", "recoveries"],
     );
     assert_keys(
@@ -137,15 +125,16 @@ fn the_default_report_fits_in_120_columns_and_keeps_what_distinguishes_the_cases
 #[test]
 fn every_record_that_counts_was_compared() {
     for backend in BACKENDS {
-        for mode in ["blocking", "async", "batch"] {
-            let (_, results) = bench(&["--mode", mode, "--window", "8", "--backend", backend]);
-            for case in results["cases"].as_array().unwrap() {
-                let counted = case["rounds"][0]["records"].as_u64().unwrap();
-                let compared = case["records_compared"].as_u64().unwrap();
-                assert!(compared > 0 && compared >= counted, "{backend} {mode}: {case}");
-                let window = if mode == "blocking" { 1 } else { 8 };
-                assert_eq!(case["window"], window, "{backend} {mode}");
-            }
+        let modes = ["--mode", "blocking,async,batch", "--window", "8"];
+        let (_, results) = bench(&[&modes[..], &["--backend", backend]].concat());
+        let cases = results["cases"].as_array().unwrap();
+        assert_eq!(cases.len(), 6, "{backend}");
+        for case in cases {
+            let counted = case["rounds"][0]["records"].as_u64().unwrap();
+            let compared = case["records_compared"].as_u64().unwrap();
+            assert!(compared > 0 && compared >= counted, "{backend}: {case}");
+            let window = if case["mode"] == "blocking" { 1 } else { 8 };
+            assert_eq!(case["window"], window, "{backend}: {case}");
         }
     }
 }
@@ -334,8 +323,7 @@ fn a_case_that_outgrows_its_prepared_space_is_flagged() {
 
 #[test]
 fn each_floor_is_measured_once_a_round_or_left_out_by_name() {
-    let (table, results) =
-        bench_in(&tempfile::tempdir().unwrap(), "2", &["--segment-bytes", "4MiB"]);
+    let Run { stdout: table, json: results, .. } = &*lab::BENCH;
     let floors = results["floors"].as_array().unwrap();
     let count = |name| floors.iter().filter(|floor| floor["floor"] == name).count();
     assert_eq!((count("pwrite+fdatasync"), count("ideal-batch")), (1, 2), "{table}");

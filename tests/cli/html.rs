@@ -4,66 +4,27 @@
 mod browser;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use crate::command::{assert_exit, memory_dir, run, stderr};
+use crate::lab::{self, NAME, Run};
 use serde_json::{Value, json};
-use tempfile::TempDir;
-
-/// A name that would become an element if it were not escaped.
-const NAME: &str = "a <b onload='x()'> & \"page\"";
-
-const BENCH: [&str; 11] = [
-    "bench",
-    "--secs",
-    "0.02",
-    "--threads",
-    "1,4",
-    "--size",
-    "100",
-    "--drop-caches",
-    "false",
-    "--rounds",
-    "2",
-];
 
 /// A page with its data.
 struct Page {
-    _parent: TempDir,
-    path: PathBuf,
     html: String,
     data: Value,
 }
 
 impl Page {
+    fn new(html: &str) -> Page {
+        Page { html: html.to_owned(), data: lab::data_of(html) }
+    }
+
     /// Runs a command that writes a page.
-    fn of(args: &[&str]) -> Page {
-        Page::in_dir(memory_dir(), args)
-    }
-
-    fn in_dir(parent: TempDir, args: &[&str]) -> Page {
-        let path = parent.path().join(format!("{NAME}.html"));
-        let dir = parent.path().join("measured");
-        fs::create_dir(&dir).unwrap();
-        let args = [args, &["--html", path.to_str().unwrap()]].concat();
-        let output = match args[0] {
-            "soak" => {
-                let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
-                command.args(args).args(["--work-dir", "w", "--log-dir", "l"]).current_dir(&dir);
-                command.output().unwrap()
-            }
-            _ => run(&args, &dir),
-        };
-        assert_exit(&output, 0);
-        Page::read(parent, path)
-    }
-
-    fn read(parent: TempDir, path: PathBuf) -> Page {
-        let html = fs::read_to_string(&path).unwrap();
-        let (_, data) = html.split_once("<script type=\"application/json\" id=\"data\">").unwrap();
-        let data = serde_json::from_str(data.split_once("</script>").unwrap().0).unwrap();
-        Page { _parent: parent, path, html, data }
+    fn of(line: &str) -> Page {
+        Page::new(&Run::of(line).html)
     }
 
     /// Asserts the properties that every page must have.
@@ -118,7 +79,7 @@ fn assert_well_formed(html: &str) {
 
 #[test]
 fn a_page_lists_the_options_of_its_run_also_those_that_were_not_given() {
-    let page = Page::of(&["soak", "--operations", "500", "--compact-every", "70"]);
+    let page = Page::new(&lab::SOAK.html);
     let options = between(&page.html, "<dt>options</dt><dd>", "</dd>").next().unwrap();
     assert!(
         options.contains("--operations 500") && options.contains("--compact-every 70"),
@@ -129,11 +90,10 @@ fn a_page_lists_the_options_of_its_run_also_those_that_were_not_given() {
 
 #[test]
 fn the_page_of_a_benchmark_shows_its_data() {
-    let results = tempfile::NamedTempFile::new().unwrap();
-    let page = Page::of(&[&BENCH[..], &["--json", results.path().to_str().unwrap()]].concat());
+    let page = Page::new(&lab::BENCH.html);
     page.assert_sound();
-    let written: Value = serde_json::from_slice(&fs::read(results.path()).unwrap()).unwrap();
-    assert_eq!(page.data, written);
+    let written = &lab::BENCH.json;
+    assert_eq!(&page.data, written);
     for case in written["cases"].as_array().unwrap() {
         for medians in ["medians", "by_hand_medians"] {
             let rate = case[medians]["acked_per_second"].as_f64().unwrap();
@@ -145,14 +105,14 @@ fn the_page_of_a_benchmark_shows_its_data() {
     for curve in ["log", "baseline WAL", "sync each", "ideal batch"] {
         assert!(page.html.contains(&format!(">\n{curve}\n</text>")), "{curve}");
     }
-    browser::assert_shown("the_page_of_a_benchmark", &page.path);
+    browser::assert_shown("the_page_of_a_benchmark", &page.html);
 }
 
 #[test]
 fn the_page_of_a_paced_load_leads_with_latency_and_compares_no_case_with_itself() {
     let args = "bench --mode arrivals --rate 1000 --size 100 --secs 20ms --rounds 1 --floors false \
                 --prepare 1MB";
-    let page = Page::of(&Vec::from_iter(args.split_whitespace()));
+    let page = Page::of(args);
     page.assert_sound();
     let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
     assert!(title.contains("p99 latency"), "{title}");
@@ -164,7 +124,14 @@ fn the_page_of_a_paced_load_leads_with_latency_and_compares_no_case_with_itself(
 
 #[test]
 fn the_page_of_a_probe_shows_its_verdict() {
-    let page = Page::of(&["probe", "--secs", "0.5"]);
+    assert_verdict_is_shown(&Page::new(&lab::PROBE.html));
+    let page = Page::new(&lab::JSON_PROBE.html);
+    assert_verdict_is_shown(&page);
+    assert_eq!(page.data, lab::JSON_PROBE.json);
+    browser::assert_shown("the_page_of_a_probe", &page.html);
+}
+
+fn assert_verdict_is_shown(page: &Page) {
     page.assert_sound();
     let verdict = &page.data["verdict"];
     if page.data["io"]["filesystem"] == "tmpfs" {
@@ -180,18 +147,17 @@ fn the_page_of_a_probe_shows_its_verdict() {
         let rate = write["per_second"].as_f64().unwrap();
         assert!(page.has(rate), "{write}");
     }
-    browser::assert_shown("the_page_of_a_probe", &page.path);
 }
 
 #[test]
 fn the_page_of_a_soak_shows_its_rows() {
-    let page = Page::of(&["soak", "--operations", "500"]);
+    let page = Page::new(&lab::SOAK.html);
     page.assert_sound();
     let rows = page.data["rows"].as_array().unwrap();
     assert_eq!(page.data["columns"].as_array().unwrap().len(), rows[0].as_array().unwrap().len());
     let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
     assert!(title.starts_with("500 operations in "), "{title}");
-    browser::assert_shown("the_page_of_a_soak", &page.path);
+    browser::assert_shown("the_page_of_a_soak", &page.html);
 }
 
 /// The JSON of a run with four cases, with throughput scaled by `times`.
@@ -232,7 +198,7 @@ fn two_runs_are_compared_and_noise_is_called_noise() {
         let text = String::from_utf8(output.stdout).unwrap();
         assert!(text.contains(words) && text.contains("would differ by chance"), "{text}");
         assert_eq!(text.contains("higher\n"), !same, "{text}");
-        let page = Page::read(memory_dir(), html);
+        let page = Page::new(&fs::read_to_string(html).unwrap());
         page.assert_sound();
         assert_eq!(page.data["first"], one);
     }
@@ -291,7 +257,7 @@ fn a_comparison_names_the_run_and_the_case_of_each_warning() {
 
 #[test]
 fn the_page_of_a_soak_names_the_seed_and_the_backend_like_the_terminal() {
-    let page = Page::of(&["soak", "--operations", "10", "--backend", "std"]);
+    let page = Page::of("soak --operations 10 --backend std");
     let seed = between(&page.html, "<dt>seed</dt><dd>", "</dd>").next().unwrap();
     assert!(seed.parse::<u64>().is_ok(), "{seed}");
     assert!(page.html.contains("<dt>backend</dt><dd>std"));
@@ -302,7 +268,7 @@ fn the_page_of_a_benchmark_does_not_call_unsynced_appends_durable() {
     let args = "bench --secs 0.001 --rounds 1 --floors false --threads 1 --size 100 \
                 --segment-bytes 1MiB --durability written --beside-std";
     // On a disk, because appends to a file system in memory are never called durable.
-    let page = Page::in_dir(tempfile::tempdir().unwrap(), &Vec::from_iter(args.split_whitespace()));
+    let page = Page::new(&Run::in_dir(&tempfile::tempdir().unwrap(), args).html);
     let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
     assert!(title.contains(" acknowledged appends/s"), "{title}");
     let on_std = &page.data["cases"][0]["rounds"][0]["on_std"];
@@ -386,6 +352,6 @@ fn every_report_warns_of_a_mount_whose_syncs_are_not_durable() {
     };
     assert_warned(run(&args, dir.path()));
     assert_warned(compare(&json, &json, &html));
-    let soak = Page::of(&["soak", "--operations", "10"]);
+    let soak = Page::new(&lab::SOAK.html);
     assert!(soak.html.contains(WARNING));
 }

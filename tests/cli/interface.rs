@@ -310,8 +310,7 @@ fn no_json_field_of_bench_or_probe_is_gone() {
         let name = format!("bench --mode {}: ", mode.split(' ').next().unwrap());
         fields.add(&name, &serde_json::from_slice(&results).unwrap(), false);
     }
-    let probed = run_in(parent.path(), "probe . --secs 0.1 --json");
-    fields.add("probe: ", &crate::operator::json(&probed), false);
+    fields.add("probe: ", &crate::lab::JSON_PROBE.json, false);
     assert_snapshot("json-lab.txt", &fields.found, &fields.unknown);
 }
 

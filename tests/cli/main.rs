@@ -16,6 +16,7 @@ mod html;
 mod import;
 #[cfg(target_os = "linux")]
 mod interface;
+mod lab;
 mod operator;
 mod probe;
 mod round_trip;

@@ -6,17 +6,12 @@ use std::fs;
 #[cfg(unix)]
 use crate::command::Writer;
 use crate::command::{assert_exit, run, stderr};
+use crate::lab;
 use serde_json::Value;
-
-/// A minimal probe.
-const TINY: [&str; 3] = ["probe", "--secs", "0.5"];
 
 #[test]
 fn a_probe_ends_in_a_verdict_and_leaves_nothing_behind() {
-    let parent = tempfile::tempdir().unwrap();
-    let output = run(&TINY, parent.path());
-    assert_exit(&output, 0);
-    let text = String::from_utf8(output.stdout).unwrap();
+    let text = &lab::PROBE.stdout;
     for part in ["machine ", "disk ", "io_uring ", "write+fdatasync", "1,000 tasks", "Settings"] {
         assert!(text.contains(part), "no {part}: {text}");
     }
@@ -25,16 +20,16 @@ fn a_probe_ends_in_a_verdict_and_leaves_nothing_behind() {
     }
     // The first line is as long as the path of the directory.
     assert!(text.lines().skip(1).all(|line| line.chars().count() <= 110), "{text}");
-    assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
 }
 
 #[test]
 fn everything_is_there_as_json_and_what_is_unknown_has_a_reason() {
-    let parent = tempfile::tempdir().unwrap();
-    let output = run(&[&TINY[..], &["--json"]].concat(), parent.path());
-    assert_exit(&output, 0);
-    let found: Value = serde_json::from_slice(&output.stdout).unwrap();
-    assert_eq!(found["dir"], parent.path().to_str().unwrap());
+    assert_is_complete(&lab::JSON_PROBE.json, &lab::JSON_PROBE.dir);
+    assert_is_complete(&lab::data_of(&lab::PROBE.html), &lab::PROBE.dir);
+}
+
+fn assert_is_complete(found: &Value, dir: &str) {
+    assert_eq!(found["dir"], dir);
     for part in ["machine", "disk"] {
         for (name, fact) in found[part].as_object().unwrap() {
             let why = &found[part]["unknown"][name];
@@ -87,7 +82,7 @@ fn a_signal_ends_a_probe_and_leaves_nothing_behind() {
 fn a_missing_directory_is_named_and_not_made() {
     let parent = tempfile::tempdir().unwrap();
     let missing = parent.path().join("missing");
-    let output = run(&TINY, &missing);
+    let output = run(&["probe", "--secs", "0.5"], &missing);
     assert_exit(&output, 2);
     assert!(stderr(&output).contains("missing"), "{}", stderr(&output));
     assert!(!missing.exists());

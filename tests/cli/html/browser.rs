@@ -1,7 +1,7 @@
 //! Renders a page in Chromium, if it is installed, and inspects the DOM after the script has run.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 /// Runs first, and counts script errors.
@@ -45,13 +45,13 @@ fn is_root() -> bool {
 
 /// Asserts that the page works in a wide and in a narrow window.
 #[track_caller]
-pub(crate) fn assert_shown(test: &str, page: &Path) {
+pub(crate) fn assert_shown(test: &str, page: &str) {
     let Some(chromium) = chromium() else {
         return support::skipped!("{test} in a browser: no Chromium on the PATH");
     };
     let dir = tempfile::tempdir().unwrap();
     let copy = dir.path().join("page.html");
-    let html = fs::read_to_string(page).unwrap().replacen("<head>", &format!("<head>{BEFORE}"), 1);
+    let html = page.replacen("<head>", &format!("<head>{BEFORE}"), 1);
     fs::write(&copy, html.replacen("</body>", &format!("{AFTER}</body>"), 1)).unwrap();
     for size in ["1400,900", "500,900"] {
         let mut command = Command::new(&chromium);
