@@ -1,4 +1,4 @@
-//! The guarantees of the event log, on every backend, strategy and pipeline depth.
+//! The guarantees of the event log, on every backend; at night, also with every strategy and depth.
 
 mod damage;
 mod dedup;
@@ -18,7 +18,7 @@ use ringwal::replication::ShardId;
 use ringwal::wal::reader::recover_shard;
 use ringwal::wal::{CheckpointManager, SignalEvent, WalBuilder, WalConfig, WalHandle, WalReport};
 use ringwal::{Error, Log, Verdict};
-use support::{Variant, variants};
+use support::{Variant, few_variants};
 
 /// A test configuration: small segments, and a deduplication window that never expires.
 pub(crate) fn config(dir: &Path) -> WalConfig {
@@ -85,7 +85,7 @@ fn copy_backwards(mut from: File, mut to: File) {
 #[test]
 fn the_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_replayed() {
     let each: u64 = support::short_or_full(15, 100);
-    for variant in variants("ten_threads") {
+    for variant in few_variants("ten_threads") {
         let dir = tempfile::tempdir().unwrap();
         let wal = Arc::new(open(variant, dir.path()).0);
         let producers: Vec<_> = (0..10_u64)
@@ -113,7 +113,7 @@ fn the_events_of_ten_threads_get_distinct_dense_numbers_and_are_all_replayed() {
 
 #[test]
 fn numbers_go_on_after_a_reopen() {
-    for variant in variants("go_on") {
+    for variant in few_variants("go_on") {
         let dir = tempfile::tempdir().unwrap();
         for n in 0..5 {
             let (wal, replayed, _) = open(variant, dir.path());
@@ -129,7 +129,7 @@ fn numbers_go_on_after_a_reopen() {
 
 #[test]
 fn a_handle_that_is_dropped_has_written_what_was_on_its_way() {
-    for variant in variants("dropped") {
+    for variant in few_variants("dropped") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
         for n in 0..500 {
@@ -166,7 +166,7 @@ fn a_handle_is_shared_and_printed() {
 #[test]
 fn every_batch_size_works() {
     let count: u64 = support::short_or_full(30, 300);
-    for variant in variants("batch_size") {
+    for variant in few_variants("batch_size") {
         for batch_size in [1, 2, 10_000] {
             let dir = tempfile::tempdir().unwrap();
             let config = WalConfig { batch_size, ..config(dir.path()) };
@@ -211,7 +211,7 @@ fn the_fields_of_a_configuration_are_checked_by_name() {
 
 #[test]
 fn events_after_the_checkpoint_are_replayed_and_no_others() {
-    for variant in variants("checkpoint") {
+    for variant in few_variants("checkpoint") {
         let dir = tempfile::tempdir().unwrap();
         let log_dir = dir.path().join("wal");
         let (wal, _, _) = open(variant, dir.path());
@@ -263,7 +263,7 @@ fn a_checkpoint_torn_by_a_crash_leaves_the_one_before() {
 
 #[test]
 fn truncation_frees_whole_segments_but_nothing_after_the_checkpoint() {
-    for variant in variants("truncation") {
+    for variant in few_variants("truncation") {
         let dir = tempfile::tempdir().unwrap();
         let config = WalConfig { segment_size: 256, ..config(dir.path()) };
         let (wal, _, _) = builder(variant, config.clone()).open().unwrap();
@@ -299,7 +299,7 @@ fn truncation_frees_whole_segments_but_nothing_after_the_checkpoint() {
 
 #[test]
 fn shards_in_one_directory_do_not_see_each_other() {
-    for variant in variants("shards") {
+    for variant in few_variants("shards") {
         let dir = tempfile::tempdir().unwrap();
         let log_dir = dir.path().join("wal");
         let shards = [0, 1, 65_535].map(ShardId::new);
@@ -343,7 +343,7 @@ fn a_log_of_other_records_is_named_with_the_first_that_is_no_event() {
 
 #[test]
 fn a_batch_is_numbered_in_order_and_becomes_one_batch_on_disk() {
-    for variant in variants("append_batch") {
+    for variant in few_variants("append_batch") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
         assert_eq!(wal.append(event(3)).unwrap(), 1);
@@ -364,7 +364,7 @@ fn tickets_can_be_awaited() {
     impl std::task::Wake for Nobody {
         fn wake(self: Arc<Self>) {}
     }
-    for variant in variants("awaited") {
+    for variant in few_variants("awaited") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
         let waker = std::task::Waker::from(Arc::new(Nobody));

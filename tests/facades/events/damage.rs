@@ -11,7 +11,7 @@ use ringwal::wal::segment::{list_segments, segment_filename};
 use ringwal::{Error, RecoveryPolicy, Verdict};
 
 use super::{builder, config, copy_log, event, events, open};
-use support::{self, variants};
+use support::{self, few_variants};
 
 /// Batches of 1, 2, 3, 4 and 5 events, and where each ends.
 fn batches() -> (Vec<u8>, Vec<(usize, u64)>) {
@@ -101,7 +101,7 @@ fn cut_last_segment(dir: &Path) -> u64 {
 
 #[test]
 fn a_last_segment_cut_to_seventy_percent_loses_its_end_and_takes_appends_again() {
-    for variant in variants("seventy_percent") {
+    for variant in few_variants("seventy_percent") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
         for n in 0..40 {
@@ -130,7 +130,7 @@ fn a_last_segment_cut_to_seventy_percent_loses_its_end_and_takes_appends_again()
 
 #[test]
 fn events_appended_after_a_checkpoint_was_cut_off_are_replayed() {
-    for variant in variants("checkpoint_cut_off") {
+    for variant in few_variants("checkpoint_cut_off") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
         for n in 0..40 {
@@ -191,7 +191,7 @@ fn flipped(variant: support::Variant, dir: &Path) -> u64 {
 
 #[test]
 fn what_tolerance_cuts_away_is_kept_and_reported_until_it_is_acknowledged() {
-    for variant in variants("kept_and_reported") {
+    for variant in few_variants("kept_and_reported") {
         let dir = tempfile::tempdir().unwrap();
         let left = flipped(variant, dir.path());
         let mut kept = None;
@@ -222,7 +222,7 @@ fn what_tolerance_cuts_away_is_kept_and_reported_until_it_is_acknowledged() {
 
 #[test]
 fn an_event_log_can_be_told_to_tolerate_nothing() {
-    for variant in variants("tolerate_nothing") {
+    for variant in few_variants("tolerate_nothing") {
         let dir = tempfile::tempdir().unwrap();
         flipped(variant, dir.path());
         let before = support::files(&dir.path().join("wal"));

@@ -12,11 +12,11 @@ use ringwal::wal::segment::segment_filename;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 
 use super::{builder, config, copy_log, event, events, open};
-use support::variants;
+use support::few_variants;
 
 #[test]
 fn a_duplicate_returns_zero_and_writes_nothing() {
-    for variant in variants("duplicate") {
+    for variant in few_variants("duplicate") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
         assert_eq!(wal.append(event(1)).unwrap(), 1);
@@ -50,7 +50,7 @@ fn events_that_differ_in_one_field_are_no_duplicates() {
 
 #[test]
 fn of_concurrent_duplicates_exactly_one_gets_a_number_and_all_return_when_it_is_durable() {
-    for variant in variants("concurrent_duplicates") {
+    for variant in few_variants("concurrent_duplicates") {
         let dir = tempfile::tempdir().unwrap();
         let wal = Arc::new(open(variant, dir.path()).0);
         let barrier = Arc::new(Barrier::new(8));
@@ -83,7 +83,7 @@ fn of_concurrent_duplicates_exactly_one_gets_a_number_and_all_return_when_it_is_
 
 #[test]
 fn duplicates_are_told_after_a_close_and_after_a_crash_also_before_the_checkpoint() {
-    for variant in variants("told_after") {
+    for variant in few_variants("told_after") {
         let dir = tempfile::tempdir().unwrap();
         let crashed = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
@@ -126,7 +126,7 @@ fn after_a_reopen_an_event_is_remembered_by_the_time_of_its_batch() {
 
 #[test]
 fn a_window_that_is_over_forgets() {
-    for variant in variants("forgets") {
+    for variant in few_variants("forgets") {
         let dir = tempfile::tempdir().unwrap();
         let dedup_window = Duration::from_nanos(1);
         let config = WalConfig { dedup_window, ..config(dir.path()) };
@@ -155,7 +155,7 @@ fn a_window_of_zero_tells_no_duplicates() {
 
 #[test]
 fn at_the_bound_the_oldest_are_forgotten_and_counted() {
-    for variant in variants("bound") {
+    for variant in few_variants("bound") {
         let dir = tempfile::tempdir().unwrap();
         let build = || builder(variant, config(dir.path())).dedup_entries(10);
         let (wal, _, _) = build().open().unwrap();

@@ -11,11 +11,11 @@ use ringwal::wal::segment::{list_segments, segment_filename};
 use ringwal::wal::{WalConfig, WalHandle};
 
 use super::{builder, config, event, events};
-use support::variants;
+use support::few_variants;
 
 #[test]
 fn tiny_segments_take_a_batch_each_and_are_listed_in_order() {
-    for variant in variants("tiny_segments") {
+    for variant in few_variants("tiny_segments") {
         let dir = tempfile::tempdir().unwrap();
         let config = WalConfig { segment_size: 256, ..config(dir.path()) };
         let (wal, _, _) = builder(variant, config.clone()).open().unwrap();
@@ -38,7 +38,7 @@ fn tiny_segments_take_a_batch_each_and_are_listed_in_order() {
 
 #[test]
 fn after_a_clean_close_every_segment_ends_with_its_last_batch() {
-    for variant in variants("clean_close") {
+    for variant in few_variants("clean_close") {
         let dir = tempfile::tempdir().unwrap();
         let config = WalConfig { segment_size: 16 * 1024, ..config(dir.path()) };
         let (wal, _, _) = builder(variant, config).open().unwrap();
@@ -67,7 +67,7 @@ fn after_a_clean_close_every_segment_ends_with_its_last_batch() {
 
 #[test]
 fn batches_laid_end_to_end_are_a_log() {
-    for variant in variants("end_to_end") {
+    for variant in few_variants("end_to_end") {
         let dir = tempfile::tempdir().unwrap();
         let log_dir = dir.path().join("wal");
         fs::create_dir_all(&log_dir).unwrap();

@@ -2,11 +2,11 @@
 
 use super::{event, events, open};
 use support::executor::{block_on, poll_and_drop, run_all};
-use support::variants;
+use support::few_variants;
 
 #[test]
 fn tasks_append_each_event_once_and_in_the_order_of_its_number() {
-    for variant in variants("tasks_append_each_event_once") {
+    for variant in few_variants("tasks_append_each_event_once") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
         let mut seqs = run_all((0..200).map(|task| wal.append_async(event(task % 100))));

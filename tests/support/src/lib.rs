@@ -81,6 +81,16 @@ pub fn variants(test: &str) -> Vec<Variant> {
     variants
 }
 
+/// For a test of what a facade adds to the log: the std backend, io_uring with the default, and a
+/// deep queue of the ring thread. At night, all [`variants`].
+pub fn few_variants(test: &str) -> Vec<Variant> {
+    let all = variants(test);
+    let mut few = vec![all[0]];
+    few.extend(all.iter().find(|it| it.backend == BackendKind::Uring));
+    few.extend(all.last());
+    short_or_full(few, all)
+}
+
 /// The backend that a new log inside `parent` reports.
 pub fn backend_in(parent: &Path, kind: BackendKind) -> Backend {
     let dir = tempfile::tempdir_in(parent).unwrap();
