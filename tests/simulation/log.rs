@@ -195,7 +195,8 @@ fn a_fault_at_any_call_is_told_and_loses_nothing_with_a_ballast_and_hard_links()
 #[test]
 fn a_wrong_read_is_named_and_hides_nothing_that_has_a_later_witness() {
     let mut counts = [0; 5];
-    for seed in number("RINGWAL_SIM_SEED").map_or(0..40, |seed| seed..seed + 1) {
+    let usual = 0..support::short_or_full(12, 40);
+    for seed in number("RINGWAL_SIM_SEED").map_or(usual, |seed| seed..seed + 1) {
         if let Err(broken) = reads::try_all(seed, &mut counts) {
             panic!("RINGWAL_SIM_SEED={seed}: {broken}");
         }

@@ -113,15 +113,16 @@ fn slots_come_in_the_order_of_their_records() {
 }
 
 #[test]
-fn a_write_of_a_million_records_is_published_in_order() {
+fn a_write_of_many_records_is_published_in_order() {
+    let count = crate::short_or_full(100_000, 1_000_000);
     let index = index();
     let earlier = begin(&index, &[entry(&index, "7", 1, true), entry(&index, "other", 2, true)]);
     let entries: Vec<_> =
-        (0..1_000_000).map(|n| entry(&index, &(n % 999_999).to_string(), n + 3, true)).collect();
+        (0..count).map(|n| entry(&index, &(n % (count - 1)).to_string(), n + 3, true)).collect();
     begin(&index, &entries).publish();
     earlier.publish();
     let found = ["7", "0", "other"].map(|key| seq_of(&index, key));
-    assert_eq!(found, [Some(10), Some(1_000_002), Some(2)]);
+    assert_eq!(found, [Some(10), Some(count + 2), Some(2)]);
     drop(begin(&index, &entries));
     assert!(
         index
