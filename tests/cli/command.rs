@@ -10,6 +10,7 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::LazyLock;
 
 use ringwal::Log;
+pub(crate) use support::segments;
 use tempfile::TempDir;
 
 /// The values of `--backend` under test.
@@ -89,14 +90,6 @@ pub(crate) fn parse_digests(text: &[u8]) -> BTreeMap<u64, String> {
         assert_eq!(before, None, "acknowledged twice: {line}");
     }
     map
-}
-
-pub(crate) fn segments(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> =
-        entries.filter(|path| path.extension().is_some_and(|ext| ext == "seg")).collect();
-    paths.sort();
-    paths
 }
 
 /// Flips a bit of the middle record of a log with one batch per record. Later batches prove that

@@ -10,19 +10,12 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use ringwal::Log;
+use support::poll_until;
 use tempfile::TempDir;
 
 use crate::command::{assert_exit, signal};
 
 const FOLLOW: &str = "follow replica --name it -- ./ringwal ship log";
-
-fn wait_until(mut is_done: impl FnMut() -> bool) {
-    let deadline = support::Deadline::start();
-    while !is_done() {
-        deadline.check();
-        std::thread::park_timeout(Duration::from_millis(10));
-    }
-}
 
 /// A stream that is full of empty lines, and its other end.
 fn stalled() -> (Stdio, UnixStream) {
@@ -43,7 +36,7 @@ impl Running {
     }
 
     fn run_until(&mut self, mut is_done: impl FnMut() -> bool) {
-        wait_until(|| {
+        poll_until(|| {
             assert_eq!(self.0.try_wait().unwrap(), None);
             is_done()
         });
@@ -51,7 +44,7 @@ impl Running {
 
     fn terminate(&mut self) -> ExitStatus {
         signal(self.0.id(), "-TERM");
-        wait_until(|| self.0.try_wait().unwrap().is_some());
+        poll_until(|| self.0.try_wait().unwrap().is_some());
         self.0.wait().unwrap()
     }
 }
@@ -189,7 +182,7 @@ fn ship_serves_and_ends_while_nothing_reads_its_messages() {
     let transport = StreamTransport::from_halves(replies, ship.0.stdin.take().unwrap()).unwrap();
     let mut follower = Follower::open(host.path("replica"), "it").unwrap();
     assert_eq!(follower.catch_up(transport).unwrap().durable_seq.get(), 5);
-    wait_until(|| ship.0.try_wait().unwrap().is_some());
+    poll_until(|| ship.0.try_wait().unwrap().is_some());
 }
 
 #[test]

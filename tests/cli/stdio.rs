@@ -85,19 +85,12 @@ fn run_case(case: &Case, make: impl Fn(&Path)) {
     for sink in Sink::ALL {
         for (stdout, stderr) in [(sink, Sink::File), (Sink::File, sink), (sink, sink)] {
             let (_parent, dir) = new_dir();
-            copy_dir(&made, &dir);
+            if made.exists() {
+                support::copy_tree(&made, &dir);
+            }
             let done = run_into(ringwal(case.args, &dir), stdout, stderr);
             case.assert(&done, stdout, stderr);
         }
-    }
-}
-
-/// Copies a directory of files, if it is there.
-fn copy_dir(from: &Path, to: &Path) {
-    let Ok(entries) = fs::read_dir(from) else { return };
-    fs::create_dir(to).unwrap();
-    for entry in entries.flatten() {
-        fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
     }
 }
 

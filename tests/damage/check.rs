@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ringwal::io::{Access, SimDisk, Storage};
+use ringwal::io::{SimDisk, Storage};
 use ringwal::wal::format::EventRecord;
 use ringwal::wal::reader::recover;
 use ringwal::wal::{WalConfig, WalHandle};
@@ -372,13 +372,7 @@ pub(crate) fn builder() -> Builder {
 /// A disk with these files.
 pub(crate) fn disk_of(files: &Files) -> SimDisk {
     let disk = SimDisk::new(0);
-    for (name, bytes) in files {
-        let file = disk.open(name, Access::Create).unwrap();
-        file.write_at(bytes, 0).unwrap();
-        file.sync().unwrap();
-    }
-    disk.sync_dir().unwrap();
-    disk.sync_parent().unwrap();
+    support::store_files(&disk, files.iter().map(|(name, bytes)| (&name[..], &bytes[..])));
     disk
 }
 

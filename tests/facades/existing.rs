@@ -8,7 +8,7 @@ use ringwal::replication::{ShardId, ShardRouter};
 use ringwal::streams::Streams;
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{Error, Log, Result};
-use support::files;
+use support::{files, tree};
 
 type Open = fn(&Path, ShardId, bool) -> Result<()>;
 
@@ -32,19 +32,6 @@ const KINDS: [Open; 5] = [
 
 fn config(dir: &Path) -> WalConfig {
     WalConfig { dir: dir.to_path_buf(), ..WalConfig::default() }
-}
-
-/// The paths of everything below `dir`.
-fn tree(dir: &Path) -> Vec<std::path::PathBuf> {
-    let mut paths = Vec::new();
-    for name in files(dir) {
-        let path = dir.join(name);
-        if path.is_dir() {
-            paths.extend(tree(&path));
-        }
-        paths.push(path);
-    }
-    paths
 }
 
 #[track_caller]

@@ -13,11 +13,7 @@ use support::executor::{poll_and_drop, run_all};
 const NAME: &str = "standby";
 
 fn catch_up(shipper: &WalShipper, replica: &Path) -> Result<Progress> {
-    let (mut follower, (near, far)) = (Follower::open(replica, NAME)?, InProcessTransport::pair());
-    std::thread::scope(|scope| {
-        scope.spawn(|| shipper.serve(near));
-        follower.catch_up(far)
-    })
+    support::catch_up(&mut Follower::open(replica, NAME)?, shipper)
 }
 
 fn replicate(log: &Log, replica: &Path) -> Result<Progress> {

@@ -18,7 +18,7 @@ use ringwal::replication::{
 use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{Batch, Consumers, Error, Log, ReplicationError, Result, Seq};
-use support::{contents, snapshot};
+use support::{catch_up, contents, snapshot};
 
 const NAME: &str = "standby";
 const LONG: Duration = Duration::from_secs(600);
@@ -29,16 +29,8 @@ fn dirs() -> (tempfile::TempDir, PathBuf, PathBuf) {
     (parent, leader, replica)
 }
 
-fn catch_up(follower: &mut Follower, leader: Consumers) -> Result<Progress> {
-    let (near, far) = InProcessTransport::pair();
-    std::thread::scope(|scope| {
-        scope.spawn(|| WalShipper::new(leader).serve(near));
-        follower.catch_up(far)
-    })
-}
-
 fn replicate(leader: Consumers, dir: &Path) -> Result<Progress> {
-    catch_up(&mut Follower::open(dir, NAME)?, leader)
+    catch_up(&mut Follower::open(dir, NAME)?, &WalShipper::new(leader))
 }
 
 fn promote(dir: &Path) -> Result<Seq> {
@@ -219,7 +211,8 @@ fn a_replica_remembers_its_name_and_cannot_move_another_consumer() {
     marker.resize(65, 0);
     assert_eq!(std::fs::read(replica.join("replica")).unwrap()[..65], marker);
 
-    let as_name = |name| catch_up(&mut Follower::open(&replica, name)?, log.consumers());
+    let as_name =
+        |name| catch_up(&mut Follower::open(&replica, name)?, &WalShipper::new(log.consumers()));
     assert_fails(as_name("billing"), "has not used the name billing");
     assert_eq!(log.consumer("billing").unwrap().committed(), first);
     assert_eq!(as_name("unused").unwrap().durable_seq.get(), 2);

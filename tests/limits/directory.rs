@@ -17,7 +17,7 @@ fn directory_replaced(dir: &Path, backend: BackendKind) {
     log.close().unwrap();
     drop(log);
     let (copy, away) = (dir.with_extension("copy"), dir.with_extension("away"));
-    copy_dir(dir, &copy);
+    support::copy_tree(dir, &copy);
     let log = builder(dir, backend).open().unwrap();
     append(&log, 3);
     fs::rename(dir, &away).unwrap();
@@ -32,13 +32,6 @@ fn directory_replaced(dir: &Path, backend: BackendKind) {
     // Both logs are whole: no record of one is in the other.
     assert_goes_on(dir, backend, Seq::new(30));
     assert_goes_on(&away, backend, acked);
-}
-
-fn copy_dir(from: &Path, to: &Path) {
-    fs::create_dir(to).unwrap();
-    for name in support::files(from) {
-        fs::copy(from.join(&name), to.join(&name)).unwrap();
-    }
 }
 
 #[test]

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use resource::{Limit, become_nobody, ignore_file_size_signal, shut_down};
 use ringwal::{BackendKind, Blocks, Builder, CorruptionKind, Error, Log, Seq};
-use support::{subprocess, uring_runs};
+use support::{segments, subprocess, uring_runs};
 
 mod descriptors;
 mod directory;
@@ -242,12 +242,6 @@ fn directory_renamed(dir: &Path, backend: BackendKind) {
     assert!(found.last_seq >= acked, "{found}");
     fs::rename(&away, dir).unwrap();
     assert_goes_on(dir, backend, acked);
-}
-
-/// The paths of the segments, in order.
-fn segments(dir: &Path) -> Vec<PathBuf> {
-    let names = support::files(dir).into_iter().filter(|name| name.starts_with("wal-"));
-    names.map(|name| dir.join(name)).collect()
 }
 
 #[test]

@@ -397,7 +397,7 @@ fn records_that_an_open_log_acknowledged_and_that_went_bad_are_no_torn_tail() {
     let log = builder(&dir, BackendKind::Std).note_after(None).open().unwrap();
     log.append("one").unwrap();
     log.append("two").unwrap();
-    let segment = ways::segments(&dir).remove(0);
+    let segment = support::segments(&dir).remove(0);
     let mut bytes = fs::read(&segment).unwrap();
     let at = bytes.windows(3).position(|it| it == b"two").unwrap();
     bytes[at] ^= 1;

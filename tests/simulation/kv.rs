@@ -10,6 +10,7 @@ use crate::forged::forge;
 use support::rng::Rng;
 
 use crate::seeds;
+use crate::steps::{cut_during_open, is_a_past_state, perhaps_fail};
 
 mod full_disk;
 
@@ -271,25 +272,15 @@ impl World {
 
     fn open(&mut self) -> Option<DataWal> {
         if self.rng.percent(25) {
-            // The power goes out in the middle of the opening, perhaps.
-            self.disk.fail_at(self.rng.below(40), SimFault::PowerCut);
-            if let Err(error) = open(&self.disk) {
-                assert!(self.disk.is_off(), "{error}");
-            }
+            self.disk = cut_during_open(&self.disk, &mut self.rng, open);
             // Opening syncs before it shows records, so those of a killed process may be lost here.
             self.killed = false;
-            self.disk = self.disk.crash();
             self.crashes += 1;
         }
         let store = open(&self.disk).unwrap();
         let found = contents(&store);
         let least = if self.killed { self.written } else { self.synced };
-        let mut map = self.base.clone();
-        let mut fits = least == 0 && map == found;
-        for (index, change) in self.changes.iter().enumerate() {
-            apply(&mut map, change);
-            fits |= index + 1 >= least && map == found;
-        }
+        let fits = is_a_past_state(&found, &self.base, &self.changes, least, apply);
         assert!(
             fits,
             "{} changes, {} written, {} synced, killed {}: none of the states after {least} fits\n\
@@ -308,14 +299,7 @@ impl World {
 
     fn live(&mut self, store: &DataWal) {
         let steps = self.rng.pick(&[3, 20, 60]);
-        if self.rng.percent(50) {
-            let at = self.rng.below(steps * 6);
-            match self.rng.below(3) {
-                0 => self.disk.fail_at(at, SimFault::Errno(libc::EIO)),
-                _ => self.disk.fail_at(at, SimFault::PowerCut),
-            }
-            self.failed = true;
-        }
+        self.failed |= perhaps_fail(&self.disk, &mut self.rng, steps);
         let mut snapshots: Vec<(Snapshot, Map)> = Vec::new();
         for _ in 0..steps {
             let done = match self.rng.below(20) {

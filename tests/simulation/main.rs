@@ -15,6 +15,7 @@ mod machine;
 mod seeds;
 mod shipping;
 mod space;
+mod steps;
 mod streams;
 mod syncs;
 mod upgrade;

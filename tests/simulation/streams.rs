@@ -8,6 +8,7 @@ use ringwal::{Commit, Error, SimDisk, SimFault};
 use support::rng::Rng;
 
 use crate::seeds;
+use crate::steps::{cut_during_open, is_a_past_state, perhaps_fail};
 use support::stream_model::{Act, Change, Model, apply, batch_of, change, contents};
 
 fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
@@ -100,22 +101,12 @@ impl World {
 
     fn open(&mut self) -> Streams {
         if self.rng.percent(25) {
-            // The power goes out in the middle of the opening, perhaps.
-            self.disk.fail_at(self.rng.below(40), SimFault::PowerCut);
-            if let Err(error) = open(&self.disk) {
-                assert!(self.disk.is_off(), "{error}");
-            }
-            self.disk = self.disk.crash();
+            self.disk = cut_during_open(&self.disk, &mut self.rng, open);
             self.crashes += 1;
         }
         let streams = open(&self.disk).unwrap();
         let found = contents(&streams);
-        let mut model = self.base.clone();
-        let mut fits = self.durable == 0 && model == found;
-        for (index, change) in self.changes.iter().enumerate() {
-            apply(&mut model, change);
-            fits |= index + 1 >= self.durable && model == found;
-        }
+        let fits = is_a_past_state(&found, &self.base, &self.changes, self.durable, apply);
         let (all, durable) = (self.changes.len(), self.durable);
         assert!(
             fits,
@@ -129,14 +120,7 @@ impl World {
 
     fn live(&mut self, streams: &Streams) {
         let steps = self.rng.pick(&[3, 20, 60]);
-        if self.rng.percent(50) {
-            let at = self.rng.below(steps * 6);
-            match self.rng.below(3) {
-                0 => self.disk.fail_at(at, SimFault::Errno(libc::EIO)),
-                _ => self.disk.fail_at(at, SimFault::PowerCut),
-            }
-            self.failed = true;
-        }
+        self.failed |= perhaps_fail(&self.disk, &mut self.rng, steps);
         self.work(streams, steps);
     }
 

@@ -1,7 +1,6 @@
 //! The upgrade of the first release's logs, with a fault at every I/O call.
 
 use ringwal::format::{SLOT_BYTES, STATE_BYTES, newest};
-use ringwal::io::{Access, Storage};
 use ringwal::{Blocks, Builder, Checkpoint, Log, Record, Result, SimDisk, SimFault};
 use support::releases::golden;
 
@@ -28,13 +27,7 @@ impl Old {
     }
 
     fn copy_to(&self, disk: SimDisk) -> SimDisk {
-        for (name, bytes) in &self.files {
-            let file = disk.open(name, Access::Create).unwrap();
-            file.write_at(bytes, 0).unwrap();
-            file.sync().unwrap();
-        }
-        disk.sync_dir().unwrap();
-        disk.sync_parent().unwrap();
+        support::store_files(&disk, self.files.iter().map(|(name, bytes)| (&name[..], &bytes[..])));
         disk
     }
 

@@ -6,17 +6,12 @@ use std::path::{Path, PathBuf};
 
 use ringwal::kv::DataWal;
 use ringwal::streams::Streams;
+use support::tree;
 
 use super::{event_log, raw_log, store};
 use crate::command::{assert_exit, damage_the_middle, new_dir, ringwal, run, run_with};
 
 const SERVICE: u32 = 4711;
-
-/// `path` and everything below it.
-fn tree(path: &Path) -> Vec<PathBuf> {
-    let below = fs::read_dir(path).into_iter().flatten().flat_map(|it| tree(&it.unwrap().path()));
-    std::iter::once(path.to_path_buf()).chain(below).collect()
-}
 
 fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().mode() & 0o777

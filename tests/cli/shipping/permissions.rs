@@ -5,6 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
+use support::tree;
 
 use super::{append, once};
 use crate::command::{assert_exit, new_dir, run};
@@ -17,12 +18,6 @@ fn mode(path: &Path) -> u32 {
 
 fn set_mode(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
-}
-
-/// `dir` and everything in it.
-fn tree(dir: &Path) -> Vec<PathBuf> {
-    let inside = fs::read_dir(dir).into_iter().flatten().flat_map(|it| tree(&it.unwrap().path()));
-    inside.chain([dir.to_path_buf()]).collect()
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn code_0_of_a_torn_tail() {
     let torn = |parent: &Path| {
         let log = open_log(&parent.join("live"));
         let unit = log.backend().unit_bytes as usize;
-        copy_dir(&parent.join("live"), &parent.join("log"));
+        support::copy_tree(&parent.join("live"), &parent.join("log"));
         log.close().unwrap();
         let segment = segments(&parent.join("log")).remove(0);
         let mut bytes = fs::read(&segment).unwrap();

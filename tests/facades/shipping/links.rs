@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use ringwal::replication::{Follower, InProcessTransport, StreamTransport, Transport, WalShipper};
 use ringwal::{Error, Log, ReplicationError, Result, Seq};
-use support::contents;
+use support::{catch_up, contents};
 
-use super::{LONG, NAME, assert_fails, catch_up, dirs, peer, signed};
+use super::{LONG, NAME, assert_fails, dirs, peer, signed};
 
 /// Gets each frame that an end sends, and its number.
 type Hook = Box<dyn FnMut(usize, &mut [u8]) + Send>;
@@ -103,7 +103,7 @@ fn damage_to_any_part_of_a_message_after_the_greeting_ends_only_the_connection()
             }
         }
     }
-    catch_up(&mut follower, log.consumers()).unwrap();
+    catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
     follower.promote().unwrap();
     assert_eq!(contents(&Log::open(replica).unwrap()), contents(&log));
 }

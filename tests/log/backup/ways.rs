@@ -2,15 +2,7 @@
 //! the files of a closed log.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-
-pub(crate) fn segments(dir: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> =
-        entries.filter(|path| path.extension().is_some_and(|ext| ext == "seg")).collect();
-    paths.sort();
-    paths
-}
+use std::path::Path;
 
 /// Copies with `cp -a` if available, else in the same way.
 #[cfg(unix)]

@@ -8,10 +8,12 @@ pub mod stream_model;
 pub mod subprocess;
 pub mod wire;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use ringwal::io::{Access, Storage};
+use ringwal::replication::{Follower, InProcessTransport, Progress, WalShipper};
 use ringwal::{Backend, BackendKind, Builder, Log, Seq, Strategy};
 
 /// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.
@@ -147,6 +149,15 @@ pub fn contents(log: &Log) -> Vec<Vec<u8>> {
     records.into_iter().map(ringwal::Record::into_data).collect()
 }
 
+/// Brings a follower up to date with a shipper, which serves it from another thread.
+pub fn catch_up(follower: &mut Follower, shipper: &WalShipper) -> ringwal::Result<Progress> {
+    let (near, far) = InProcessTransport::pair();
+    std::thread::scope(|scope| {
+        scope.spawn(|| shipper.serve(near));
+        follower.catch_up(far)
+    })
+}
+
 /// The ballast and its probe, which exist only on a copy-on-write file system.
 pub const BALLAST_NAMES: [&str; 2] =
     ["spare-04000000000000000099.tmp", "spare-04000000000000000098.tmp"];
@@ -160,6 +171,46 @@ pub fn files(dir: &Path) -> Vec<String> {
         .collect();
     names.sort();
     names
+}
+
+/// The paths of the segments in a directory, in order.
+pub fn segments(dir: &Path) -> Vec<PathBuf> {
+    let names = files(dir).into_iter().filter(|name| name.ends_with(".seg"));
+    names.map(|name| dir.join(name)).collect()
+}
+
+/// `path`, and then everything below it, sorted.
+pub fn tree(path: &Path) -> Vec<PathBuf> {
+    let mut paths = vec![path.to_path_buf()];
+    if path.is_dir() {
+        for entry in std::fs::read_dir(path).unwrap() {
+            paths.extend(tree(&entry.unwrap().path()));
+        }
+    }
+    paths.sort();
+    paths
+}
+
+/// Copies a file, or a directory with everything below it. The copies get default permissions.
+pub fn copy_tree(from: &Path, to: &Path) {
+    if from.is_file() {
+        return std::fs::write(to, std::fs::read(from).unwrap()).unwrap();
+    }
+    std::fs::create_dir(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        copy_tree(&entry.path(), &to.join(entry.file_name()));
+    }
+}
+
+/// Creates files on a simulated disk, so that they survive a power cut.
+pub fn store_files<'a>(disk: &impl Storage, files: impl Iterator<Item = (&'a str, &'a [u8])>) {
+    for (name, bytes) in files {
+        let file = disk.open(name, Access::Create).unwrap();
+        file.write_at(bytes, 0).unwrap();
+        file.sync().unwrap();
+    }
+    disk.sync_dir().unwrap();
+    disk.sync_parent().unwrap();
 }
 
 /// Every file in a directory with its bytes, to see that nothing changed.

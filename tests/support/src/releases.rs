@@ -7,6 +7,8 @@ use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
 
+use crate::copy_tree;
+
 /// A golden directory or listing of the release that writes this format.
 pub fn golden(format: u8, name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../releases/format-{format}/{name}"))
@@ -16,7 +18,7 @@ pub fn golden(format: u8, name: &str) -> PathBuf {
 pub fn copy_of(format: u8, name: &str) -> (TempDir, PathBuf) {
     let parent = tempfile::tempdir().unwrap();
     let dir = parent.path().join("log");
-    copy(&golden(format, name), &dir);
+    copy_tree(&golden(format, name), &dir);
     (parent, dir)
 }
 
@@ -26,19 +28,9 @@ pub fn copies(release: u8, names: &[&str]) -> TempDir {
     let root = tempfile::tempdir().unwrap();
     let is_wanted = |file: &String| names.iter().any(|name| file.starts_with(name));
     for file in crate::files(&all).into_iter().filter(is_wanted) {
-        copy(&all.join(&file), &root.path().join(file));
+        copy_tree(&all.join(&file), &root.path().join(file));
     }
     root
-}
-
-fn copy(from: &Path, to: &Path) {
-    if from.is_file() {
-        return fs::write(to, fs::read(from).unwrap()).unwrap();
-    }
-    fs::create_dir(to).unwrap();
-    for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
-        copy(&entry.path(), &to.join(entry.file_name()));
-    }
 }
 
 /// The path of the segment that begins with `first_seq`.
