@@ -43,6 +43,8 @@
 
 // Labels each item on docs.rs with the feature that it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
+// The standard streams belong to the application.
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
 /// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.
 #[cfg(test)]

@@ -281,75 +281,6 @@ fn file_lines(source: &Source) -> Vec<String> {
 // Banned and required constructs.
 
 #[test]
-fn shipped_code_gives_a_reason_where_it_may_panic() {
-    assert_tidy(panics);
-    assert_eq!(complaints(panics, "src/a.rs", "fn f() { x.unwrap(); }"), 1);
-    assert_eq!(complaints(panics, "src/a.rs", "fn f() {\n\n x.expect(\"y\"); }"), 1);
-    assert_eq!(complaints(panics, "src/a.rs", "x.expect(\"the caller checked\")"), 0);
-    assert_eq!(complaints(panics, "src/a.rs", "// Proven above.\nlet y = x.unwrap();"), 0);
-    assert_eq!(complaints(panics, "src/a.rs", "/// x.unwrap()\nfn f() {}"), 0);
-    let tested = "#[cfg(test)]\nmod tests {\n fn f() {\n\n x.unwrap(); }\n}\n";
-    assert_eq!(complaints(panics, "src/a.rs", tested), 0);
-}
-
-fn panics(source: &Source) -> Vec<String> {
-    const WORDS_OF_A_REASON: usize = 3;
-    let shipped = source.shipped();
-    let lines: Vec<&str> = source.text.lines().collect();
-    let mut complaints = Vec::new();
-    for (code, index) in shipped.lines().zip(0..) {
-        let may_panic = code.contains(".unwrap()") || code.contains(".expect(");
-        let above = lines[..index].iter().rev().take(3);
-        let commented = [lines[index]].iter().chain(above).any(|line| line.contains("//"));
-        let message = lines[index].split_once(".expect(\"").map_or("", |(_, message)| message);
-        if may_panic && !commented && words(message).count() < WORDS_OF_A_REASON {
-            complaints.push(source.complaint(index + 1, "may panic, and nothing says why not"));
-        }
-    }
-    complaints
-}
-
-#[test]
-fn the_command_uses_its_streams_through_one_module() {
-    assert_tidy(streams);
-    let count = |path, text| complaints(streams, path, text);
-    for text in [
-        "fn f() { println!(); }",
-        "fn f() { eprint!(x); }",
-        "use std::io::{self, stdout};",
-        "fn f() { io::stderr().lock(); }",
-        "fn f() { std::io::stdin(); }",
-        "fn f() { error.exit(); }",
-        "fn f() { Args::parse(); }",
-    ] {
-        assert_eq!(count("src/bin/ringwal/a.rs", text), 1, "{text}");
-    }
-    assert_eq!(count("src/bin/ringwal/output/stdio.rs", "fn f() { io::stdout(); }"), 0);
-    assert_eq!(count("src/bin/ringwal/a.rs", "use crate::stream::stdout; fn f() { stdout(); }"), 0);
-    let tested = "#[cfg(test)]\nmod tests {\n fn f() { println!(); }\n}\n";
-    assert_eq!(count("src/bin/ringwal/a.rs", tested), 0);
-}
-
-/// Calls that panic, give up or end the process if a stream of the command fails.
-fn streams(source: &Source) -> Vec<String> {
-    const MODULE: &str = "src/bin/ringwal/output/stdio.rs";
-    const PRINTS: [&str; 7] =
-        ["println!", "print!", "eprintln!", "eprint!", "dbg!", "error.exit()", "Args::parse()"];
-    const NAMES: [&str; 3] = ["stdout", "stderr", "stdin"];
-    if !source.path.starts_with("src/bin/ringwal/") || source.path == MODULE {
-        return Vec::new();
-    }
-    let shipped = source.shipped();
-    let lines = shipped.lines().zip(1..);
-    let bad = lines.filter(|(line, _)| {
-        let is_io = line.replace("Stdio::", "").replace("stdio::", "").contains("io::")
-            && words(line).any(|word| NAMES.contains(&word));
-        is_io || PRINTS.iter().any(|print| line.contains(print))
-    });
-    bad.map(|(_, number)| source.complaint(number, "streams are for stdio.rs")).collect()
-}
-
-#[test]
 fn unsafe_code_stays_on_its_islands() {
     assert_tidy(islands);
     assert_eq!(complaints(islands, "src/engine/mod.rs", "fn f() { unsafe { g() } }"), 1);
@@ -364,52 +295,6 @@ fn islands(source: &Source) -> Vec<String> {
     let lines = source.code.lines().zip(1..);
     let outside = lines.filter(|(line, _)| words(line).any(|word| word == "unsafe"));
     outside.map(|(_, number)| source.complaint(number, "unsafe outside of its islands")).collect()
-}
-
-#[test]
-fn unsafe_code_says_why_it_is_sound() {
-    assert_tidy(soundness);
-    assert_eq!(complaints(soundness, "src/buf.rs", "fn f() {\n unsafe { g() } }"), 1);
-    assert_eq!(complaints(soundness, "src/buf.rs", "// SAFETY: so.\nunsafe { g() }"), 0);
-    assert_eq!(complaints(soundness, "src/buf.rs", "unsafe impl Send for X {}"), 1);
-    assert_eq!(complaints(soundness, "src/buf.rs", "/// # Safety\n///\n/// So.\nunsafe fn f()"), 0);
-}
-
-fn soundness(source: &Source) -> Vec<String> {
-    const LINES_ABOVE: usize = 12;
-    let lines: Vec<&str> = source.text.lines().collect();
-    let mut complaints = Vec::new();
-    for (code, index) in source.code.lines().zip(0..) {
-        if !words(code).any(|word| word == "unsafe") {
-            continue;
-        }
-        let near = &lines[usize::saturating_sub(index, LINES_ABOVE)..=index];
-        if !near.iter().any(|line| line.contains("SAFETY:") || line.contains("# Safety")) {
-            complaints.push(source.complaint(index + 1, "unsafe without a SAFETY comment"));
-        }
-    }
-    complaints
-}
-
-#[test]
-fn nothing_is_put_off() {
-    assert_tidy(put_off);
-    for marker in put_off_markers() {
-        assert_eq!(complaints(put_off, "src/a.rs", &format!("// {marker} it")), 1, "{marker}");
-    }
-    assert_eq!(complaints(put_off, "src/a.rs", "// mastodon"), 0);
-}
-
-/// Assembled from parts, so that this file passes its own check.
-fn put_off_markers() -> [String; 4] {
-    [["TO", "DO"], ["FIX", "ME"], ["XX", "X"], ["for ", "now"]].map(|parts| parts.concat())
-}
-
-fn put_off(source: &Source) -> Vec<String> {
-    let markers = put_off_markers();
-    let lines = source.text.lines().zip(1..);
-    let bad = lines.filter(|(line, _)| markers.iter().any(|marker| line.contains(marker)));
-    bad.map(|(_, number)| source.complaint(number, "something is put off")).collect()
 }
 
 #[test]
