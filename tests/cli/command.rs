@@ -13,8 +13,11 @@ use ringwal::Log;
 pub(crate) use support::segments;
 use tempfile::TempDir;
 
-/// The values of `--backend` under test.
+/// The values of `--backend` under test. Without io_uring, `auto` is `std`.
+#[cfg(ringwal_uring)]
 pub(crate) const BACKENDS: [&str; 2] = ["auto", "std"];
+#[cfg(not(ringwal_uring))]
+pub(crate) const BACKENDS: [&str; 1] = ["auto"];
 
 pub(crate) fn ringwal(args: &[&str], dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));

@@ -172,7 +172,7 @@ fn copies_in(parent: &Path, backend: BackendKind, rounds: usize, back_up: impl F
 
 #[test]
 fn every_copy_that_a_busy_log_makes_of_itself_opens_with_what_was_acknowledged() {
-    for backend in [BackendKind::Std, BackendKind::Auto] {
+    for backend in crate::BACKENDS {
         copies_of_a_busy_log(backend, rounds().div_ceil(2), |log, copy| {
             log.backup_to(copy).unwrap();
         });

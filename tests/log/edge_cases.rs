@@ -12,12 +12,12 @@ use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{BackendKind, Batch, Durability, Error, Log, Seq};
 
+use crate::BACKENDS;
+
 mod directory;
 
 /// Only a thread that hangs reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(60);
-
-const BACKENDS: [BackendKind; 2] = [BackendKind::Std, BackendKind::Auto];
 
 /// Runs `case` on a thread, and fails if it does not return.
 #[track_caller]

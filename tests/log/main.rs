@@ -25,3 +25,11 @@ mod spool;
 mod strategy;
 mod tasks;
 mod two_writers;
+
+use ringwal::BackendKind;
+
+/// The backends under test. Without io_uring, `Auto` is `Std`.
+#[cfg(ringwal_uring)]
+const BACKENDS: [BackendKind; 2] = [BackendKind::Std, BackendKind::Auto];
+#[cfg(not(ringwal_uring))]
+const BACKENDS: [BackendKind; 1] = [BackendKind::Auto];

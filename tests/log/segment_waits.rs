@@ -43,7 +43,7 @@ fn burst(dir: &Path, backend: BackendKind, done: &Sender<()>) {
 
 #[test]
 fn nobody_waits_for_ever_for_a_segment() {
-    for backend in [BackendKind::Std, BackendKind::Auto] {
+    for backend in crate::BACKENDS {
         // In memory if possible: the test needs many short bursts.
         let memory = tempfile::tempdir_in("/dev/shm");
         let parent = memory.or_else(|_| tempfile::tempdir()).unwrap();
