@@ -4,6 +4,7 @@ mod damage;
 mod dedup;
 mod files;
 mod model;
+#[cfg(feature = "sim")]
 mod replay;
 mod tasks;
 

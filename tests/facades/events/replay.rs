@@ -8,7 +8,7 @@ use ringwal::replication::ShardId;
 use ringwal::wal::format::{EventRecord, encode_batch};
 use ringwal::wal::segment::{list_segments, segment_filename};
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{BackendKind, Corruption, Error, Kind, Log, RecoveryPolicy, Result, Seq};
+use ringwal::{Corruption, Error, Kind, Log, RecoveryPolicy, Result, Seq, SimDisk};
 
 use super::{config, copy_log, event, events};
 
@@ -25,18 +25,16 @@ struct Found {
 /// No event of these tests has a higher number.
 const NUMBERS: u64 = 24;
 
-fn by_a_second_reading(dir: &Path, window: Duration) -> Result<Found> {
-    let log_dir = dir.join("wal");
-    // Skips the strategy probe at each open.
-    let engine = Log::builder(&log_dir).kind(None).backend(BackendKind::Std);
-    let log = engine.recovery(RecoveryPolicy::TolerateTail).open()?;
+fn by_a_second_reading(disk: &SimDisk, window: Duration) -> Result<Found> {
+    let engine = Log::builder("sim").kind(None);
+    let log = engine.recovery(RecoveryPolicy::TolerateTail).open_sim(disk)?;
     let checkpoint_seq = log.last_checkpoint().map_or(0, |last| last.seq.get());
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let since = (now - window).as_nanos() as u64;
     let (mut after_checkpoint, mut remembered) = (Vec::new(), Vec::new());
     for record in log.reader()? {
         let record = record?;
-        let event = SignalEvent::from(EventRecord::from_record(&record, &log_dir)?);
+        let event = SignalEvent::from(EventRecord::from_record(&record, Path::new("sim"))?);
         if record.seq().get() > checkpoint_seq {
             after_checkpoint.push(event);
         }
@@ -49,10 +47,9 @@ fn by_a_second_reading(dir: &Path, window: Duration) -> Result<Found> {
     Ok(Found { checkpoint_seq, after_checkpoint, remembered, last_seq })
 }
 
-fn by_opening(dir: &Path, config: WalConfig) -> Result<Found> {
-    let config = WalConfig { dir: dir.to_path_buf(), ..config };
-    let builder = WalHandle::builder(config).backend(BackendKind::Std);
-    let (wal, after_checkpoint, report) = builder.open()?;
+fn by_opening(disk: &SimDisk, config: WalConfig) -> Result<Found> {
+    let config = WalConfig { dir: "sim".into(), ..config };
+    let (wal, after_checkpoint, report) = WalHandle::builder(config).open_sim(disk)?;
     let last_seq = wal.durable_seq();
     assert_eq!(report.events_replayed, after_checkpoint.len() as u64);
     let count = wal.dedup_entries() as u64;
@@ -64,18 +61,18 @@ fn by_opening(dir: &Path, config: WalConfig) -> Result<Found> {
     Ok(Found { checkpoint_seq, after_checkpoint, remembered, last_seq })
 }
 
-/// Compares both ways on copies of the log in `dir` that `edit` changes. Returns the outcome,
-/// or `None` if both refuse the log with the same words.
+/// Compares both ways on simulated disks with a copy of the log in `dir` that `edit` changes.
+/// Returns the outcome, or `None` if both refuse the log with the same words.
 #[track_caller]
 fn compare(dir: &Path, config: &WalConfig, edit: impl Fn(&Path)) -> Option<Found> {
-    let copies = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    for copy in &copies {
-        copy_log(dir, copy.path());
-        edit(&copy.path().join("wal"));
-    }
-    let [opened, read] = &copies;
-    let opened_as = by_opening(opened.path(), config.clone());
-    match (opened_as, by_a_second_reading(read.path(), config.dedup_window)) {
+    let copy = tempfile::tempdir().unwrap();
+    copy_log(dir, copy.path());
+    edit(&copy.path().join("wal"));
+    let files = support::snapshot(&copy.path().join("wal"));
+    let disk = SimDisk::new(1);
+    support::store_files(&disk, files.iter().map(|(name, bytes)| (&name[..], &bytes[..])));
+    let opened_as = by_opening(&disk.fork(), config.clone());
+    match (opened_as, by_a_second_reading(&disk, config.dedup_window)) {
         (Ok(opened), Ok(read)) => {
             assert_eq!(opened, read);
             Some(opened)
@@ -240,9 +237,7 @@ fn a_record_that_is_no_event_is_told_before_anything_is_changed() {
     assert_eq!(support::snapshot(&log_dir), before);
 }
 
-#[cfg(feature = "sim")]
 mod reads {
-    use ringwal::SimDisk;
     use ringwal::io::{Access, Storage};
 
     use super::*;
