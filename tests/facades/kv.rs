@@ -311,8 +311,7 @@ fn a_damaged_value_is_an_error_that_names_the_place() {
 /// Replaces bytes in the one segment that has them.
 pub(crate) fn damage(dir: &Path, from: &[u8], to: &[u8]) -> std::path::PathBuf {
     use std::io::{Seek, SeekFrom, Write};
-    for name in support::files(dir) {
-        let path = dir.join(name);
+    for path in support::segments(dir) {
         let bytes = fs::read(&path).unwrap();
         if let Some(at) = bytes.windows(from.len()).position(|window| window == from) {
             let mut file = fs::OpenOptions::new().write(true).open(&path).unwrap();

@@ -74,7 +74,7 @@ fn an_export_replaces_a_file_only_when_it_is_complete() {
     store.fsync().unwrap();
     let path = dir.path().join("out.jsonl");
     fs::write(&path, "what was there").unwrap();
-    damage(&dir.path().join("store"));
+    super::damage(&dir.path().join("store"), b"needle", b"Needle");
     assert!(matches!(store.export_jsonl(&path), Err(Error::Corrupt(_))));
     assert_eq!(fs::read(&path).unwrap(), b"what was there");
     store.put("key", "whole again").unwrap();
@@ -82,16 +82,6 @@ fn an_export_replaces_a_file_only_when_it_is_complete() {
     assert!(fs::read_to_string(&path).unwrap().starts_with("{\"key_b64\""));
     assert_eq!(names(dir.path()), ["out.jsonl", "store"], "nothing is left over");
     assert!(store.export_jsonl(dir.path().join("no/such/dir.jsonl")).is_err());
-}
-
-fn damage(dir: &Path) {
-    for name in names(dir) {
-        let mut bytes = fs::read(dir.join(&name)).unwrap();
-        if let Some(at) = bytes.windows(6).position(|window| window == b"needle") {
-            bytes[at] = b'N';
-            fs::write(dir.join(&name), bytes).unwrap();
-        }
-    }
 }
 
 #[test]
