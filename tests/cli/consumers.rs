@@ -183,7 +183,8 @@ fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
     append("", &dir);
     expect(0, "consumers --set audit --lag-bytes-max 0 --idle-max 0", &dir);
     expect(2, "append --refuse-when-full", &dir);
-    let spool = "append --retain-bytes 1MiB --refuse-when-full --size 50000 --generate";
+    // Padding is no lag, so a batch fills its blocks, whatever their size.
+    let spool = "append --retain-bytes 1MiB --refuse-when-full --size 65000 --generate";
     let said = stderr(&expect(1, &format!("{spool} 30"), &dir));
     assert!(said.contains("or use --beyond-checkpoint"), "{said}");
     let said = stderr(&expect(1, &format!("{spool} 30 --beyond-checkpoint"), &dir));
