@@ -224,6 +224,7 @@ mod tests {
     use super::*;
 
     /// The children are this test binary again.
+    // Checks promise 11.
     #[test]
     fn a_service_that_is_killed_again_and_again_has_exact_totals() {
         if let Some(dir) = std::env::var_os(DIR) {

@@ -9,6 +9,8 @@
 # machine_, handover_, openraft_, consumer_, retention_, replica_, archive_) selects the suites to run.
 #
 # Whole suites take minutes, so the test that scripts/mutation-catchers.txt names runs first.
+#
+# Checks promise 15.
 set -euo pipefail
 shopt -s inherit_errexit
 cd "$(dirname "$0")/.."

@@ -7,6 +7,8 @@
 #   scripts/power-cuts.sh --prove       deliberate bugs: fails unless each one is found
 #
 # POINTS=n tries n moments per kind (1000), SEED=n chooses others. Findings stay in SCRATCH.
+#
+# Checks promises 1, 5 and 8.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 points=${POINTS:-1000}

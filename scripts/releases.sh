@@ -13,6 +13,8 @@
 # RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
 # third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
 # commands; all are built otherwise. KILLS is the number of kills of each release (default: 20).
+#
+# Checks promise 26.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")

@@ -3,6 +3,8 @@
 # with many threads, under AddressSanitizer (with its leak check) and ThreadSanitizer. Needs a
 # nightly compiler, for ThreadSanitizer with rust-src. `scripts/sanitize.sh address` runs only the
 # first, `thread` only the second. RINGWAL_NIGHTLY names a toolchain other than nightly.
+#
+# Checks promise 14.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 host=$(rustc -vV | sed -n 's/^host: //p')

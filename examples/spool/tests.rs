@@ -75,6 +75,7 @@ fn paths(dir: &Path) -> (PathBuf, PathBuf) {
     (dir.join("spool"), dir.join("delivered"))
 }
 
+// Checks promise 25.
 #[test]
 fn every_stored_line_arrives_exactly_once_although_both_sides_are_killed() {
     if let (Ok(role), Some(dir)) = (std::env::var(ROLE), std::env::var_os(DIR)) {

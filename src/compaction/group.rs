@@ -73,6 +73,7 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
 
+        // Checks promise 33.
         #[test]
         fn copies_are_no_larger_than_their_segment(
             batches in prop::collection::vec((1..3000_u64, 1..1000_u32), 1..12),

@@ -157,6 +157,7 @@ fn records(dir: &Path) -> Vec<Vec<u8>> {
     log.reader().unwrap().map(|record| record.unwrap().into_data()).collect()
 }
 
+// Checks promise 7.
 #[test]
 fn the_first_failed_operation_is_final_and_its_cause_reaches_everyone() {
     for kind in ["write and sync", "install"] {
@@ -181,6 +182,7 @@ fn the_first_failed_operation_is_final_and_its_cause_reaches_everyone() {
     }
 }
 
+// Checks promise 7.
 #[test]
 fn what_was_acknowledged_before_a_failure_is_there_after_reopening() {
     for kind in ["write and sync", "write", "sync", "install", "seal"] {

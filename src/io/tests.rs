@@ -245,6 +245,7 @@ fn a_failed_write_reports_its_own_error_and_the_name_the_file_has_now() {
     });
 }
 
+// Checks promise 14.
 #[test]
 fn a_wake_before_the_wait_is_not_lost_and_wakes_are_merged() {
     for_every_queue(|mut case| {

@@ -36,6 +36,7 @@ fn a_torn_tail_is_cut_and_reported() {
     assert_eq!(report["verdict"], "clean");
 }
 
+// Checks promise 11.
 #[test]
 fn a_killed_writer_loses_nothing_it_acknowledged() {
     for backend in BACKENDS {
@@ -82,6 +83,7 @@ fn a_killed_writer_loses_nothing_it_acknowledged() {
 
 /// The file-size limit simulates a failing disk.
 #[cfg(unix)]
+// Checks promise 7.
 #[test]
 fn a_failing_disk_ends_it_with_the_cause_and_no_false_acknowledgement() {
     for backend in BACKENDS {

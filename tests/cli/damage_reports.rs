@@ -32,6 +32,7 @@ fn assert_told(output: &Output, shown: usize) {
     assert_eq!(said.matches("are damaged").count(), 1, "it is told once: {said}");
 }
 
+// Checks promise 22.
 #[test]
 fn a_dump_of_a_damaged_log_prints_what_is_before_the_damage_and_tells_it() {
     let (_parent, dir) = new_dir();
@@ -47,6 +48,7 @@ fn a_dump_of_a_damaged_log_prints_what_is_before_the_damage_and_tells_it() {
     assert_told(&run(&["dump", "--from", "40", "--limit", "3"], &dir), 0);
 }
 
+// Checks promise 22.
 #[test]
 fn a_dump_of_a_damaged_store_or_event_log_tells_it_as_well() {
     let (_parent, dir) = new_dir();
@@ -74,6 +76,7 @@ fn a_dump_of_a_damaged_store_or_event_log_tells_it_as_well() {
     assert_told(&run(&["dump", "--format", "events", "--limit", "1"], &dir), 1);
 }
 
+// Checks promise 22.
 #[test]
 fn an_append_that_tolerates_damage_tells_what_it_cut_off() {
     let (_parent, dir) = new_dir();

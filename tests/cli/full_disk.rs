@@ -33,6 +33,7 @@ pub(crate) fn on_a_small_disk(test: &str, script: &str, backend: &str) -> Option
     }
 }
 
+// Checks promise 10.
 #[test]
 fn a_full_disk_loses_nothing_and_appends_go_on_when_there_is_room() {
     let script = r#"

@@ -78,6 +78,7 @@ fn kill(mut process: Writer) -> Vec<u8> {
     printed
 }
 
+// Checks promise 28.
 #[test]
 fn a_promoted_follower_has_what_it_acknowledged_although_both_sides_are_killed() {
     let kills = std::env::var("RINGWAL_SHIPPING_KILLS").map_or(4, |it| it.parse().unwrap());

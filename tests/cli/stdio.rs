@@ -169,6 +169,7 @@ fn code_0_of_help() {
     }
 }
 
+// Checks promise 22.
 #[test]
 fn code_1_of_a_damaged_log() {
     let dump = &["dump", "--format", "digest"];

@@ -52,6 +52,7 @@ fn auto_goes_on_without_io_uring_and_names_the_errno() {
     }
 }
 
+// Checks promise 10.
 #[test]
 fn auto_keeps_its_promise_whatever_call_is_refused() {
     for refusal in &LATER {

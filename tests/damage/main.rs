@@ -30,6 +30,7 @@ mod table;
 /// How many places of one kind a usual run takes in one shape.
 const PLACES: usize = 20;
 
+// Checks promise 12.
 #[test]
 fn nothing_with_a_witness_is_lost_in_silence_whatever_is_damaged() {
     let seed = number_from_env("RINGWAL_DAMAGE_SEED").unwrap_or(1);

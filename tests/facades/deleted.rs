@@ -90,6 +90,7 @@ fn an_idle_log_fails_if_a_file_or_the_directory_is_deleted_or_replaced() {
     }
 }
 
+// Checks promise 16.
 #[test]
 fn every_kind_of_writer_fails_once_its_directory_is_deleted() {
     type Write = Box<dyn Fn() -> Result<()>>;

@@ -166,6 +166,7 @@ fn a_replica_named_wal_opens_as_the_base_of_an_event_log_and_as_its_subdirectory
     }
 }
 
+// Checks promise 30.
 #[test]
 fn the_leader_can_wait_for_a_follower_and_appends_while_it_is_stuck() {
     let (_parent, leader, replica) = dirs();
@@ -266,6 +267,7 @@ fn peer(bytes: &[u8]) -> StreamTransport {
     StreamTransport::from_halves(Cursor::new(bytes.to_vec()), io::sink()).unwrap()
 }
 
+// Checks promise 27.
 #[test]
 fn garbage_another_version_or_a_cut_frame_is_named_and_changes_nothing() {
     let (parent, leader, replica) = dirs();

@@ -322,6 +322,7 @@ fn a_child_opens_records_of_its_own(dir: &Path) {
     assert_eq!(store.get(b"k").unwrap().as_deref(), Some(&b"new"[..]));
 }
 
+// Checks promise 17.
 #[test]
 fn a_child_process_leaves_the_logs_of_its_parent_alone() {
     for backend in [BackendKind::Std, BackendKind::Auto] {

@@ -127,16 +127,19 @@ fn assert_holds(name: &str) {
     assert!(outcome.is_ok(), "{name}: {}", outcome.unwrap_err());
 }
 
+// Checks promise 12.
 #[test]
 fn what_decodes_as_a_batch_is_what_was_encoded() {
     assert_holds("batch");
 }
 
+// Checks promise 12.
 #[test]
 fn a_segment_shows_what_a_plain_reader_finds_in_it() {
     assert_holds("segment");
 }
 
+// Checks promise 12.
 #[test]
 fn what_counts_in_a_state_file_is_read_again() {
     assert_holds("state");
@@ -147,11 +150,13 @@ fn what_decodes_as_a_history_encodes_to_the_same_bytes() {
     assert_holds("history");
 }
 
+// Checks promises 3 and 5.
 #[test]
 fn recovery_of_any_directory_shows_only_valid_records_and_shows_them_again() {
     assert_holds("directory");
 }
 
+// Checks promise 12.
 #[test]
 fn the_reader_of_events_takes_any_directory() {
     assert_holds("events");
@@ -162,6 +167,7 @@ fn a_state_machine_opens_with_the_state_that_its_records_specify_or_not_at_all()
     assert_holds("machine");
 }
 
+// Checks promises 27 and 30.
 #[test]
 fn no_peer_changes_a_leader_or_damages_a_replica() {
     assert_holds("shipping");

@@ -136,6 +136,7 @@ fn the_end_of_a_killed_log_gets_the_verdict_of_its_release() {
     }
 }
 
+// Checks promise 26.
 #[test]
 fn golden_logs_of_every_kind_open_through_their_own_interface() {
     let event = |n| SignalEvent { entity_id: n, signal_type: 3, weight: 0.25, timestamp_nanos: 9 };

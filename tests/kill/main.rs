@@ -147,6 +147,7 @@ fn run(plan: &Plan, seed: u64, model: &mut Model, deaths: &mut Deaths) -> Result
 
 const TEST: &str = "killed_writers_lose_nothing_and_the_next_one_goes_on";
 
+// Checks promise 11.
 #[test]
 fn killed_writers_lose_nothing_and_the_next_one_goes_on() {
     if let Ok(which) = std::env::var("RINGWAL_WRITER") {

@@ -216,6 +216,7 @@ fn hear(line: &str, of: (u64, u64), all: &mut [Expected]) -> Result<(), String> 
     Ok(())
 }
 
+// Checks promise 11.
 #[test]
 fn killed_writers_of_streams_lose_nothing_and_the_next_one_goes_on() {
     if let Ok(which) = std::env::var("RINGWAL_WRITER") {

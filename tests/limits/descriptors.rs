@@ -56,6 +56,7 @@ fn descriptors() -> Vec<PathBuf> {
     targets
 }
 
+// Checks promise 18.
 #[test]
 fn rotation_without_descriptors_says_so_and_loses_nothing() {
     let test = "rotation_without_descriptors_says_so_and_loses_nothing";

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use super::*;
 
+// Checks promise 16.
 #[test]
 fn a_directory_that_is_replaced_underneath_is_told_at_the_next_segment() {
     let test = "a_directory_that_is_replaced_underneath_is_told_at_the_next_segment";
@@ -34,6 +35,7 @@ fn directory_replaced(dir: &Path, backend: BackendKind) {
     assert_goes_on(&away, backend, acked);
 }
 
+// Checks promise 16.
 #[test]
 fn a_log_of_a_relative_path_stays_in_its_directory_when_the_process_changes_to_another() {
     let test =

@@ -8,6 +8,7 @@ use ringwal::{BackendKind, Seq};
 
 use crate::{append, builder, run_case};
 
+// Checks promise 6.
 #[test]
 fn in_blocks_of_16_kib_each_batch_that_is_cached_begins_a_block() {
     on_xfs("in_blocks_of_16_kib_each_batch_that_is_cached_begins_a_block", 16 << 10);

@@ -152,6 +152,7 @@ fn assert_failed_for_good(log: &Log, cause: &str) {
 
 // Space.
 
+// Checks promise 7.
 #[test]
 fn a_write_that_is_cut_short_ends_the_log_and_loses_nothing() {
     run_case("a_write_that_is_cut_short_ends_the_log_and_loses_nothing", short_write, None);
@@ -442,6 +443,7 @@ fn full_disk_without_preallocation(dir: &Path, backend: BackendKind) {
     assert_goes_on(dir, backend, acked);
 }
 
+// Checks promise 7.
 #[test]
 fn a_disk_that_goes_away_is_told_and_has_everything_when_it_is_back() {
     let test = "a_disk_that_goes_away_is_told_and_has_everything_when_it_is_back";

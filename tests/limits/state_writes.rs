@@ -42,6 +42,7 @@ fn no_room_for_a_note(dir: &Path, backend: BackendKind) {
     assert_goes_on(dir, backend, last);
 }
 
+// Checks promise 10.
 #[test]
 fn a_change_of_state_without_room_changes_nothing_and_the_log_goes_on() {
     let test = "a_change_of_state_without_room_changes_nothing_and_the_log_goes_on";

@@ -12,6 +12,7 @@ use ringwal::{Batch, Blocks, Durability, Error, Log, Seq, Strategy, Verdict};
 use support::executor::block_on;
 use support::{contents, files, variants};
 
+// Checks promise 14.
 #[test]
 fn many_threads_get_dense_numbers_and_everything_is_there_after_reopening() {
     let each: u64 = support::short_or_full(15, 50);
@@ -250,6 +251,7 @@ fn an_open_without_appends_leaves_no_segment() {
     assert_eq!(files(dir.path()), ["history", "lock", "state"]);
 }
 
+// Checks promise 14.
 #[test]
 fn whoever_waits_hears_of_the_close() {
     for variant in variants("hears_of_close") {
@@ -352,6 +354,7 @@ impl Wake for Owner {
     fn wake(self: Arc<Self>) {}
 }
 
+// Checks promise 14.
 #[test]
 fn the_last_handle_may_be_dropped_on_the_ring_thread() {
     for variant in variants("dropped_on_the_ring_thread") {

@@ -31,6 +31,7 @@ fn assert_told<T>(result: Result<T>) {
     }
 }
 
+// Checks promise 22.
 #[test]
 fn every_reading_of_a_damaged_log_says_so() {
     let parent = tempfile::tempdir().unwrap();
@@ -61,6 +62,7 @@ fn every_reading_of_a_damaged_log_says_so() {
     assert!(!parent.path().join("none").exists());
 }
 
+// Checks promise 22.
 #[test]
 fn every_opening_of_a_damaged_store_says_so() {
     let parent = tempfile::tempdir().unwrap();
@@ -86,6 +88,7 @@ fn every_opening_of_a_damaged_store_says_so() {
     }
 }
 
+// Checks promise 22.
 #[test]
 fn every_reading_of_a_damaged_event_log_says_so() {
     let parent = tempfile::tempdir().unwrap();

@@ -30,6 +30,7 @@ fn comes_back(case: impl FnOnce() + Send + 'static) {
     assert!(ended.recv_timeout(PATIENCE).is_ok(), "it waits for ever, or it failed");
 }
 
+// Checks promise 20.
 #[test]
 fn a_callback_of_a_ticket_is_called_once_and_may_submit_but_not_wait() {
     for backend in BACKENDS {
@@ -136,6 +137,7 @@ fn a_state_that_cannot_be_counted_on_refuses_changes_before_they_begin() {
 
 /// Between its fork and its exec, a child has every open file of its parent, with the lock.
 #[cfg(unix)]
+// Checks promises 17 and 23.
 #[test]
 fn a_log_that_was_closed_opens_again_while_other_processes_are_started() {
     let times: usize = support::short_or_full(40, 150);
@@ -191,6 +193,7 @@ fn a_last_segment_that_was_grown_without_being_written_opens_at_once() {
 
 /// Cleaners delete files called `lock`.
 #[cfg(unix)]
+// Checks promise 23.
 #[test]
 fn a_second_writer_is_refused_although_the_lock_file_was_deleted() {
     use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
@@ -225,6 +228,7 @@ fn a_second_writer_is_refused_although_the_lock_file_was_deleted() {
     }
 }
 
+// Checks promise 19.
 #[test]
 fn a_healthy_log_is_never_called_damaged_beside_its_writer() {
     const LOOKS: usize = 300;
@@ -285,6 +289,7 @@ impl std::task::Wake for Asks {
     }
 }
 
+// Checks promise 20.
 #[test]
 fn a_waker_that_would_wait_for_its_log_is_told_so() {
     for backend in BACKENDS {
@@ -319,6 +324,7 @@ impl std::task::Wake for Quiet {
     fn wake(self: std::sync::Arc<Self>) {}
 }
 
+// Checks promise 20.
 #[test]
 fn a_ticket_that_is_dropped_takes_its_waker_with_it() {
     for backend in BACKENDS {
@@ -350,6 +356,7 @@ impl std::task::Wake for DropsLast {
     }
 }
 
+// Checks promise 20.
 #[test]
 fn two_logs_may_drop_the_last_handles_of_each_other_in_their_wakers() {
     for backend in BACKENDS {
@@ -460,6 +467,7 @@ fn is_truncated(error: &Error, first_live: u64) -> bool {
     matches!(error, Error::Truncated { first_seq, .. } if first_seq.get() == first_live)
 }
 
+// Checks promise 19.
 #[test]
 fn a_reader_without_the_lock_is_told_what_the_writer_truncated() {
     for backend in BACKENDS {
@@ -492,6 +500,7 @@ fn a_reader_without_the_lock_is_told_what_the_writer_truncated() {
     }
 }
 
+// Checks promise 19.
 #[test]
 fn a_reader_without_the_lock_is_told_what_the_writer_cut_off() {
     for backend in BACKENDS {

@@ -28,6 +28,7 @@ fn is_named(dir: &Path, seq: u64) {
     }
 }
 
+// Checks promise 12.
 #[test]
 fn after_a_pause_damage_to_the_last_record_is_noticed() {
     for variant in support::variants("after_a_pause_damage_to_the_last_record_is_noticed") {

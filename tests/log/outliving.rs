@@ -38,6 +38,7 @@ fn drain(mut records: impl Iterator<Item = Result<Record>>) -> (u64, Option<Erro
     (last, read.err())
 }
 
+// Checks promise 19.
 #[test]
 fn readers_stop_at_a_cut_by_the_next_writer() {
     for cut in [4, 6] {

@@ -41,6 +41,7 @@ fn burst(dir: &Path, backend: BackendKind, done: &Sender<()>) {
     assert_eq!(log.durable_seq().get(), (bursts() * THREADS * 3) as u64);
 }
 
+// Checks promise 14.
 #[test]
 fn nobody_waits_for_ever_for_a_segment() {
     for backend in crate::BACKENDS {

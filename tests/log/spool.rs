@@ -248,6 +248,7 @@ fn a_record_that_can_never_fit_frees_nothing_and_stops_no_other() {
     log.append(vec![7; LIMIT as usize]).unwrap();
 }
 
+// Checks promise 32.
 #[test]
 fn the_limit_holds_and_no_record_is_missed_while_producers_outrun_the_consumer() {
     let records: u64 = support::short_or_full(30, 150);

@@ -440,6 +440,7 @@ impl World {
     }
 }
 
+// Checks promise 25.
 #[test]
 fn consumers_get_every_record_or_an_error_that_says_what_they_missed() {
     seeds::assert_each_seed(32, |seed| {

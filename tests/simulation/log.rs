@@ -167,16 +167,19 @@ fn assert_faults_are_told(seed: u64, world: fn(u64) -> World, scenarios: &[Scena
     assert!(struck > 1000, "only {struck} faults in {runs} runs");
 }
 
+// Checks promises 1 and 7.
 #[test]
 fn a_fault_at_any_call_is_told_and_loses_nothing_with_linked_syncs() {
     assert_faults_are_told(3, faults::world, SCENARIOS);
 }
 
+// Checks promises 1 and 7.
 #[test]
 fn a_fault_at_any_call_is_told_and_loses_nothing_with_dsync() {
     assert_faults_are_told(1, faults::world, SCENARIOS);
 }
 
+// Checks promises 1 and 7.
 #[test]
 fn a_fault_at_any_call_is_told_and_loses_nothing_with_write_then_sync() {
     assert_faults_are_told(2, faults::world, SCENARIOS);
@@ -192,6 +195,7 @@ fn a_fault_at_any_call_is_told_and_loses_nothing_with_a_ballast_and_hard_links()
     assert_faults_are_told(5, |seed| faults::world(seed).with_links(seed), LINK_SCENARIOS);
 }
 
+// Checks promise 12.
 #[test]
 fn a_wrong_read_is_named_and_hides_nothing_that_has_a_later_witness() {
     let mut counts = [0; 5];
@@ -206,6 +210,7 @@ fn a_wrong_read_is_named_and_hides_nothing_that_has_a_later_witness() {
     assert!(whole > 0 && corrupt > 0 && shorter > 0);
 }
 
+// Checks promise 1.
 #[test]
 fn kept_seeds_break_no_promise() {
     for seed in KEPT {
@@ -215,6 +220,7 @@ fn kept_seeds_break_no_promise() {
     }
 }
 
+// Checks promises 1, 2, 3, 4, 5, 6, 8, 9, 11 and 24.
 #[test]
 fn random_lives_break_no_promise() {
     assert_lives_break_no_promise(live_log, seeds::DEFAULT);
@@ -225,6 +231,7 @@ fn random_lives_with_a_ballast_and_hard_links_break_no_promise() {
     assert_lives_break_no_promise(live_with_links, 40);
 }
 
+// Checks promise 1.
 #[test]
 fn random_lives_of_an_event_log_break_no_promise() {
     assert_lives_break_no_promise(live_events, seeds::DEFAULT);

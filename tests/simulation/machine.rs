@@ -141,6 +141,7 @@ fn run_with_faults(disk: &SimDisk, promise: &mut Promise, rng: &mut Rng) -> Resu
     Ok(())
 }
 
+// Checks promise 31.
 #[test]
 fn no_sequence_of_faults_full_disks_and_restarts_undoes_anything_that_was_shown() {
     let history = |seed| {

@@ -27,6 +27,7 @@ fn catch_up(follower: &mut Follower, shipper: &WalShipper) -> Result<Progress> {
     follower.catch_up(Wire::perfect(|request| session.reply(request)))
 }
 
+// Checks promise 27.
 #[test]
 fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
     type Map = BTreeMap<Vec<u8>, Vec<u8>>;
@@ -118,6 +119,7 @@ fn a_follower_follows_a_truncation_and_its_old_acknowledgement_no_longer_counts(
     assert!(shipper.wait_for(NAME, seq, Duration::ZERO).unwrap());
 }
 
+// Checks promise 29.
 #[test]
 fn a_follower_keeps_what_a_restored_leader_lacks_even_after_a_truncation() {
     let (_, _log, mut follower, backup) = pair(5);
@@ -127,6 +129,7 @@ fn a_follower_keeps_what_a_restored_leader_lacks_even_after_a_truncation() {
     assert_diverges(&mut follower, &log, 2);
 }
 
+// Checks promise 29.
 #[test]
 fn a_follower_keeps_what_its_leader_lost_to_damage() {
     let (disk, log, mut follower, _) = pair(5);

@@ -60,6 +60,7 @@ fn attempt(disk: &SimDisk, at: u64, fault: SimFault) -> (SimDisk, bool, bool) {
     (after, has_struck, is_acked)
 }
 
+// Checks promise 26.
 #[test]
 fn a_fault_at_any_call_of_an_upgrade_loses_nothing() {
     // The log, the fault, the free space, and whether the disk is as on Windows.
@@ -101,6 +102,7 @@ fn a_fault_at_any_call_of_an_upgrade_loses_nothing() {
     assert!(seed > 400, "only {seed} calls");
 }
 
+// Checks promise 26.
 #[test]
 fn a_log_on_a_full_disk_is_upgraded_and_can_be_truncated() {
     let disk = Old::read("raw").copy_to(SimDisk::new(1));

@@ -307,6 +307,7 @@ mod tests {
         }
     }
 
+    // Checks promise 6.
     #[test]
     fn every_write_goes_into_the_slot_that_does_not_count() {
         let memory = Memory::default();
@@ -335,6 +336,7 @@ mod tests {
         }
     }
 
+    // Checks promise 4.
     #[test]
     fn a_torn_write_is_not_completed_by_a_later_torn_write() {
         let memory = Memory::default();
@@ -385,6 +387,7 @@ mod tests {
         }
     }
 
+    // Checks promise 8.
     #[test]
     fn the_file_gets_its_name_when_it_is_durable() {
         let memory = Memory::default();

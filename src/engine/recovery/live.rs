@@ -181,6 +181,7 @@ mod tests {
         Error::io("open", name, ErrorKind::NotFound.into())
     }
 
+    // Checks promise 19.
     #[test]
     fn damage_and_missing_files_are_reported_if_two_consecutive_attempts_agree() {
         let (memory, shard) = (Memory::default(), ShardId::SINGLE);

@@ -24,6 +24,7 @@ fn poll<F: Future>(future: std::pin::Pin<&mut F>, task: &Arc<Task>) -> Poll<F::O
     future.poll(&mut Context::from_waker(&Waker::from(Arc::clone(task))))
 }
 
+// Checks promise 20.
 #[test]
 fn a_future_that_is_dropped_leaves_no_waker_behind() {
     let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();

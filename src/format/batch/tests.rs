@@ -167,6 +167,7 @@ fn damage_is_named_after_the_check_that_finds_it() {
     assert_eq!(flipped(90), BatchError::Record { index: 1 }, "a record's bytes");
 }
 
+// Checks promise 21.
 #[test]
 fn a_batch_is_valid_at_its_place_and_nowhere_else() {
     let frame = padded(&[vec![1; 10], vec![2; 20]], 12);

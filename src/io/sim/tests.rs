@@ -28,6 +28,7 @@ fn fates(content: &[u8]) -> String {
     content.chunks(512).map(fate).collect()
 }
 
+// Checks promise 6.
 #[test]
 fn an_unsynced_sector_is_old_new_or_garbage_and_a_synced_one_is_new() {
     let mut seen = BTreeSet::new();

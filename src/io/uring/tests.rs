@@ -45,6 +45,7 @@ fn wait_for(queue: &mut UringQueue, count: usize) -> Vec<Completion> {
     done
 }
 
+// Checks promise 9.
 #[test]
 fn a_cut_chain_ends_the_queue_and_is_never_acknowledged() {
     let Some((_dir, mut queue)) = queue(4) else { return };
@@ -90,6 +91,7 @@ fn the_sync_behind_a_failed_write_never_runs() {
     assert_eq!(queue.in_flight(), 0);
 }
 
+// Checks promise 10.
 #[test]
 fn a_short_submit_between_chains_only_delays_the_rest() {
     let Some((_dir, mut queue)) = queue(4) else { return };
@@ -105,6 +107,7 @@ fn a_short_submit_between_chains_only_delays_the_rest() {
     }
 }
 
+// Checks promise 10.
 #[test]
 fn a_busy_kernel_is_tried_again_and_nothing_is_lost() {
     for errno in [libc::EAGAIN, libc::EBUSY, libc::EINTR] {
@@ -177,6 +180,7 @@ fn a_late_completion_of_an_earlier_operation_is_not_taken_for_the_current_one() 
     assert_eq!(wait_for(&mut queue, 1)[0].token, 2);
 }
 
+// Checks promise 13.
 #[test]
 fn without_skipped_completions_a_chain_waits_for_both() {
     let Some((_dir, mut queue)) = queue(4) else { return };
@@ -206,6 +210,7 @@ fn without_skipped_completions_a_chain_waits_for_both() {
     }
 }
 
+// Checks promise 13.
 #[test]
 fn a_ring_works_with_every_set_of_flags() {
     for first in 0..setup::flag_sets() {
@@ -305,6 +310,7 @@ fn open_refusing(at: RefuseAt, errno: i32, kind: BackendKind) -> Result<Backend>
     opened.map(|(_queue, backend)| backend)
 }
 
+// Checks promise 13.
 #[test]
 fn whatever_refuses_the_ring_auto_falls_back_and_explains() {
     let Some(_works) = queue(1) else { return };
@@ -353,6 +359,7 @@ fn a_refused_ring_that_was_asked_for_is_an_error_with_the_reason() {
     }
 }
 
+// Checks promise 10.
 #[test]
 fn refused_direct_io_leaves_the_ring_with_the_page_cache() {
     let Some(_works) = queue(1) else { return };

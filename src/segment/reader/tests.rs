@@ -291,6 +291,7 @@ fn a_scan_that_looks_ahead_reads_few_zeros_and_finds_a_batch_behind_as_many() {
     assert_eq!(scan(&mut scanner.looking_ahead(AHEAD)).1.kind, StopKind::Damaged);
 }
 
+// Checks promise 21.
 #[test]
 fn a_search_reads_the_file_once_whatever_headers_users_have_stored() {
     // Each claims to be a later batch of a megabyte or more.

@@ -165,6 +165,7 @@ fn fail_over(leader: &Path, replica: &Path) -> (u64, bool) {
     (last.unwrap(), common.is_some())
 }
 
+// Checks promise 28.
 #[test]
 fn two_sides_swap_roles_and_lose_no_confirmed_write() {
     if let Some(dir) = std::env::var_os(LOG) {

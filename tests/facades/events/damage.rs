@@ -189,6 +189,7 @@ fn flipped(variant: support::Variant, dir: &Path) -> u64 {
     recover(&dir.join("wal")).unwrap().events.len() as u64
 }
 
+// Checks promise 22.
 #[test]
 fn what_tolerance_cuts_away_is_kept_and_reported_until_it_is_acknowledged() {
     for variant in few_variants("kept_and_reported") {

@@ -143,6 +143,7 @@ fn every_log_and_cursor_is_read_as_its_release_read_it() {
     }
 }
 
+// Checks promise 26.
 #[test]
 fn every_consumer_resumes_after_its_commit() {
     each_log(|root, name, number| {
@@ -180,6 +181,7 @@ fn a_consumer_of_removed_records_is_told_where_to_continue() {
     }
 }
 
+// Checks promise 26.
 #[test]
 fn every_replica_catches_up_and_can_be_promoted() {
     each_log(|root, log, number| {

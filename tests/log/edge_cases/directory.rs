@@ -36,6 +36,7 @@ fn a_log_whose_state_was_removed_or_replaced_goes_no_further_than_its_segment() 
 
 /// Restoring a backup file by file replaces the segment in which a running log writes.
 #[cfg(unix)]
+// Checks promise 16.
 #[test]
 fn a_log_whose_active_segment_was_replaced_goes_no_further_and_leaves_the_new_file_alone() {
     for (backend, closes) in BACKENDS.iter().flat_map(|&it| [(it, false), (it, true)]) {
@@ -80,6 +81,7 @@ fn tree(dir: &Path) -> Vec<String> {
 }
 
 #[cfg(unix)]
+// Checks promise 16.
 #[test]
 fn a_directory_of_somebody_else_is_refused_and_nothing_in_it_changes() {
     use std::os::unix::fs::symlink;
@@ -121,6 +123,7 @@ fn a_directory_of_somebody_else_is_refused_and_nothing_in_it_changes() {
     }
 }
 
+// Checks promise 16.
 #[test]
 fn a_path_that_cannot_be_made_is_refused_and_nothing_of_it_is_left() {
     let parent = tempfile::tempdir().unwrap();

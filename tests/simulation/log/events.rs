@@ -501,6 +501,7 @@ fn tell_everybody(at: u64, fault: SimFault, for_good: bool) -> bool {
     struck
 }
 
+// Checks promise 7.
 #[test]
 fn a_failure_reaches_every_caller_of_an_event_log_with_its_root_cause() {
     for (fault, for_good) in FAULTS.into_iter().flat_map(|fault| [(fault, false), (fault, true)]) {

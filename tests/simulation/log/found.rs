@@ -16,6 +16,7 @@ fn three_segments(disk: &SimDisk) -> Log {
     log
 }
 
+// Checks promise 4.
 #[test]
 fn records_whose_truncation_counts_are_not_shown_after_a_power_cut() {
     for at in support::rounds() {

@@ -178,6 +178,7 @@ fn fill_and_empty(seed: u64) -> Vec<String> {
     service.disk.trace()
 }
 
+// Checks promise 33.
 #[test]
 fn a_full_log_can_be_emptied_in_any_order_although_its_disk_fills_while_it_is_closed() {
     seeds::assert_each_seed(12, |seed| assert!(!fill_and_empty(seed).is_empty()));

@@ -92,6 +92,7 @@ fn variable(name: &str, default: u64) -> u64 {
     std::env::var(name).map_or(default, |value| value.parse().expect(name))
 }
 
+// Checks promise 31.
 #[test]
 fn no_failover_or_restore_loses_a_confirmed_command_or_applies_one_twice() {
     let rounds = variable("RINGWAL_BANK_ROUNDS", TWISTS.len() as u64);

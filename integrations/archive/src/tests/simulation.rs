@@ -309,6 +309,7 @@ impl World {
     }
 }
 
+// Checks promises 25, 27, 28, 29 and 30.
 #[test]
 fn random_histories_lose_mix_and_hide_nothing() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());

@@ -3,6 +3,7 @@
 use super::*;
 use std::time::Duration;
 
+// Checks promise 14.
 #[test]
 fn every_sleeper_is_woken_at_its_level() {
     let latch = &Latch::new();
@@ -21,6 +22,7 @@ fn every_sleeper_is_woken_at_its_level() {
     });
 }
 
+// Checks promise 14.
 #[test]
 fn one_appender_leads_and_none_of_those_who_hold_a_ticket() {
     let latch = &Latch::new();

@@ -232,6 +232,7 @@ impl Threads {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..Default::default() })]
 
+    // Checks promise 14.
     #[test]
     fn every_queued_batch_is_written(
         steps in prop::collection::vec((0..8, 0..8_usize), 0..60),

@@ -2,6 +2,7 @@
 
 use super::*;
 
+// Checks promise 8.
 #[test]
 fn nothing_is_acknowledged_before_its_segment_has_its_name() {
     let mut pipeline = Pipeline::new(4, 0);
@@ -51,6 +52,7 @@ fn a_write_then_sync_is_exclusive() {
     assert!(pipeline.has_slot());
 }
 
+// Checks promise 2.
 #[test]
 fn acknowledgement_is_by_contiguous_prefix() {
     let mut pipeline = Pipeline::new(4, 0);
@@ -65,6 +67,7 @@ fn acknowledgement_is_by_contiguous_prefix() {
     assert_eq!(pipeline.durable_seq(), 3);
 }
 
+// Checks promise 8.
 #[test]
 fn a_segment_gets_its_name_only_when_all_before_it_is_durable() {
     let mut pipeline = Pipeline::new(4, 0);
@@ -84,6 +87,7 @@ fn a_segment_gets_its_name_only_when_all_before_it_is_durable() {
     assert_eq!(acknowledged(&mut pipeline), [Stage::Synced]);
 }
 
+// Checks promise 9.
 #[test]
 fn a_sync_covers_only_writes_that_were_complete_when_it_began() {
     let mut pipeline = Pipeline::new(4, 0);
@@ -102,6 +106,7 @@ fn a_sync_covers_only_writes_that_were_complete_when_it_began() {
     assert_eq!(pipeline.durable_seq(), 2);
 }
 
+// Checks promise 9.
 #[test]
 fn a_data_sync_does_not_cover_its_neighbours() {
     let mut pipeline = Pipeline::new(4, 0);

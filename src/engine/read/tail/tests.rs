@@ -63,6 +63,7 @@ fn a_tail_here_shows_what_is_durable_across_rotations_and_ends_with_the_log() {
     assert!(tail.is_over() && tail.next().is_none());
 }
 
+// Checks promise 24.
 #[test]
 fn a_tail_elsewhere_shows_a_record_once_something_behind_it_proves_it() {
     let dir = tempfile::tempdir().unwrap();
@@ -150,6 +151,7 @@ fn names_go_at_once(dir: &Path) -> bool {
     std::fs::read_dir(dir).unwrap().next().is_none()
 }
 
+// Checks promise 24.
 #[test]
 fn a_tail_goes_on_after_a_cut_behind_it_and_ends_if_what_it_showed_is_gone() {
     let dir = tempfile::tempdir().unwrap();

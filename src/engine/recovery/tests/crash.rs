@@ -104,6 +104,7 @@ fn with_flipped_bit(which: usize, flip: prop::sample::Index) -> Memory {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
+    // Checks promise 1.
     #[test]
     fn what_a_crash_leaves_is_recovered_and_loses_nothing_acknowledged(crash in any_crash(0..5)) {
         let memory = crashed(&crash);
@@ -143,6 +144,7 @@ proptest! {
         }
     }
 
+    // Checks promise 12.
     #[test]
     fn no_flipped_bit_loses_records_that_the_state_proves(
         which in 0..2_usize,
@@ -156,6 +158,7 @@ proptest! {
         }
     }
 
+    // Checks promise 2.
     #[test]
     // Not at offset 0: an empty file is damage (R-C6), which a test in `segment_end` covers.
     fn a_file_cut_at_any_byte_opens_with_a_prefix(cut in 1..=3 * UNIT as usize) {

@@ -165,6 +165,7 @@ fn damage_to_records_that_were_truncated_away_costs_nothing() {
     is_settled(&memory, 6);
 }
 
+// Checks promise 5.
 #[test]
 fn the_last_segment_is_synced_before_it_is_read_and_before_it_is_shown() {
     let memory = log(no_state, &[(1, segment(1).batch(3).bytes), (4, segment(4).batch(3).bytes)]);
@@ -186,6 +187,7 @@ fn reading_only_changes_and_syncs_nothing() {
     }
 }
 
+// Checks promise 3.
 #[test]
 fn a_repair_that_fails_anywhere_is_finished_by_the_next_one() {
     for memory in logs_to_repair() {

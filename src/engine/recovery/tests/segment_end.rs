@@ -204,6 +204,7 @@ fn valid_batches_behind_damage_are_not_tolerated_away_r_c4() {
     corruption(&memory, RecoveryPolicy::TolerateTail, "R-C4");
 }
 
+// Checks promise 12.
 #[test]
 fn a_segment_of_another_log_is_never_a_torn_tail_r_c5() {
     let other = |first_seq| SegmentBytes { log_tag: 1, ..segment(first_seq) };
@@ -218,6 +219,7 @@ fn a_segment_of_another_log_is_never_a_torn_tail_r_c5() {
     }
 }
 
+// Checks promise 21.
 #[test]
 fn batches_that_a_user_made_prove_nothing() {
     // The user knows the segment and every offset, but has to guess the log's tag and the salt.
@@ -236,6 +238,7 @@ fn batches_that_a_user_made_prove_nothing() {
     }
 }
 
+// Checks promise 21.
 #[test]
 fn bytes_of_a_user_that_look_like_another_log_are_a_torn_tail() {
     let first = segment(1).batch(3);
@@ -279,6 +282,7 @@ fn all_files_gone_is_tolerated_if_asked_for_r_d2() {
     is_settled(&memory, 1);
 }
 
+// Checks promise 21.
 #[test]
 fn bytes_of_a_user_that_state_a_newer_version_are_a_torn_tail() {
     let mut user = b"RWAL\x09".to_vec();
@@ -288,6 +292,7 @@ fn bytes_of_a_user_that_state_a_newer_version_are_a_torn_tail() {
     assert_eq!((report.verdict, report.last_seq), (Verdict::TornTail, Seq::new(3)));
 }
 
+// Checks promise 21.
 #[test]
 fn a_stand_alone_batch_in_a_torn_record_proves_nothing() {
     let stored = encode_stand_alone([&b"a value"[..]], 9, 0, 0).unwrap();
