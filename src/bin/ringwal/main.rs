@@ -13,6 +13,8 @@
 //! implements `bench`, `probe` and `soak`. Both use `output`, `options` and `util`. `tests/repo`
 //! enforces this layering.
 
+#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+
 mod cli;
 mod commands;
 mod lab;

@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use crate::clock::Clock;
 use crate::engine::read::position::Position;
-use crate::engine::recovery::snapshot::is_missing;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Trail,
@@ -87,7 +86,7 @@ impl CursorDir {
             return Ok(false);
         }
         match self.storage.open(&ConsumerFile::Created.name(self.shard, name), Access::Read) {
-            Err(error) if is_missing(&error) => Ok(false),
+            Err(error) if error.is_missing() => Ok(false),
             opened => opened.map(|_| true),
         }
     }
@@ -106,7 +105,7 @@ impl CursorDir {
         let mut all = Vec::new();
         for name in self.names()? {
             match self.open(&name, Access::Read).and_then(|file| self.read(&name, &*file)) {
-                Err(error) if is_missing(&error) => {
+                Err(error) if error.is_missing() => {
                     // Otherwise the consumer was removed after the listing.
                     if self.was_created(&name)? {
                         let error = self.damaged(&name);
@@ -126,7 +125,7 @@ impl CursorDir {
             return Ok(None);
         }
         match self.open(name, Access::Read).and_then(|file| self.read(name, &*file)) {
-            Err(error) if is_missing(&error) => Ok(None),
+            Err(error) if error.is_missing() => Ok(None),
             read => read.map(|(cursor, _)| Some(cursor)),
         }
     }
@@ -198,7 +197,7 @@ impl CursorDir {
         let lock = lock.map_err(in_use)?;
         lock.sign()?;
         let file = match self.open(&name, Access::Write) {
-            Err(error) if is_missing(&error) => None,
+            Err(error) if error.is_missing() => None,
             opened => Some(opened?),
         };
         let file_lock = file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
@@ -210,7 +209,7 @@ impl CursorDir {
     /// Opens a cursor that no other process can write, such as the leader's. It need not exist.
     pub(super) fn unlocked(&self, name: &str) -> Result<CursorFile> {
         let file = match self.open(name, Access::Write) {
-            Err(error) if is_missing(&error) => None,
+            Err(error) if error.is_missing() => None,
             opened => Some(opened?),
         };
         let dir = self.clone();
@@ -276,7 +275,7 @@ impl CursorFile {
         self.current = Some(cursor);
         self.slot = slot;
         // A write to a deleted file succeeds, but the log no longer keeps the consumer's records.
-        if self.dir.open(&self.name, Access::Read).is_err_and(|error| is_missing(&error)) {
+        if self.dir.open(&self.name, Access::Read).is_err_and(|error| error.is_missing()) {
             let why = "the file was removed while the consumer was open, so the log no longer \
                        knows its position; close the consumer, and reset it to its next record";
             return Err(Error::io("commit", self.dir.path(&self.name), std::io::Error::other(why)));
@@ -327,7 +326,7 @@ impl CursorFile {
     /// Creates an empty file, unless it exists or the disk has no space even for its name.
     fn create_empty(&self, kind: ConsumerFile) -> Result<()> {
         match self.dir.storage.open(&kind.name(self.dir.shard, &self.name), Access::Create) {
-            Err(Error::Io { source, .. }) if source.kind() == ErrorKind::AlreadyExists => Ok(()),
+            Err(error) if error.has_kind(ErrorKind::AlreadyExists) => Ok(()),
             Err(error) if error.is_shortage() => Ok(()),
             created => created.map(drop),
         }
@@ -389,7 +388,7 @@ impl CursorFile {
 
     fn remove_if_present(&self, file: &str) -> Result<()> {
         match self.dir.storage.remove(file) {
-            Err(error) if is_missing(&error) => Ok(()),
+            Err(error) if error.is_missing() => Ok(()),
             removed => removed,
         }
     }

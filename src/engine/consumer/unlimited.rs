@@ -8,7 +8,6 @@
 
 use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::options::LogOptions;
-use crate::engine::recovery::snapshot::is_missing;
 use crate::error::Result;
 use crate::format::spool_limit;
 use crate::io::{Access, Storage};
@@ -58,7 +57,7 @@ fn read_limit(storage: &dyn Storage, shard: ShardId) -> Option<u64> {
 
 fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
     match storage.open(&unlimited_name(shard), Access::Read) {
-        Err(error) if is_missing(&error) => Ok(false),
+        Err(error) if error.is_missing() => Ok(false),
         opened => opened.map(|_| true),
     }
 }

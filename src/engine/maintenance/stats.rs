@@ -20,7 +20,6 @@ use crate::engine::options::Builder;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::live::{check_same_log, read_state, retry_until_stable};
 use crate::engine::recovery::lost::losses_among;
-use crate::engine::recovery::snapshot::is_missing;
 use crate::engine::recovery::{Loss, known, list};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{BatchHeader, State};
@@ -400,7 +399,7 @@ fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec
 fn or_gone<T>(opened: Result<T>) -> Result<Option<T>> {
     match opened {
         Ok(file) => Ok(Some(file)),
-        Err(error) if is_missing(&error) => Ok(None),
+        Err(error) if error.is_missing() => Ok(None),
         Err(error) => Err(error),
     }
 }

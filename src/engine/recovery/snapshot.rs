@@ -193,10 +193,6 @@ fn content(storage: &dyn Storage, name: &str) -> Result<Option<Vec<u8>>> {
     Ok(Some(bytes))
 }
 
-pub(crate) fn is_missing(error: &Error) -> bool {
-    error.is_missing()
-}
-
 impl StorageView for DirSnapshot {
     fn inner(&self) -> &dyn Storage {
         &*self.storage
