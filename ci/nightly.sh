@@ -21,6 +21,7 @@ declare -A commands=(
     [archive-azurite]="ci/archive.sh --azurite"
     [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=$(scaled 100000) PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=$(scaled 5000000) cargo test --locked -p ringwal-archive --no-default-features --lib"
     [bank]="env RINGWAL_BANK_SEED=$seed ci/bank.sh $(scaled 100)"
+    [benchmarks]="cargo bench --locked --features cli --bench cases"
     [check]="ci/check.sh full"
     [features]="ci/features.sh full"
     [shipping]="env RINGWAL_SHIPPING_KILLS=$(scaled 500) RINGWAL_SHIPPING_SWAPS=$(scaled 100) ci/test.sh --test cli shipping::"
