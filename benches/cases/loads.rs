@@ -36,15 +36,15 @@ const DISKS: [&str; 3] = ["local", "gp3", "4ms"];
 
 /// The default loads, and the figure of io_uring on each disk: the mean latency relative to the
 /// hand-written log, or for ingest the relative rate. The local disk is noisy, so it has the worst
-/// published figure.
+/// usual figure.
 const PUBLISHED: [(&str, [f64; 3]); 7] = [
-    ("threads:16:0", [1.0, 0.84, 0.78]),
-    ("threads:16:1", [1.0, 0.81, 0.94]),
-    ("threads:16:10", [1.1, 0.84, 0.98]),
-    ("arrivals:2", [1.2, 0.84, 1.06]),
-    ("arrivals:10", [1.7, 0.88, 1.05]),
-    ("window:1000", [1.3, 0.74, 0.60]),
-    ("ingest:1024", [0.7, 0.98, 0.80]),
+    ("threads:16:0", [1.05, 0.77, 0.77]),
+    ("threads:16:1", [1.0, 0.81, 1.02]),
+    ("threads:16:10", [1.18, 0.83, 1.02]),
+    ("arrivals:2", [1.2, 0.84, 1.03]),
+    ("arrivals:10", [1.7, 0.87, 1.02]),
+    ("window:1000", [1.3, 0.68, 0.58]),
+    ("ingest:1024", [0.7, 0.96, 0.76]),
 ];
 
 pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {

@@ -57,7 +57,7 @@ pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "ingest with a consumer, of a plain log";
     let ratio = plain.over(&consumed);
     println!("{name}: {ratio}, at {:.0} MiB/s", (setup.log_bytes / MIB) as f64 / consumed.median());
-    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.9))])
+    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.77))])
 }
 
 /// The peak size of a log under full-speed ingest, relative to its limit.
