@@ -3,7 +3,7 @@
 #
 #   scripts/releases.sh golden           writes the golden directories that tests/releases lacks
 #   scripts/releases.sh check [PART...]  runs these parts, or all of them:
-#       1 to 5    kills that release while it appends, then upgrades, extends and verifies its log
+#       1 to 6    kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
 #       mixed-N   runs release N, from 3 on, together with the current commands: followers,
 #                 consumers, writers and the archive; from 4 on also a switchover and packs, and
@@ -19,7 +19,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # The commit of each release. The first writes format 1, and the others format 2.
-commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d)
+commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881)
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
@@ -364,7 +364,7 @@ case ${1:-} in
         shift
         [ $# -gt 0 ] || set -- "${!commits[@]}" mixed
         for part in "$@"; do
-            [[ $part =~ ^([1-5]|mixed|mixed-[3-5])$ ]] || fail "there is no part '$part'"
+            [[ $part =~ ^([1-6]|mixed|mixed-[3-6])$ ]] || fail "there is no part '$part'"
         done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
@@ -372,7 +372,7 @@ case ${1:-} in
         fi
         for part in "$@"; do
             case $part in
-                mixed) for release in 3 4 5; do mixed "$release"; done ;;
+                mixed) for release in 3 4 5 6; do mixed "$release"; done ;;
                 mixed-*) mixed "${part#mixed-}" ;;
                 *) check "$part" ;;
             esac

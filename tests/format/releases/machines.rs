@@ -1,8 +1,8 @@
-//! State machines that release 5 wrote open with the same state, and continue.
+//! State machines that releases 5 and 6 wrote open with the same state, and continue.
 //!
-//! | in `tests/releases/copies-5` | state |
+//! | in `tests/releases/copies-RELEASE` | state |
 //! |---|---|
-//! | `machine-new` | killed after 5 commands; it has no snapshot, not even of the default state |
+//! | `machine-new` | killed after 5 commands; release 5 stored no snapshot of the default state |
 //! | `machine-closed` | closed with a snapshot of 10 commands |
 //! | `machine-killed` | has that snapshot, and was killed after 5 more commands |
 //! | `machine-killed-copy` | its replica, which lacks those 5 |
@@ -15,6 +15,8 @@ use support::releases::copies;
 
 use super::copies::follow;
 use super::ledger::{Ledger, command_after, state_after};
+
+const RELEASES: [u8; 2] = [5, 6];
 
 /// Checks the state, and then reopens it after a further command, and after a further snapshot.
 fn assert_continues(dir: &Path, commands: u64) {
@@ -30,26 +32,33 @@ fn assert_continues(dir: &Path, commands: u64) {
 
 #[test]
 fn every_state_machine_opens_with_its_state_and_continues() {
-    let root = copies(5, &["machine"]);
-    for (name, commands) in [("machine-new", 5), ("machine-closed", 10), ("machine-killed", 15)] {
-        assert_continues(&root.path().join(name), commands);
+    for release in RELEASES {
+        let root = copies(release, &["machine"]);
+        for (name, commands) in [("machine-new", 5), ("machine-closed", 10), ("machine-killed", 15)]
+        {
+            assert_continues(&root.path().join(name), commands);
+        }
     }
 }
 
 #[test]
 fn the_standby_of_a_state_machine_is_promoted_as_it_is() {
-    let root = copies(5, &["machine-killed-copy"]);
-    let standby = root.path().join("machine-killed-copy");
-    Log::builder(&standby).replica().unwrap().promote().unwrap();
-    assert_continues(&standby, 10);
+    for release in RELEASES {
+        let root = copies(release, &["machine-killed-copy"]);
+        let standby = root.path().join("machine-killed-copy");
+        Log::builder(&standby).replica().unwrap().promote().unwrap();
+        assert_continues(&standby, 10);
+    }
 }
 
 #[test]
 fn the_standby_of_a_state_machine_catches_up_with_its_upgraded_leader() {
-    let root = copies(5, &["machine-killed"]);
-    let leader = root.path().join("machine-killed");
-    let standby = root.path().join("machine-killed-copy");
-    assert_continues(&leader, 15);
-    follow(Log::builder(&leader), Log::builder(&standby), "copy").unwrap().promote().unwrap();
-    assert_continues(&standby, 16);
+    for release in RELEASES {
+        let root = copies(release, &["machine-killed"]);
+        let leader = root.path().join("machine-killed");
+        let standby = root.path().join("machine-killed-copy");
+        assert_continues(&leader, 15);
+        follow(Log::builder(&leader), Log::builder(&standby), "copy").unwrap().promote().unwrap();
+        assert_continues(&standby, 16);
+    }
 }
