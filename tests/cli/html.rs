@@ -51,7 +51,8 @@ impl Page {
     /// Whether a table cell shows `number`, allowing for rounding.
     fn has(&self, number: f64) -> bool {
         let cells = between(&self.html, "<td>", "</td>");
-        let shown = cells.filter_map(|cell| cell.replace(',', "").parse::<f64>().ok());
+        // A rate has a `*` if the kernel has merged writes.
+        let shown = cells.filter_map(|cell| cell.replace([',', '*'], "").parse::<f64>().ok());
         shown.into_iter().any(|shown| (shown - number).abs() <= 1.0)
     }
 }
