@@ -22,7 +22,7 @@ use crate::engine::recovery::{Recovery, Skip};
 use crate::engine::stepped::Stepped;
 use crate::engine::supply::BusyMode;
 use crate::error::Result;
-use crate::io::{IoQueue, SimDisk, Storage, open_queue};
+use crate::io::{IoQueue, SimDisk, Storage, open_pinned_queue};
 use crate::seq::Seq;
 
 impl Builder {
@@ -83,10 +83,14 @@ impl Builder {
         self,
         wrap: impl FnOnce(Box<dyn IoQueue>) -> Box<dyn IoQueue> + Send + 'static,
     ) -> Result<Log> {
-        self.skipping(Skip::Everything).open_with(&mut |_| Ok(()), |storage, options, probe| {
-            let (queue, backend) = open_queue(storage, options, probe)?;
-            Ok((wrap(queue), backend))
-        })
+        let worker_cpu = self.options.ring_cpu;
+        self.skipping(Skip::Everything).open_with(
+            &mut |_| Ok(()),
+            move |storage, options, probe| {
+                let (queue, backend) = open_pinned_queue(storage, options, worker_cpu, probe)?;
+                Ok((wrap(queue), backend))
+            },
+        )
     }
 
     /// [`tail`](Builder::tail) on a simulated disk. Nothing wakes this tail, so poll it with

@@ -44,9 +44,6 @@ pub struct QueueOptions {
     /// How the blocks of spares are allocated. `None` is [`Blocks::Reserved`], or
     /// [`Blocks::AsTheyCome`] if the file system copies on write.
     pub blocks: Option<Blocks>,
-    /// The CPU for the kernel's io_uring workers, which the process must be allowed to use.
-    #[cfg_attr(not(ringwal_uring), allow(dead_code, reason = "only a ring has workers"))]
-    pub worker_cpu: Option<usize>,
 }
 
 impl Default for QueueOptions {
@@ -57,7 +54,6 @@ impl Default for QueueOptions {
             direct_io: true,
             depth: 4,
             blocks: None,
-            worker_cpu: None,
         }
     }
 }

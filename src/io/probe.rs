@@ -33,6 +33,7 @@ mod strategies;
 pub(super) fn uring(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
+    worker_cpu: Option<usize>,
     filesystem: &Filesystem,
     blocks: Blocks,
     name: &str,
@@ -46,15 +47,15 @@ pub(super) fn uring(
         Err(error) if error.is_shortage() => {
             let advice = "free disk space or descriptors, then reopen the log".to_owned();
             refused.push(Refusal::new("the test file for io_uring", &io_error(error), advice));
-            return Ok(without_probe(storage, options, filesystem, blocks, refused));
+            return Ok(without_probe(storage, options, worker_cpu, filesystem, blocks, refused));
         }
         Err(error) => return Err(error),
     };
     let mut unit = file.unit;
     let trial = Trial { wanted: &wanted, name, unit, synced_in: file.synced_in };
-    let mut found = attempt(storage, options, trial, refused);
+    let mut found = attempt(storage, options, worker_cpu, trial, refused);
     if found.is_none() && unit.take().is_some() && only_direct_was_refused(refused) {
-        found = attempt(storage, options, Trial { unit: None, ..trial }, refused);
+        found = attempt(storage, options, worker_cpu, Trial { unit: None, ..trial }, refused);
     }
     drop(file);
     let Some((queue, Choice { strategy, measured, reason })) = found else { return Ok(None) };
@@ -74,6 +75,7 @@ pub(super) fn uring(
 fn without_probe(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
+    worker_cpu: Option<usize>,
     filesystem: &Filesystem,
     blocks: Blocks,
     refused: &mut Vec<Refusal>,
@@ -81,7 +83,7 @@ fn without_probe(
     if options.kind != BackendKind::Uring {
         return None;
     }
-    let queue = new_queue(storage, options, false, refused)?;
+    let queue = new_queue(storage, options, worker_cpu, false, refused)?;
     let reason = "because the test file could not be created";
     let backend = Backend::plain(BackendKind::Uring, filesystem, blocks, reason);
     let strategy = Strategy::LinkedFsync;
@@ -92,6 +94,7 @@ fn without_probe(
 fn new_queue(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
+    worker_cpu: Option<usize>,
     direct: bool,
     refused: &mut Vec<Refusal>,
 ) -> Option<UringQueue> {
@@ -103,7 +106,7 @@ fn new_queue(
         }
     };
     // This must precede the first sync, because the kernel does not move a worker that exists.
-    if let Some(cpu) = options.worker_cpu
+    if let Some(cpu) = worker_cpu
         && let Err(error) = queue.pin_workers(cpu)
     {
         let advice = "it needs Linux 5.14; only the ring thread is pinned".to_owned();
@@ -228,10 +231,11 @@ struct Trial<'a> {
 fn attempt(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
+    worker_cpu: Option<usize>,
     Trial { wanted, name, unit, synced_in }: Trial<'_>,
     refused: &mut Vec<Refusal>,
 ) -> Option<(UringQueue, Choice)> {
-    let mut queue = new_queue(storage, options, unit.is_some(), refused)?;
+    let mut queue = new_queue(storage, options, worker_cpu, unit.is_some(), refused)?;
     let mut refuse =
         |step: String, source: &io::Error| refused.push(Refusal::new(step, source, advice(source)));
     match open_for_commits(&**storage, name, unit.is_some()) {

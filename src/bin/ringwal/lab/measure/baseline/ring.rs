@@ -68,7 +68,6 @@ impl Ring {
             direct_io: true,
             depth,
             blocks: Some(blocks),
-            worker_cpu: None,
         };
         let storage = Arc::new(StdStorage::new(dir));
         let name = format!("raw-{strategy}");
