@@ -64,6 +64,7 @@ pub enum CorruptionKind {
 #[non_exhaustive]
 pub enum Witness {
     /// A later batch of the same segment, which was written when they were known to be durable.
+    /// Its header counts even if the rest of it is damaged.
     LaterBatch,
     /// A later segment, because a segment is named only when all earlier records are durable.
     LaterSegment,
@@ -71,7 +72,9 @@ pub enum Witness {
     Checkpoint,
     /// The watermark in `state`, which a log stores every second and when it is closed.
     CleanClose,
-    /// The damaged segment or `state` file itself, which must have been valid before.
+    /// The damaged segment or `state` file itself, which must have been valid before. No crash
+    /// leaves a last segment that is empty, or starts with a batch of another log, or has no valid
+    /// batch and is named after a record that the previous segment contains.
     Itself,
 }
 

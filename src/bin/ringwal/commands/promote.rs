@@ -97,7 +97,7 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         }
     }
     // A standby of an archive, or a follower of an earlier release, has received no cursors.
-    // Nothing tells that from a leader without consumers.
+    // That looks the same as a leader without consumers.
     let which = match (listed.is_empty(), of_leader.is_empty()) {
         (true, _) => "the replica has no cursors; if its leader had consumers, each",
         (false, true) => {
