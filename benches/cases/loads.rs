@@ -36,15 +36,15 @@ const DISKS: [&str; 3] = ["local", "gp3", "4ms"];
 
 /// The default loads, and the figure of io_uring on each disk: the mean latency relative to the
 /// hand-written log, or for ingest the relative rate. The local disk is noisy, so it has the worst
-/// usual figure.
-const PUBLISHED: [(&str, [f64; 3]); 7] = [
-    ("threads:16:0", [1.05, 0.77, 0.77]),
-    ("threads:16:1", [1.0, 0.81, 1.02]),
-    ("threads:16:10", [1.18, 0.83, 1.02]),
-    ("arrivals:2", [1.2, 0.84, 1.03]),
-    ("arrivals:10", [1.7, 0.87, 1.02]),
-    ("window:1000", [1.3, 0.68, 0.58]),
-    ("ingest:1024", [0.7, 0.96, 0.76]),
+/// usual figure. With arrivals, its stalls decide the mean, so those loads have none.
+const PUBLISHED: [(&str, [Option<f64>; 3]); 7] = [
+    ("threads:16:0", [Some(1.05), Some(0.77), Some(0.77)]),
+    ("threads:16:1", [Some(1.0), Some(0.81), Some(1.02)]),
+    ("threads:16:10", [Some(1.18), Some(0.83), Some(1.02)]),
+    ("arrivals:2", [None, Some(0.84), Some(1.03)]),
+    ("arrivals:10", [None, Some(0.87), Some(1.02)]),
+    ("window:1000", [Some(1.3), Some(0.68), Some(0.58)]),
+    ("ingest:1024", [Some(0.7), Some(0.96), Some(0.76)]),
 ];
 
 pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {
@@ -89,7 +89,7 @@ fn time_per_load() -> Outcome<Duration> {
 /// Returns `None` if there is no published figure for this load on this disk.
 fn figure(name: &str, disk: &str, row: &Row) -> Option<Figure> {
     let (_, by_disk) = PUBLISHED.iter().find(|(known, _)| *known == name)?;
-    let published = by_disk[DISKS.iter().position(|known| *known == disk)?];
+    let published = by_disk[DISKS.iter().position(|known| *known == disk)?]?;
     let bound =
         if row.plan.load.is_ingest() { Bound::Speed(published) } else { Bound::Cost(published) };
     let [on_uring, _] = row.ratios();
