@@ -199,7 +199,7 @@ impl<S: StateMachine> Snapshots<S> {
             let is_continued = progress.partial.is_some();
             let mut codec = Codec::new(Depth::STATE, encoding, self.machine.checks_shapes);
             // Dropping a copy of the state runs the user's code too.
-            let written = catching(|| self.complete_partial(progress, &mut codec));
+            let written = catching(|| self.complete_on_one_thread(progress, &mut codec));
             let written = written.map_err(Fault::refused).flatten();
             if matches!(written, Err(Error::NoSpace { .. })) {
                 return written;
@@ -239,13 +239,29 @@ impl<S: StateMachine> Snapshots<S> {
         }
     }
 
+    fn complete_on_one_thread(
+        &self,
+        progress: &mut Progress<S>,
+        codec: &mut Codec<S>,
+    ) -> Result<Snapshot> {
+        // An allocator keeps freed memory for the thread that allocated it. If another thread
+        // decoded the snapshot, it could not reuse the clone's memory, and would add a third copy.
+        // So the stack is chosen before the clone exists. Measuring the live state would pause
+        // writers, but an open has none.
+        let is_shallow = || match &progress.partial {
+            Some(partial) => !is_deep(&partial.state),
+            None => matches!(self.machine.read(is_deep), Ok((false, _))),
+        };
+        let may_be_deep = self.options.has_threads && !(progress.is_made_up && is_shallow());
+        with_stack(may_be_deep, self.machine.log.dir(), || self.complete_partial(progress, codec))
+    }
+
     fn complete_partial(
         &self,
         progress: &mut Progress<S>,
         codec: &mut Codec<S>,
     ) -> Result<Snapshot> {
         let log = &self.machine.log;
-        let has_threads = self.options.has_threads;
         let partial = match &mut progress.partial {
             Some(partial) => partial,
             none => {
@@ -256,19 +272,13 @@ impl<S: StateMachine> Snapshots<S> {
                     // Otherwise the commands in the active segment would outlive the snapshot.
                     log.seal_for_space()?;
                 }
-                // Measuring the live state would pause writers, but an open has none.
-                let is_shallow = || matches!(self.machine.read(is_deep), Ok((false, _)));
-                let may_be_deep = has_threads && !(progress.is_made_up && is_shallow());
-                let (state, snapshot) =
-                    with_stack(may_be_deep, log.dir(), || self.machine.clone_state())?;
+                let (state, snapshot) = self.machine.clone_state()?;
                 none.insert(Partial { snapshot, encoding: codec.encoding, state: Some(state) })
             }
         };
         let can_replay = !progress.is_made_up && !progress.is_damaged;
         let base = if self.options.checks_replay && can_replay { progress.complete } else { None };
-        with_stack(has_threads && (base.is_some() || is_deep(&partial.state)), log.dir(), || {
-            verify::write(&self.machine, codec, &mut partial.state, &mut partial.snapshot, base)
-        })?;
+        verify::write(&self.machine, codec, &mut partial.state, &mut partial.snapshot, base)?;
         let Snapshot { covers, version, bytes, crc, .. } = partial.snapshot;
         let mut end = Vec::new();
         Entry { number: covers, body: Body::End { version, bytes, crc } }.encode(&mut end);

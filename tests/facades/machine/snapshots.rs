@@ -288,3 +288,43 @@ fn every_backup_during_snapshots_has_the_commands_that_were_acknowledged_before_
         is_done.store(true, Ordering::Relaxed);
     });
 }
+
+/// The threads that have cloned or decoded a [`Watched`].
+static COPIERS: Mutex<Vec<thread::ThreadId>> = Mutex::new(Vec::new());
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(from = "u64")]
+struct Watched(u64);
+
+impl From<u64> for Watched {
+    fn from(count: u64) -> Watched {
+        COPIERS.lock().unwrap().push(thread::current().id());
+        Watched(count)
+    }
+}
+
+impl Clone for Watched {
+    fn clone(&self) -> Watched {
+        Watched::from(self.0)
+    }
+}
+
+impl StateMachine for Watched {
+    type Command = ();
+    type Reply = ();
+
+    fn apply(&mut self, (): &()) {
+        self.0 += 1;
+    }
+}
+
+#[test]
+fn one_thread_clones_and_decodes_a_snapshot_so_that_it_reuses_the_memory() {
+    let dir = tempfile::tempdir().unwrap();
+    let watched = Durable::<Watched>::open(dir.path()).unwrap();
+    watched.execute(&()).unwrap();
+    COPIERS.lock().unwrap().clear();
+    watched.snapshot().unwrap();
+    let copiers = COPIERS.lock().unwrap().clone();
+    assert_eq!(copiers, [copiers[0]; 2]);
+}
