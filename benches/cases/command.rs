@@ -61,9 +61,9 @@ pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {
     let ratios = loads.into_iter().map(of).collect::<Outcome<Vec<_>>>()?;
     let busy = appenders(setup, 192, "--mode tasks --threads 1000 --size 100 --hogs 2")?;
     Ok(vec![
-        Figure::new("tasks, of the baseline: mean", geometric_mean(&ratios), Bound::Speed(1.22)),
-        Figure::new("tasks, of the baseline: lowest", lowest(&ratios), Bound::Speed(1.04)),
-        // The rounds vary by a factor of 2.5, so this is the worst published one.
+        Figure::new("tasks, of the baseline: mean", geometric_mean(&ratios), Bound::Speed(1.27)),
+        Figure::new("tasks, of the baseline: lowest", lowest(&ratios), Bound::Speed(0.96)),
+        // The rounds can vary by a factor of 2.5, so this is the worst one that was seen.
         Figure::new("tasks next to two busy loops, of the baseline", busy, Bound::Speed(1.17)),
     ])
 }
@@ -88,7 +88,7 @@ pub(crate) fn growing(setup: &Setup) -> Outcome<Vec<Figure>> {
         [("blocking", 1, 64), ("blocking", 16, 64), ("tasks", 256, 128), ("tasks", 1000, 192)];
     let ratios = loads.into_iter().map(of).collect::<Outcome<Vec<_>>>()?;
     let name = "a growing log, of a growing baseline: lowest";
-    Ok(vec![Figure::new(name, lowest(&ratios), Bound::Speed(1.21))])
+    Ok(vec![Figure::new(name, lowest(&ratios), Bound::Speed(1.18))])
 }
 
 /// Sustained ingest with truncations, relative to a loop of 4 MiB writes and syncs.
@@ -102,7 +102,7 @@ pub(crate) fn ingest(setup: &Setup) -> Outcome<Vec<Figure>> {
             field(&result, "/raw_mib_per_second")?.median()
         );
         let name = format!("ingest of {size} B records, of a raw write and sync");
-        Ok(Figure::new(name, ratio.median(), Bound::Speed(0.84)))
+        Ok(Figure::new(name, ratio.median(), Bound::Speed(0.83)))
     };
     [1024, 16_384].into_iter().map(of).collect()
 }

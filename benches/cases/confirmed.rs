@@ -219,7 +219,7 @@ fn latencies(setup: &Setup, link: Link, load: Load) -> Outcome<[Samples; 2]> {
 pub(crate) fn latency(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency of one confirmed appender, of the limit";
     let times = latencies(setup, Link::Tcp(Duration::ZERO), median_of_one)?;
-    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(2.08))])
+    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(1.95))])
 }
 
 pub(crate) fn threads(setup: &Setup) -> Outcome<Vec<Figure>> {
@@ -249,7 +249,7 @@ pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let times = latencies(setup, Link::Commands, median_of_one)?;
     let name = format!("{name}, of the limit");
     let ratio = report(&name, "µs", &times);
-    Ok(vec![Figure::new(name, ratio, Bound::Cost(10.5))])
+    Ok(vec![Figure::new(name, ratio, Bound::Cost(9.85))])
 }
 
 pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {

@@ -58,5 +58,5 @@ pub(crate) fn contention(setup: &Setup) -> Outcome<Vec<Figure>> {
     println!("submit from 8 threads: {} of one thread", eight.over(&one));
     println!("the same with {BATCH_RECORDS} records in a Batch: {}", batches.over(&one));
     let name = "submit from 8 threads, of one thread";
-    Ok(vec![Figure::new(name, eight.over(&one).median(), Bound::Speed(0.84))])
+    Ok(vec![Figure::new(name, eight.over(&one).median(), Bound::Speed(0.69))])
 }

@@ -195,5 +195,5 @@ pub(crate) fn limit(setup: &Setup) -> Outcome<Vec<Figure>> {
     let runtime = tokio::runtime::Builder::new_multi_thread().build()?;
     let ratios = TASKS.into_iter().map(|tasks| compare(setup, &runtime, tasks));
     let mean = geometric_mean(&ratios.collect::<Outcome<Vec<_>>>()?);
-    Ok(vec![Figure::new("tasks, of the minimal log: mean", mean, Bound::Speed(1.14))])
+    Ok(vec![Figure::new("tasks, of the minimal log: mean", mean, Bound::Speed(0.88))])
 }

@@ -243,7 +243,7 @@ pub(crate) fn execute(setup: &Setup) -> Outcome<Vec<Figure>> {
         println!("{name}: {ratio}; {:.0} commands/s", machine.median());
         Ok(Figure::new(name, ratio.median(), Bound::Speed(published)))
     };
-    [("16 threads", false, 0.85), ("1,000 tasks", true, 0.72)].into_iter().map(of).collect()
+    [("16 threads", false, 0.9), ("1,000 tasks", true, 0.78)].into_iter().map(of).collect()
 }
 
 /// The p99 of `execute` while a snapshot is written, relative to that without one.

@@ -115,7 +115,7 @@ pub(crate) fn get(setup: &Setup) -> Outcome<Vec<Figure>> {
         ratios.push(ratio.median());
     }
     let name = "time of a read by number, of one by position";
-    Ok(vec![Figure::new(name, geometric_mean(&ratios), Bound::Cost(1.39))])
+    Ok(vec![Figure::new(name, geometric_mean(&ratios), Bound::Cost(1.33))])
 }
 
 /// The speed of a `Reader`, relative to reading the files.
@@ -134,7 +134,7 @@ pub(crate) fn scan(setup: &Setup) -> Outcome<Vec<Figure>> {
         ratios.push(ratio.median());
     }
     let name = "speed of a scan, of a raw read";
-    Ok(vec![Figure::new(name, geometric_mean(&ratios), Bound::Speed(0.42))])
+    Ok(vec![Figure::new(name, geometric_mean(&ratios), Bound::Speed(0.44))])
 }
 
 /// The time to open a log with a cold cache, relative to that of a log of a quarter of the size.

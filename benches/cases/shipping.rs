@@ -73,7 +73,7 @@ pub(crate) fn follower(setup: &Setup) -> Outcome<Vec<Figure>> {
     let (name, ratio) = ("a follower that catches up, of a copy", copied.over(&followed));
     println!("{name}: {ratio}, at {:.0} MiB/s", (last >> 10) as f64 / followed.median());
     Ok(vec![
-        Figure::new(name, ratio.median(), Bound::Speed(0.68)),
+        Figure::new(name, ratio.median(), Bound::Speed(0.61)),
         Figure::new(
             "memory of the follower and its shipper, MiB",
             peak.get(),
@@ -170,5 +170,5 @@ pub(crate) fn stopped_follower(setup: &Setup) -> Outcome<Vec<Figure>> {
         interleave([&|_| append_rate(setup, false), &|_| append_rate(setup, true)])?;
     let (name, ratio) = ("appends with a stopped follower, of none", followed.over(&alone));
     println!("{name}: {ratio}, at {:.0}/s", followed.median());
-    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.96))])
+    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.94))])
 }

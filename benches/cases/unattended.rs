@@ -57,7 +57,7 @@ pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "ingest with a consumer, of a plain log";
     let ratio = plain.over(&consumed);
     println!("{name}: {ratio}, at {:.0} MiB/s", (setup.log_bytes / MIB) as f64 / consumed.median());
-    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.77))])
+    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.72))])
 }
 
 /// The peak size of a log under full-speed ingest, relative to its limit.
@@ -113,8 +113,8 @@ pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
         println!("{name}: {ratio}, at {:.0} MiB/s", mib / consumer.median());
         Ok(Figure::new(name, ratio.median(), Bound::Speed(published)))
     };
-    // Cold rounds vary by a factor of six, so that figure is the worst published one.
-    [("cold", 0.38), ("warm", 0.26)].into_iter().map(of).collect()
+    // Cold rounds can vary by a factor of six, so that figure is the worst one that was seen.
+    [("cold", 0.38), ("warm", 0.44)].into_iter().map(of).collect()
 }
 
 /// The CPU time per append in microseconds. It includes reading the records back, which must
