@@ -5,13 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::machine::codec::STACK_BYTES;
 use crate::machine::confirm::NamedFollower;
-use crate::machine::snapshot::Snapshots;
+use crate::machine::snapshot::{Request, Snapshots};
 use crate::machine::state::{Caller, Executed, Machine};
 use crate::machine::ticket::CommandCommit;
 use crate::machine::{DurableBuilder, StateMachine};
 use crate::replication::{WalShipper, check_name};
 use crate::sync::Mutex;
+use crate::sync::channel::{Sender, bounded};
 use crate::sync::thread::{self, JoinHandle};
 use crate::wakers::may_block;
 use crate::{Backend, BackupReport, Consumers, Error, Log, Metrics, Recovery, Result};
@@ -29,8 +31,13 @@ pub struct Durable<S: StateMachine> {
 
 struct Open<S: StateMachine> {
     snapshots: Arc<Snapshots<S>>,
-    /// The thread that takes snapshots. This lock also serializes closing.
-    thread: Mutex<Option<JoinHandle<()>>>,
+    /// This lock also serializes closing and the calls of `snapshot`.
+    thread: Mutex<Option<SnapshotThread>>,
+}
+
+struct SnapshotThread {
+    handle: JoinHandle<()>,
+    requests: Sender<Request>,
 }
 
 impl<S: StateMachine> Durable<S> {
@@ -61,10 +68,11 @@ impl<S: StateMachine> Durable<S> {
     pub(super) fn start(snapshots: Snapshots<S>) -> Result<Durable<S>> {
         let durable = Durable::new(snapshots);
         let snapshots = Arc::clone(&durable.open.snapshots);
+        let (requests, received) = bounded(1);
         let thread = thread::Builder::new().name("ringwal-snapshot".to_owned());
-        let thread = thread.spawn(move || snapshots.run());
-        let thread = thread.map_err(|it| Error::io("start a thread for", durable.dir(), it))?;
-        *durable.open.thread.lock() = Some(thread);
+        let handle = thread.stack_size(STACK_BYTES).spawn(move || snapshots.run(&received));
+        let handle = handle.map_err(|it| Error::io("start a thread for", durable.dir(), it))?;
+        *durable.open.thread.lock() = Some(SnapshotThread { handle, requests });
         Ok(durable)
     }
 
@@ -185,7 +193,10 @@ impl<S: StateMachine> Durable<S> {
     pub fn snapshot(&self) -> Result<()> {
         may_block()?;
         self.machine().check()?;
-        self.open.snapshots.take()
+        let thread = self.open.thread.lock();
+        // Another handle may have closed the log meanwhile.
+        self.machine().check()?;
+        take_snapshot(&self.open.snapshots, thread.as_ref())
     }
 
     /// Why the last snapshot failed, if it did. The log grows until one succeeds.
@@ -209,8 +220,16 @@ impl<S: StateMachine> Durable<S> {
         if matches!(usable, Err(Error::Closed)) {
             return Ok(());
         }
-        stop(&self.open.snapshots, thread.take());
-        let taken = usable.and_then(|()| self.open.snapshots.take());
+        let snapshots = &self.open.snapshots;
+        let taken = usable.and_then(|()| {
+            // The user's code may need this thread's runtime, unless it has just run without it.
+            if snapshots.is_from_background() {
+                take_snapshot(snapshots, thread.as_ref())
+            } else {
+                snapshots.take()
+            }
+        });
+        stop(snapshots, thread.take());
         let closed = self.log().close();
         taken.and(closed)
     }
@@ -322,16 +341,29 @@ impl<S: StateMachine> Durable<S> {
     }
 }
 
+fn take_snapshot<S: StateMachine>(
+    snapshots: &Snapshots<S>,
+    thread: Option<&SnapshotThread>,
+) -> Result<()> {
+    let Some(thread) = thread else { return snapshots.take() };
+    // An allocator keeps freed memory for the thread that has used it. So one thread takes the
+    // snapshots, or each could leave another copy of the state resident.
+    let (request, outcome) = bounded(1);
+    thread.requests.send(request).expect("the thread runs until it is stopped");
+    thread.handle.thread().unpark();
+    outcome.recv().expect("the thread catches the panics of the user's code")
+}
+
 /// Stops the thread that takes snapshots, and waits for it if this thread may block.
-fn stop<S: StateMachine>(snapshots: &Snapshots<S>, thread: Option<JoinHandle<()>>) {
-    let Some(thread) = thread else { return };
+fn stop<S: StateMachine>(snapshots: &Snapshots<S>, thread: Option<SnapshotThread>) {
+    let Some(SnapshotThread { handle, .. }) = thread else { return };
     snapshots.stop();
-    thread.thread().unpark();
+    handle.thread().unpark();
     // A waker may drop the last handle on a thread that the snapshot waits for, or on the
     // snapshot's own. That thread then closes the log when it ends.
     if may_block().is_ok() {
         // The thread catches the panics of the user's code.
-        let _panicked = thread.join();
+        let _panicked = handle.join();
     }
 }
 

@@ -5,7 +5,8 @@
 //! 3. The log is truncated only up to a snapshot whose end record is durable. The truncation stores
 //!    that record's number, so a copy frees nothing before it has the record too.
 //!
-//! Threading: any thread. `progress` is locked before the machine.
+//! Threading: the background thread takes every snapshot, except that of an open, sometimes that of
+//! a close, and those on a simulated disk. `progress` is locked before the machine.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -16,6 +17,7 @@ use crate::machine::codec::{Codec, Depth, Fault, catching, is_deep, with_stack};
 use crate::machine::state::{Caller, Executed, Machine};
 use crate::machine::{StateMachine, chunks, verify};
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::channel::{Receiver, Sender};
 use crate::sync::thread::{self, Thread};
 use crate::sync::{Mutex, now, park_timeout};
 use crate::wakers::budget::cooperate;
@@ -27,6 +29,9 @@ const INTERVAL: Duration = Duration::from_secs(1);
 
 /// After a failed round, the thread pauses for this many times as long as the round took.
 const PAUSE_FACTOR: u32 = 4;
+
+/// Asks the background thread for a snapshot, and receives the outcome.
+pub(super) type Request = Sender<Result<()>>;
 
 #[derive(Clone, Copy)]
 pub(super) struct SnapshotOptions {
@@ -63,6 +68,8 @@ struct Progress<S> {
     is_damaged: bool,
     /// The encoding to try first.
     encoding: Encoding,
+    /// The background thread has written `complete`.
+    is_from_background: bool,
 }
 
 struct Partial<S> {
@@ -86,6 +93,7 @@ impl<S: StateMachine> Snapshots<S> {
             refuses_commands: false,
             is_damaged: false,
             encoding,
+            is_from_background: false,
         };
         Snapshots {
             #[cfg(feature = "metrics")]
@@ -164,10 +172,15 @@ impl<S: StateMachine> Snapshots<S> {
 
     /// Completes the partial snapshot or a new one, truncates the log, and records the outcome.
     fn write(&self, progress: &mut Progress<S>, truncates: bool) -> Result<()> {
-        let written = self.complete_in_any_encoding(progress);
+        let is_background = self.thread.get().is_some_and(|it| it.id() == thread::current().id());
+        // Measuring the depth would pause writers, but only an open or a close gets that far.
+        let may_be_deep = self.options.has_threads && !is_background && self.may_be_deep(progress);
+        let dir = self.machine.log.dir();
+        let written = with_stack(may_be_deep, dir, || self.complete_in_any_encoding(progress));
         progress.is_damaged |= written.as_ref().is_err_and(is_damage);
         let outcome = written.and_then(|snapshot| {
             progress.complete = Some(snapshot);
+            progress.is_from_background = is_background;
             progress.is_made_up = false;
             progress.is_damaged = false;
             chunks::reserve(&self.machine.log, snapshot.bytes);
@@ -190,8 +203,20 @@ impl<S: StateMachine> Snapshots<S> {
         outcome
     }
 
+    fn may_be_deep(&self, progress: &Progress<S>) -> bool {
+        // A replay passes through earlier states, whose depth is unknown.
+        let replays = self.options.checks_replay && !progress.is_made_up;
+        replays
+            || progress.partial.as_ref().is_some_and(|partial| is_deep(&partial.state))
+            || self.machine.is_deep()
+    }
+
+    /// Whether the background thread has written the newest snapshot.
+    pub(super) fn is_from_background(&self) -> bool {
+        self.progress.lock().is_from_background
+    }
+
     fn complete_in_any_encoding(&self, progress: &mut Progress<S>) -> Result<Snapshot> {
-        let dir = self.machine.log.dir();
         let mut tried = Vec::new();
         let mut encoding = progress.partial.as_ref().map_or(progress.encoding, |it| it.encoding);
         let mut bytes = 0;
@@ -199,7 +224,7 @@ impl<S: StateMachine> Snapshots<S> {
             let is_continued = progress.partial.is_some();
             let mut codec = Codec::new(Depth::STATE, encoding, self.machine.checks_shapes);
             // Dropping a copy of the state runs the user's code too.
-            let written = catching(|| self.complete_on_one_thread(progress, &mut codec));
+            let written = catching(|| self.complete_partial(progress, &mut codec));
             let written = written.map_err(Fault::refused).flatten();
             if matches!(written, Err(Error::NoSpace { .. })) {
                 return written;
@@ -210,9 +235,7 @@ impl<S: StateMachine> Snapshots<S> {
                 let last_bytes = progress.complete.unwrap_or_default().bytes;
                 chunks::reserve(&self.machine.log, snapshot.bytes.max(last_bytes));
                 let is_unwritten = state.is_some();
-                let may_be_deep = is_unwritten && self.options.has_threads;
-                let _has_failed_anyway =
-                    with_stack(may_be_deep, dir, || Ok(catching(|| drop(state))));
+                let _has_failed_anyway = catching(|| drop(state));
                 // A state with other bytes each time, as with a nonce, must be written in one go.
                 if is_continued && is_unwritten && is_refused(&written) {
                     continue;
@@ -237,23 +260,6 @@ impl<S: StateMachine> Snapshots<S> {
             self.machine.reset_growth();
             return written;
         }
-    }
-
-    fn complete_on_one_thread(
-        &self,
-        progress: &mut Progress<S>,
-        codec: &mut Codec<S>,
-    ) -> Result<Snapshot> {
-        // An allocator keeps freed memory for the thread that allocated it. If another thread
-        // decoded the snapshot, it could not reuse the clone's memory, and would add a third copy.
-        // So the stack is chosen before the clone exists. Measuring the live state would pause
-        // writers, but an open has none.
-        let is_shallow = || match &progress.partial {
-            Some(partial) => !is_deep(&partial.state),
-            None => matches!(self.machine.read(is_deep), Ok((false, _))),
-        };
-        let may_be_deep = self.options.has_threads && !(progress.is_made_up && is_shallow());
-        with_stack(may_be_deep, self.machine.log.dir(), || self.complete_partial(progress, codec))
     }
 
     fn complete_partial(
@@ -345,20 +351,22 @@ impl<S: StateMachine> Snapshots<S> {
 
     /// The background thread. It makes one more round after [`stop`](Self::stop), so that a program
     /// that never runs for long, and never calls `close`, still gets its snapshots.
-    pub(super) fn run(&self) {
+    pub(super) fn run(&self, requests: &Receiver<Request>) {
         self.thread.get_or_init(thread::current);
         let mut not_before = now();
         loop {
             let is_stopped = self.is_stopped.load(Ordering::Acquire);
             let started = now();
-            if started >= not_before && self.round().is_err() {
+            if let Ok(request) = requests.try_recv() {
+                request.send(self.take()).expect("the caller waits for the outcome");
+            } else if started >= not_before && self.round().is_err() {
                 not_before = now() + INTERVAL.max(now().duration_since(started) * PAUSE_FACTOR);
             }
             if is_stopped {
                 return;
             }
             // A wait inside the round may have consumed the wake-up.
-            if !self.is_stopped.load(Ordering::Acquire) {
+            if !self.is_stopped.load(Ordering::Acquire) && requests.is_empty() {
                 park_timeout(INTERVAL);
             }
         }

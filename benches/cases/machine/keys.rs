@@ -95,6 +95,9 @@ pub(crate) fn child(step: &str, keys: u64, dir: &Path) -> Outcome<()> {
     let start = Instant::now();
     let total = seconds(|| Ok(machine.snapshot()?))?;
     let cloned = CLONED.lock().expect("no thread panics").expect("there was a snapshot");
+    // The snapshot of a close must reuse the memory of the first.
+    machine.execute(&0)?;
+    machine.close()?;
     let copies = (memory_mib("VmHWM:")? - opened_mib) / state_mib;
     println!("{total} {} {copies}", (cloned - start).as_secs_f64());
     Ok(())

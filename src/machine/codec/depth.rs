@@ -7,7 +7,7 @@ use std::thread;
 use crate::{Error, Result};
 
 /// The stack for a state that may be deep. Only the part in use takes memory.
-pub(super) const STACK_BYTES: usize = 64 << 20;
+pub(crate) const STACK_BYTES: usize = 64 << 20;
 
 /// How deeply a value may nest.
 #[derive(Clone, Copy, Default)]

@@ -28,7 +28,7 @@ mod tokens;
 
 pub(super) use command::{load_command, store_command};
 pub(super) use compare::{Codec, Loaded};
-pub(super) use depth::{Depth, with_stack};
+pub(super) use depth::{Depth, STACK_BYTES, with_stack};
 pub(super) use encode::is_deep;
 pub(super) use fault::{Fault, catching};
 pub(super) use outline::Digest;

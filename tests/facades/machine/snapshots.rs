@@ -319,12 +319,14 @@ impl StateMachine for Watched {
 }
 
 #[test]
-fn one_thread_clones_and_decodes_a_snapshot_so_that_it_reuses_the_memory() {
+fn one_thread_clones_and_decodes_every_snapshot_so_that_it_reuses_the_memory() {
     let dir = tempfile::tempdir().unwrap();
     let watched = Durable::<Watched>::open(dir.path()).unwrap();
     watched.execute(&()).unwrap();
     COPIERS.lock().unwrap().clear();
     watched.snapshot().unwrap();
+    watched.execute(&()).unwrap();
+    watched.close().unwrap();
     let copiers = COPIERS.lock().unwrap().clone();
-    assert_eq!(copiers, [copiers[0]; 2]);
+    assert_eq!(copiers, [copiers[0]; 4]);
 }
