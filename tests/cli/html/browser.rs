@@ -59,6 +59,8 @@ pub(crate) fn assert_shown(test: &str, page: &str) {
         command.args(["--disable-background-networking", "--disable-component-update"]);
         command.args(["--disable-sync", "--dump-dom", &format!("--window-size={size}")]);
         command.arg(format!("--user-data-dir={}", dir.path().join("profile").display()));
+        // Chromium creates a socket there, whose path must be short.
+        command.env_remove("TMPDIR");
         if is_root() {
             command.arg("--no-sandbox");
         }
