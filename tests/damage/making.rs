@@ -49,7 +49,9 @@ impl Making {
     }
 
     pub(crate) fn open(&mut self) {
-        let log = builder(self.dir.path()).segment_bytes(self.segment_bytes).open().unwrap();
+        // The model would not know of a watermark that a timer stores.
+        let builder = builder(self.dir.path()).note_after(None);
+        let log = builder.segment_bytes(self.segment_bytes).open().unwrap();
         self.log = Some(log);
         self.note_state();
     }
@@ -216,6 +218,7 @@ pub(crate) fn event_log(tag: u8) -> Shape {
         .backend(BackendKind::Std)
         .strategy(Some(Strategy::WriteThenSync))
         .spare_segments(0)
+        .note_after(None)
         .open()
         .unwrap();
     let inner = TempDir::new().unwrap();
