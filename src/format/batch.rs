@@ -10,7 +10,7 @@ mod header;
 mod heads;
 mod place;
 
-use super::{DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, RECORD_HEAD_SIZE, RecordHead, VERSION};
+use super::{DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, RECORD_HEAD_SIZE, RecordHead, VERSION, dense};
 use crate::crc;
 pub use crate::format::batch::error::BatchError;
 pub use crate::format::batch::header::BatchHeader;
@@ -60,13 +60,38 @@ pub fn seal(frame: &mut [u8], place: Option<&Place>, header: &BatchHeader, heads
 }
 
 /// Verifies the digest and every CRC of the batch at the start of `bytes`, which were read at
-/// `place`. Bytes after the payload are ignored, so the padding may be missing. Without a place,
-/// only a stand-alone batch can be valid. A stand-alone batch may also have format 1.
+/// `place`. The padding may be missing. Without a place, only a stand-alone batch can be valid. A
+/// stand-alone batch may also have format 1.
+///
+/// To walk a segment, pass the rest of the file, and advance by [`BatchHeader::frame_bytes`]. That
+/// includes the gap after a dense frame if `bytes` reach the next header, which lies within 64 KiB
+/// of the frame's end. Otherwise the next call fails at the gap with [`BatchError::Magic`].
 ///
 /// # Errors
 ///
 /// The first defect.
 pub fn decode<'a>(bytes: &'a [u8], place: Option<&Place>) -> Result<VerifiedBatch<'a>, BatchError> {
+    let filler = dense::filler_bytes(bytes);
+    if filler > 0 && BatchHeader::parse(&bytes[filler..]) == Err(BatchError::Blank) {
+        return Err(BatchError::Blank);
+    }
+    let mut batch = decode_frame(bytes, place)?;
+    // Programs construct headers, so the gap cannot have a field of its own.
+    let header = &mut batch.header;
+    if header.is_dense()
+        && let Some(rest) = bytes.get(to_index(header.frame_bytes())..)
+        && let Some(gap) = dense::gap_bytes(rest, header.salt, header.last_seq().saturating_add(1))
+    {
+        header.payload_bytes = header.payload_bytes.saturating_add(gap as u32);
+    }
+    Ok(batch)
+}
+
+/// Like [`decode`], but ignores the bytes after the payload.
+pub(super) fn decode_frame<'a>(
+    bytes: &'a [u8],
+    place: Option<&Place>,
+) -> Result<VerifiedBatch<'a>, BatchError> {
     let (header, stated) = BatchHeader::parse(bytes).or_else(|error| {
         let older = BatchHeader::parse_as(bytes, VERSION - 1).ok();
         older.filter(|(header, _)| header.salt == 0).ok_or(error)
@@ -228,16 +253,17 @@ pub fn encode_stand_alone<'a>(
     shard: u16,
 ) -> Result<Vec<u8>, BatchError> {
     let mut frame = Vec::new();
-    append_stand_alone(&mut frame, records, first_seq, time_nanos, shard).map(|()| frame)
+    append_stand_alone(&mut frame, records, first_seq, time_nanos, shard, 0).map(|()| frame)
 }
 
-/// Like [`encode_stand_alone`], at the end of `frame`.
+/// Like [`encode_stand_alone`], at the end of `frame`, and with `mark` in place of the watermark.
 pub(crate) fn append_stand_alone<'a>(
     frame: &mut Vec<u8>,
     records: impl IntoIterator<Item = &'a [u8]>,
     first_seq: u64,
     time_nanos: u64,
     shard: u16,
+    mark: u64,
 ) -> Result<(), BatchError> {
     let start = frame.len();
     let mut heads = Vec::new();
@@ -263,7 +289,7 @@ pub(crate) fn append_stand_alone<'a>(
         first_seq,
         time_nanos,
         salt: 0,
-        durable_seq: 0,
+        durable_seq: mark,
         records: count,
         payload_bytes,
     };

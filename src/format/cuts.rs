@@ -41,10 +41,11 @@ pub struct CutHistory {
     cuts: Vec<Cut>,
     /// See [`v1_before`](Self::v1_before). It is part of this history because a cut lowers it.
     v1_before: u64,
-    /// This field and the next are not about cuts; use them through the methods of `State`.
+    /// The remaining fields are not about cuts; use them through the methods of `State`.
     /// Programs construct `State`, so it cannot gain a field.
     pub(super) epoch: u64,
     pub(super) whole_from: WholeFrom,
+    pub(super) is_dense: bool,
 }
 
 /// A compacted log that begins at `first_seq` is whole from record `seq` on. This says nothing once

@@ -7,14 +7,14 @@
 //! slot, little-endian
 //!  at bytes
 //!   0    4  magic RWST
-//!   4    1  version: 2, or 3 for a log that was upgraded from format 1
+//!   4    1  version: 5 if the log may have dense segments, else 3 if it had format 1, else 2
 //!   5    1  bit 0 clean, bit 1 cutting, bit 3 checkpoint is set, bit 4 adopted
 //!   6    2  shard
 //!   8    8  generation
 //!  16   16  log id
 //!  32    8  first live sequence number
 //!  40    8  last sequence number known to be durable
-//!  48    8  version 3: the segments that begin before this record have format 1; else zeros
+//!  48    8  the segments that begin before this record have format 1; zeros in version 2
 //!  56    8  checkpoint: sequence number
 //!  64    8  checkpoint: time, nanoseconds since the Unix epoch
 //!  72    4  checkpoint: payload bytes
@@ -41,7 +41,7 @@
 use std::fmt;
 
 use super::cuts::{CUTS_BYTES, CutHistory, WholeFrom};
-use super::{DIGEST_SIZE, VERSION, VERSION_AT, array_at, u16_at, u32_at, u64_at, v1};
+use super::{DIGEST_SIZE, VERSION, VERSION_AT, array_at, dense, u16_at, u32_at, u64_at, v1};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 
 /// The size of a slot in bytes; the file has two.
@@ -153,8 +153,20 @@ impl State {
         self.cuts.whole_from = WholeFrom { first_seq: self.first_seq, seq };
     }
 
+    /// Whether the log may have [dense] segments.
+    pub(crate) fn is_dense(&self) -> bool {
+        self.cuts.is_dense
+    }
+
+    pub(crate) fn set_dense(&mut self, is_dense: bool) {
+        self.cuts.is_dense = is_dense;
+    }
+
     /// The version of the encoded slot: the oldest one that can hold this state.
     pub(crate) fn version(&self) -> u8 {
+        if self.is_dense() {
+            return dense::VERSION;
+        }
         let fits_v1 =
             self.kind.is_none() && self.label == NO_LABEL && self.vote.is_empty() && !self.adopted;
         match self.cuts.v1_before() {
@@ -218,7 +230,7 @@ impl State {
         slot[LABEL_AT..DIGEST_AT].copy_from_slice(&self.label);
     }
 
-    /// Decodes and verifies a slot of any version from 1 to 3.
+    /// Decodes and verifies a slot of any known version.
     ///
     /// # Errors
     ///
@@ -287,7 +299,8 @@ fn decode_cuts(slot: &[u8; SLOT_BYTES]) -> Option<CutHistory> {
     cuts.epoch = u64_at(slot, EPOCH_AT);
     cuts.whole_from.first_seq = u64_at(slot, EPOCH_AT + 8);
     cuts.whole_from.seq = u64_at(slot, EPOCH_AT + 16);
-    if slot[VERSION_AT] == UPGRADED_VERSION {
+    cuts.is_dense = slot[VERSION_AT] == dense::VERSION;
+    if slot[VERSION_AT] != VERSION {
         cuts.set_v1_before(u64_at(slot, V1_BEFORE_AT));
     }
     Some(cuts)
@@ -407,10 +420,7 @@ impl fmt::Display for StateError {
             }
             #[allow(deprecated, reason = "a program may construct it")]
             StateError::OtherVersion(version) | StateError::NewerVersion(version) => {
-                write!(
-                    f,
-                    "the state slot has format version {version}, not 1 to {UPGRADED_VERSION}"
-                )
+                write!(f, "the state slot has format version {version}, not one of {VERSIONS:?}")
             }
             StateError::Digest => write!(f, "the digest of the state slot does not match"),
             StateError::Field(name) => write!(f, "the {name} in the state slot is out of range"),
@@ -422,8 +432,8 @@ impl std::error::Error for StateError {}
 
 const MAGIC: [u8; 4] = *b"RWST";
 /// The version of the slots of a log that was upgraded from format 1.
-pub(crate) const UPGRADED_VERSION: u8 = 3;
-const VERSIONS: [u8; 3] = [v1::VERSION, VERSION, UPGRADED_VERSION];
+const UPGRADED_VERSION: u8 = 3;
+const VERSIONS: [u8; 4] = [v1::VERSION, VERSION, UPGRADED_VERSION, dense::VERSION];
 const V1_BEFORE_AT: usize = 48;
 const KIND_AT: usize = 76;
 const CUTS_LEN_AT: usize = 77;

@@ -21,10 +21,10 @@
 //! this format is valid only in a segment from before the upgrade
 //! ([`CutHistory::v1_before`](super::CutHistory::v1_before)). The functions here do not check that.
 
-use super::batch::{decode_keyed, digest};
+use super::batch::{decode_frame, decode_keyed, digest};
 use super::{
     BatchError, BatchHeader, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, Place, VERSION_AT, VerifiedBatch,
-    array_at, decode,
+    array_at,
 };
 
 /// The version number of this format.
@@ -44,7 +44,8 @@ pub fn parse_either(bytes: &[u8]) -> Result<(BatchHeader, [u8; DIGEST_SIZE]), Ba
     BatchHeader::parse_as(bytes, if is_v1(bytes) { VERSION } else { super::VERSION })
 }
 
-/// Like [`decode`], for a batch of format 1 or 2. A batch of format 1 is bound to no place.
+/// Like [`decode`](super::decode), for a batch of any format, and without the gap after it. A batch
+/// of format 1 is bound to no place.
 ///
 /// # Errors
 ///
@@ -58,7 +59,7 @@ pub fn decode_either<'a>(
             let (header, stated) = parse_either(bytes)?;
             decode_keyed(bytes, header, stated, None)
         }
-        false => decode(bytes, place),
+        false => decode_frame(bytes, place),
     }
 }
 

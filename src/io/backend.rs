@@ -81,7 +81,8 @@ pub struct Backend {
     pub strategy: Strategy,
     /// Whether writes bypass the page cache.
     pub direct_io: bool,
-    /// The offset and the length of every write are multiples of this, in bytes.
+    /// The size of a block, in bytes. No write touches a block that has a durable record, and only
+    /// the batches of a `Written` log share one.
     pub unit_bytes: u64,
     /// How segments are preallocated.
     pub blocks: Blocks,

@@ -38,8 +38,8 @@ pub enum Blocks {
 /// An operation for an `IoQueue`.
 #[derive(Debug)]
 pub enum Op {
-    /// Writes `buf[..len]` at `offset`. Both `len` and `offset` are multiples of the backend's
-    /// unit. With `sync`, it completes once the bytes are durable.
+    /// Writes `buf[..len]` at `offset`. With direct I/O, both `len` and `offset` are multiples of
+    /// the backend's unit. With `sync`, it completes once the bytes are durable.
     Write {
         /// An open file.
         file: FileId,

@@ -196,6 +196,10 @@ impl<V: FileView> StorageFile for V {
         Ok(None)
     }
 
+    fn replace_with_copy(&self) -> Result<()> {
+        Err(Error::ReadOnly)
+    }
+
     fn write_back(&self) -> Result<()> {
         Err(Error::ReadOnly)
     }

@@ -211,6 +211,16 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
         self.current()?.file.replacement()
     }
 
+    fn replace_with_copy(&self) -> Result<()> {
+        let mut current = self.current()?;
+        // On SMB, no file is locked: invariant 4.
+        if current.lock.strong_count() == 0 {
+            return Ok(());
+        }
+        let replaced = self.unshare(&mut current, u64::MAX);
+        replaced.inspect_err(|_| self.dir.discard(&temp_name(&self.name)))
+    }
+
     fn write_back(&self) -> Result<()> {
         self.current()?.file.write_back()
     }

@@ -43,12 +43,14 @@ pub(crate) struct Window {
     bytes: Arc<Vec<u8>>,
     /// The offset of `bytes[0]` in the file.
     start: u64,
+    /// The number of times that it has read the file.
+    pub(super) reads: u64,
 }
 
 impl Window {
     /// A window that holds `bytes`, which are at `start` in the file.
     pub(crate) fn holding(bytes: Arc<Vec<u8>>, start: u64) -> Window {
-        Window { bytes, start }
+        Window { bytes, start, reads: 0 }
     }
 
     /// Makes the window hold `len` bytes from `at` on, or fewer if the file ends. `left` is the
@@ -67,6 +69,7 @@ impl Window {
         let left = usize::try_from(left).unwrap_or(usize::MAX);
         let size = len.max(left.min(held + WINDOW_BYTES));
         require_memory(size)?;
+        self.reads += 1;
         let bytes = self.carry(held, size);
         let read = match file.read_at(&mut bytes[held..], at + held as u64) {
             Ok(read) => read,

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use crate::engine::recovery::list;
 use crate::engine::recovery::live::is_successor;
 use crate::error::{Error, Result};
-use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, newest};
+use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, dense, newest};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::state_name;
 use crate::seq::Seq;
@@ -56,7 +56,14 @@ impl StateWatch {
             Err(error) => return Err(error),
         };
         let slots = read(&*file)?;
-        let Ok((state, _)) = newest(&slots) else { return Ok(None) };
+        let state = match newest(&slots) {
+            Ok((state, _)) => state,
+            Err(StateError::OtherVersion(version)) => {
+                let path = storage.dir().join(name);
+                return Err(Error::UnsupportedVersion { path, version, newest: dense::VERSION });
+            }
+            Err(_) => return Ok(None),
+        };
         let last = Mutex::new(Seen { file, is_detached: false, slots, state, left: None });
         Ok(Some(Arc::new(StateWatch { last })))
     }

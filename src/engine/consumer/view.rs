@@ -125,9 +125,9 @@ impl View {
         Ok(found.is_some_and(|it| it.position() == position))
     }
 
-    /// Whether the log has had no cut and no new epoch since the view was created.
+    /// Whether the log has had no cut, no new epoch and no new layout since the view was created.
     pub(super) fn is_current(&self, state: &State) -> bool {
-        let mark = |state: &State| (state.cuts.count(), state.epoch());
+        let mark = |state: &State| (state.cuts.count(), state.epoch(), state.is_dense());
         mark(state) == mark(&self.state)
     }
 

@@ -417,6 +417,9 @@ impl Replica {
         let path = self.dir().to_path_buf();
         let bytes = batches.as_bytes().len() as u64;
         self.change(|open, _| {
+            if batches.is_dense() {
+                open.state.set_dense(true)?;
+            }
             let appended = open.writer.append(batches, open.state.current());
             appended.map_err(|error| error.or_no_space(path, bytes))?;
             // The end of a segment makes records durable too.

@@ -32,6 +32,7 @@ const ENTRIES_MAX: usize = 4096;
 const ENTRIES_PER_SEGMENT: u64 = 128;
 const STEP_BYTES_MIN: u64 = 512;
 const STEP_BYTES_MAX: u64 = 256 << 10;
+const PADDED_BATCH_BYTES: u64 = 4096;
 
 /// The location of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -145,6 +146,8 @@ pub(crate) struct Sampler {
     segment: u64,
     /// The lowest offset for the next entry.
     next: u64,
+    /// The batches since the last entry.
+    batches: u64,
 }
 
 impl Sampler {
@@ -152,9 +155,13 @@ impl Sampler {
     pub(crate) fn offer(&mut self, sparse_index: &SparseIndex, entry: SparseEntry) {
         if self.segment != entry.segment {
             // The start of a segment needs no entry.
-            *self = Sampler { segment: entry.segment, next: sparse_index.step() };
+            *self = Sampler { segment: entry.segment, next: sparse_index.step(), batches: 0 };
         }
-        if entry.offset >= self.next {
+        // A scan's time depends on its batches, and a step of a dense segment can have thousands.
+        self.batches += 1;
+        let batches_max = sparse_index.step().max(STEP_BYTES_MAX) / PADDED_BATCH_BYTES;
+        if entry.offset >= self.next || self.batches > batches_max {
+            self.batches = 0;
             self.next = entry.offset + sparse_index.step();
             sparse_index.insert(entry);
         }

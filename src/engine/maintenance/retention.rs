@@ -14,6 +14,7 @@ use crate::format::Cursor;
 use crate::io::Access;
 use crate::segment::headers::Headers;
 use crate::segment::name::segment_filename;
+use crate::segment::window::Window;
 use crate::seq::Seq;
 use crate::wakers::may_block;
 
@@ -260,7 +261,8 @@ impl Log {
         let segment = segment.get();
         let file = self.inner.storage.open(&segment_filename(shard, segment), Access::Read)?;
         let mut headers = Headers::new(shard.get(), None, segment);
-        while let Some((_, header)) = headers.next(&*file)? {
+        let mut window = Window::default();
+        while let Some((_, header)) = headers.next_in(&*file, &mut window)? {
             if header.last_seq() >= seq.get() {
                 return Ok(Some(header.time_nanos));
             }

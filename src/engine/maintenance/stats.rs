@@ -29,6 +29,7 @@ use crate::segment::headers::Headers;
 use crate::segment::name::{
     count_truncated, incomplete_name, is_spare, replica_name, segments_among,
 };
+use crate::segment::window::Window;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -329,8 +330,9 @@ impl LogStats {
             return Ok(false);
         };
         segment.file_bytes = file.bytes()?;
+        let mut window = Window::default();
         while segment.headers.next_seq() <= limit
-            && let Some((offset, header)) = segment.headers.next(&*file)?
+            && let Some((offset, header)) = segment.headers.next_in(&*file, &mut window)?
         {
             segment.add(&header, limit);
             self.batch_records.record(u64::from(header.records));
@@ -377,7 +379,7 @@ impl SegmentStats {
         self.batches += 1;
         self.records += last_seq - header.first_seq + 1;
         self.record_bytes += u64::from(header.payload_bytes) - heads;
-        self.padding_bytes += header.frame_bytes() - header.end_bytes();
+        self.padding_bytes += self.headers.offset() - self.bytes - header.end_bytes();
         self.last_seq = Seq::new(last_seq);
         self.last_time_nanos = header.time_nanos;
         self.bytes = self.headers.offset();

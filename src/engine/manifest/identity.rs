@@ -35,6 +35,8 @@ pub(crate) struct Identity {
     pub(crate) label: Option<[u8; LABEL_BYTES]>,
     /// Whether the caller is the writer of a replica.
     pub(crate) is_replica: bool,
+    /// The caller writes dense segments, which a new `state` then says from the start.
+    pub(crate) is_dense: bool,
 }
 
 impl Identity {

@@ -17,8 +17,8 @@ use std::io;
 
 use crate::error::{Error, Result};
 use crate::format::{
-    SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, UPGRADED_VERSION, newest,
-    slot_distance, slot_of, state_file, v1,
+    SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, dense, newest, slot_distance,
+    slot_of, state_file, v1,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile};
 use crate::random::random_bytes;
@@ -104,7 +104,7 @@ impl StateFile {
             Err(StateError::OtherVersion(version)) => Err(Error::UnsupportedVersion {
                 path: storage.dir().join(&name),
                 version,
-                newest: UPGRADED_VERSION,
+                newest: dense::VERSION,
             }),
             Err(_) => Ok(StateOnDisk::Unreadable),
         }
@@ -227,6 +227,31 @@ impl StateFile {
         let mut state = self.current.clone();
         state.cuts.set_v1_before(next_seq.min(u64::MAX - 1));
         self.write(state)
+    }
+
+    /// Durably records whether the log may have dense segments (G5). If the disk is too full for
+    /// that, nothing changes, so the caller must write the layout that `state` then allows.
+    pub(crate) fn set_dense(&mut self, is_dense: bool) -> Result<()> {
+        // Only an older version identifies a slot that has not been moved yet.
+        let can_change = self.distance == SLOT_DISTANCE && self.require_generations().is_ok();
+        if self.current.is_dense() == is_dense || !can_change {
+            return Ok(());
+        }
+        let mut state = self.current.clone();
+        state.set_dense(is_dense);
+        match self.write(state) {
+            Err(Error::NoSpace { .. }) => return Ok(()),
+            written => written?,
+        }
+        if !is_dense {
+            return Ok(());
+        }
+        // A running tail of 0.1.4 takes an unknown version for a slot that is being written, and
+        // would wait in silence. It does stop at another file.
+        match self.file.replace_with_copy() {
+            Err(error) if error.is_shortage() => Ok(()),
+            replaced => replaced,
+        }
     }
 
     /// Moves slot 1 of an upgraded log to its usual offset. On a full disk the slot stays where it

@@ -11,7 +11,8 @@ use crate::seq::Seq;
 
 /// One or more consecutive, verified batches from one segment of a log.
 ///
-/// The encoding is a concatenation of [stand-alone batches](format::encode_stand_alone).
+/// The encoding is a concatenation of [stand-alone batches](format::encode_stand_alone). Their
+/// field `durable_seq` is 1 if their log may have dense segments, and otherwise 0.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Batches {
     bytes: Vec<u8>,
@@ -60,8 +61,8 @@ impl Batches {
         Batches { bytes: Vec::new(), first_seq, last, starts_segment }
     }
 
-    /// Appends the next batch of the segment.
-    pub(crate) fn push(&mut self, batch: &[Record]) {
+    /// Appends the next batch of the segment, from a log that may have dense segments or not.
+    pub(crate) fn push(&mut self, batch: &[Record], is_dense: bool) {
         let (Some(first), Some(last)) = (batch.first(), batch.last()) else { return };
         let records = batch.iter().map(Record::data);
         format::append_stand_alone(
@@ -70,9 +71,17 @@ impl Batches {
             first.seq().get(),
             first.time_nanos(),
             0,
+            // Every release ignores the watermark of a stand-alone batch. So this reaches a replica
+            // through the protocol and through an archive, and changes neither.
+            u64::from(is_dense),
         )
         .expect("the records of a valid batch form a valid batch");
         self.last = last.position();
+    }
+
+    /// Whether their log may have dense segments, so that a replica should have them too.
+    pub(crate) fn is_dense(&self) -> bool {
+        self.iter().next().is_some_and(|batch| batch.header().durable_seq == 1)
     }
 
     /// The encoded batches.
@@ -124,8 +133,8 @@ impl Batches {
                 batch.records().filter(|it| range.contains(&Seq::new(it.seq))).peekable();
             let Some(first_seq) = kept.peek().map(|first| first.seq) else { continue };
             let records = kept.map(|it| it.bytes);
-            let time_nanos = batch.header().time_nanos;
-            format::append_stand_alone(&mut bytes, records, first_seq, time_nanos, 0).ok()?;
+            let BatchHeader { time_nanos, durable_seq: mark, .. } = *batch.header();
+            format::append_stand_alone(&mut bytes, records, first_seq, time_nanos, 0, mark).ok()?;
         }
         Batches::decode(bytes, self.starts_segment && range.contains(&self.first_seq)).ok()
     }

@@ -20,6 +20,8 @@ pub(crate) struct Recovered {
     /// The segments that have at least one batch, ascending.
     pub(crate) segments: Vec<SegmentInfo>,
     pub(crate) next_seq: Seq,
+    /// Whether any of the segments may be dense.
+    pub(crate) has_dense: bool,
     pub(crate) report: Recovery,
 }
 

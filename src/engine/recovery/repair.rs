@@ -115,7 +115,8 @@ pub(crate) fn apply(
         let no_space = |error: Error| {
             error.or_no_space(storage.dir().join(state_name(shard)), STATE_BYTES as u64)
         };
-        let first = StateFile::first_state(shard, plan.origin, first_seq)?;
+        let mut first = StateFile::first_state(shard, plan.origin, first_seq)?;
+        first.set_dense(plan.identity.is_dense);
         let created = StateFile::create_with(storage, plan.completed(&first));
         *state = Some(created.map_err(no_space)?);
     }

@@ -130,8 +130,8 @@ pub struct Recovery {
     /// lost, but the last checkpoint, truncation or clean close may be undone.
     pub state_torn: bool,
     /// The version of the `state` file that recovery found, if there was one: 1 for a log of the
-    /// first release, 3 for such a log after its upgrade, and 2 for any other. Opening a log of
-    /// version 1 for writing upgrades it.
+    /// first release, 3 for such a log after its upgrade, 5 for one that may have dense segments,
+    /// and 2 for any other. Opening a log of version 1 for writing upgrades it.
     pub format_version: Option<u8>,
     /// The log's kind, if its `state` names one.
     pub kind: Option<Kind>,

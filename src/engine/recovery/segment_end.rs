@@ -11,7 +11,7 @@ use super::report::RecoveryPolicy;
 use super::table::{End, Later, TailFacts};
 use super::torn::TornTail;
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
-use crate::format::{State, VERSION};
+use crate::format::{State, dense};
 use crate::segment::reader::{Beyond, LaterBatch, Stop, StopKind};
 use crate::seq::Seq;
 
@@ -160,7 +160,7 @@ pub(super) fn end_of(stop: &Stop, path: PathBuf) -> Result<End> {
         StopKind::Damaged => End::Damaged,
         StopKind::OtherLog(_) => End::OtherLog,
         StopKind::OtherVersion(version) => {
-            return Err(Error::UnsupportedVersion { path, version, newest: VERSION });
+            return Err(Error::UnsupportedVersion { path, version, newest: dense::VERSION });
         }
     })
 }

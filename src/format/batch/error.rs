@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::format::VERSION;
+use crate::format::{VERSION, dense};
 
 /// Why bytes are not a valid batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,11 @@ impl fmt::Display for BatchError {
             }
             #[allow(deprecated, reason = "a program may construct it")]
             BatchError::OtherVersion(version) | BatchError::NewerVersion(version) => {
-                write!(f, "the batch has format version {version}, not {VERSION}")
+                write!(
+                    f,
+                    "the batch has format version {version}, not {VERSION} or {}",
+                    dense::VERSION
+                )
             }
             BatchError::Flags => write!(f, "the batch has unknown flags"),
             BatchError::Unit => write!(f, "the padding unit is out of range"),

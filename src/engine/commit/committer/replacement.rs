@@ -21,6 +21,7 @@ use crate::engine::commit::committer::in_flight::{
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::error::Result;
+use crate::format::dense;
 use crate::io::{FailureKind, FileId, FileOp, IoQueue, Op};
 use crate::segment::name::spare_name;
 
@@ -39,7 +40,10 @@ impl Committer {
         if self.pipeline.is_installed(file) {
             return Some(buf);
         }
-        let len = stats.written_bytes as usize;
+        // A sync may yet make the rest of the block a gap, which needs its filler (G4).
+        let len =
+            ((offset + stats.written_bytes).next_multiple_of(self.config.unit) - offset) as usize;
+        buf[stats.written_bytes as usize..len].fill(dense::FILLER);
         if len.next_multiple_of(BUF_ALIGN) <= buf.len() / 2 {
             let mut copy = AlignedBuf::mapped(len);
             copy[..len].copy_from_slice(&buf[..len]);
@@ -86,8 +90,15 @@ impl Committer {
                 Some(ReplacementStep::Rewrite)
             }
             ReplacementStep::Rewrite => {
-                let writes: Vec<_> = self.retained.extract_if(.., |it| it.file == file).collect();
-                for write in writes {
+                let mut writes: Vec<_> =
+                    self.retained.extract_if(.., |it| it.file == file).collect();
+                writes.sort_unstable_by_key(|write| write.offset);
+                let mut writes = writes.into_iter().peekable();
+                while let Some(mut write) = writes.next() {
+                    // These writes run in any order, so no filler may overlap the next frame.
+                    if let Some(next) = writes.peek() {
+                        write.len = write.len.min((next.offset - write.offset) as usize);
+                    }
                     let WriteRequest { offset, len, .. } = write;
                     self.submit(InFlightOp::Rewrite { file, offset, len }, write);
                 }

@@ -2,7 +2,8 @@
 //!
 //! 1. A segment gets its name after its first batches, and all earlier records, are durable.
 //! 2. No write shares a block with durable data. Either each batch of a segment is padded to the
-//!    unit, or the segment is *packed*: it has no padding, and ends at its first sync.
+//!    unit, or the segment is dense like its leader's, or it is *packed*: it has no padding, and
+//!    ends at its first sync.
 //! 3. Each batch states the durable watermark at the time it was written.
 //! 4. A writer never appends to a segment that it did not create.
 //! 5. A record counts as durable only while its segment and the directory still have their names.
@@ -19,7 +20,9 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
-use crate::format::{BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
+use crate::format::{
+    BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, dense, seal,
+};
 use crate::io::{Access, Storage, StorageFile, ballast};
 use crate::random::random_bytes;
 use crate::segment::name::{segment_filename, spare_name};
@@ -56,7 +59,7 @@ struct Active {
     file: Box<dyn StorageFile>,
     place: Place,
     salt: u64,
-    /// 1 if the segment is packed.
+    /// The alignment of its frames; 1 if the segment is packed.
     unit: u64,
     bytes: u64,
     /// The end of the zeros that follow the batches, if there are any.
@@ -94,7 +97,13 @@ impl SegmentWriter {
         assert_eq!(batches.first_seq(), self.written.seq.next(), "a replica has no gaps");
         assert!(self.buffer.is_empty(), "a writer is not used after a failed write");
         assert!(!state.cutting, "a cut is finished before the next batch is written");
-        let unit = if self.should_pack(batches) { 1 } else { self.unit };
+        let unit = if batches.is_dense() && state.is_dense() {
+            dense::UNIT
+        } else if self.should_pack(batches) {
+            1
+        } else {
+            self.unit
+        };
         if batches.starts_segment() || self.active.as_ref().is_some_and(|it| it.unit > unit) {
             self.sync()?;
             self.end_segment()?;
@@ -104,7 +113,7 @@ impl SegmentWriter {
             None => self.begin_segment(state, unit)?,
         };
         // Invariant 2.
-        assert!(active.bytes.is_multiple_of(active.unit), "a write begins at a block of its own");
+        assert!(active.bytes.is_multiple_of(active.unit), "a frame is aligned to its unit");
         assert!(active.unit > 1 || !active.is_named, "a packed segment ends at its first sync");
         let mut frames = batches.as_bytes();
         let mut heads = Vec::new();
@@ -127,7 +136,8 @@ impl SegmentWriter {
             let offset = active.bytes + at as u64;
             self.last_batch = Some(Sample { segment, offset, first_seq: header.first_seq });
             if header.frame_bytes() >= WRITE_BYTES as u64 {
-                let reserved = self.buffer.try_reserve_exact(header.frame_bytes() as usize);
+                let reserved =
+                    self.buffer.try_reserve_exact((header.frame_bytes() + self.unit) as usize);
                 reserved.map_err(|_| self.out_of_memory(header.frame_bytes()))?;
             }
             self.buffer.resize(at + HEADER_SIZE, 0);
@@ -135,18 +145,23 @@ impl SegmentWriter {
             self.buffer.resize(at + header.frame_bytes() as usize, 0);
             seal(&mut self.buffer[at..], Some(&active.place), &header, &heads);
             if self.buffer.len() >= WRITE_BYTES || frames.is_empty() {
+                let end = active.bytes + self.buffer.len() as u64;
+                if active.unit == dense::UNIT {
+                    let filled = end.next_multiple_of(self.unit) - active.bytes;
+                    self.buffer.resize(filled as usize, dense::FILLER);
+                }
                 active.file.write_at(&self.buffer, active.bytes)?;
                 if self.buffer.len() >= WRITE_BYTES {
                     // The disk works while the next batches arrive.
                     active.file.start_writeback(active.bytes, self.buffer.len() as u64);
                 }
-                active.bytes += self.buffer.len() as u64;
+                active.bytes = end;
                 self.buffer.clear();
             }
         }
         self.buffer.shrink_to(4 * WRITE_BYTES);
         if active.is_named && self.overwrites_in_place {
-            active.prepare(batches.as_bytes().len() as u64)?;
+            active.prepare(batches.as_bytes().len() as u64, self.unit)?;
         }
         self.written = batches.last();
         let segment = self.segments.last_mut().expect("the active segment is never freed");
@@ -223,6 +238,10 @@ impl SegmentWriter {
             self.storage.must_keep(self.kept.insert(name))?;
             self.storage.sync_dir()?;
         }
+        if active.unit == dense::UNIT {
+            // Invariant 2.
+            active.bytes = active.bytes.next_multiple_of(self.unit);
+        }
         let is_packed = active.unit == 1;
         self.check_files()?;
         self.durable = self.written;
@@ -249,17 +268,18 @@ impl SegmentWriter {
 
 impl Active {
     /// Prepares the blocks for more updates like the last one, which had `update_bytes`.
-    fn prepare(&mut self, update_bytes: u64) -> Result<()> {
+    fn prepare(&mut self, update_bytes: u64, block_bytes: u64) -> Result<()> {
+        let end = self.bytes.next_multiple_of(block_bytes);
         // A sync that extends the file also commits the file system's journal, which takes about as
         // long again. For a large update, writing each block twice would cost more than that.
-        if self.bytes < self.zeros_end || update_bytes > ZERO_BYTES / 8 {
+        if end < self.zeros_end || update_bytes > ZERO_BYTES / 8 {
             return Ok(());
         }
         // The zeros never take more than the batches do, so a quiet replica stays small.
-        self.zeros_end = self.bytes + ZERO_BYTES.min(self.bytes);
-        let written = self.file.write_zeros(self.bytes, self.zeros_end);
+        self.zeros_end = end + ZERO_BYTES.min(end);
+        let written = self.file.write_zeros(end, self.zeros_end);
         match written.map_err(|error| error.or_no_space(PathBuf::new(), 0)) {
-            Err(Error::NoSpace { .. }) => self.file.set_bytes(self.bytes),
+            Err(Error::NoSpace { .. }) => self.file.set_bytes(end),
             written => written,
         }
     }

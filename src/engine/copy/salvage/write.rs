@@ -109,7 +109,7 @@ impl Salvage {
         let state = self.state.as_ref();
         let label = state.map(|state| state.label).filter(|label| *label != NO_LABEL);
         let kind = state.and_then(|state| state.kind).or(self.recovery.kind);
-        let identity = Identity { kind, label, is_replica: false };
+        let identity = Identity { kind, label, ..Identity::default() };
         LogOptions { identity, ..self.options.clone() }
     }
 

@@ -337,7 +337,7 @@ impl Proof {
             Err(error) => return Err(error),
         };
         let scanner = SegmentScanner::new(file, self.shard.get(), self.files.origin, first_seq)?;
-        self.scanner = Some(scanner.with_cuts(&self.state.cuts));
+        self.scanner = Some(scanner.with_cuts(&self.state.cuts).in_one_pass());
         Ok(())
     }
 

@@ -65,7 +65,11 @@ impl Batch {
         let mut offset = island.offset;
         while offset < island.end {
             let mut batch = Batch::read(dir, shard, island.path.clone(), offset)?;
-            let Ok((header, _)) = parse_either(&batch.bytes) else { break };
+            let Ok((header, _)) = parse_either(&batch.bytes) else {
+                // Between valid batches, this is a gap of a dense segment.
+                offset += HEADER_SIZE as u64;
+                continue;
+            };
             if header.last_seq() >= seq {
                 // The file may have been renamed, so its name is not trusted.
                 batch.segment = Some(island.segment.get());

@@ -11,7 +11,7 @@ use std::process::ExitCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringwal::cli_support::time;
-use ringwal::format::{self, State};
+use ringwal::format::{self, State, dense};
 use ringwal::replication::ShardId;
 use ringwal::{Island, Log, Salvage};
 use serde_json::json;
@@ -104,8 +104,12 @@ impl<'a> SiteFinder<'a> {
         let mut bytes = Vec::new();
         let read = File::open(path).and_then(|mut file| {
             file.seek(SeekFrom::Start(offset))?;
-            file.take(WINDOW_BYTES as u64).read_to_end(&mut bytes)
+            file.take((dense::BLOCK_BYTES_MAX + WINDOW_BYTES) as u64).read_to_end(&mut bytes)
         });
+        let filler = dense::filler_bytes(&bytes);
+        bytes.drain(..filler);
+        bytes.truncate(WINDOW_BYTES);
+        let offset = offset + filler as u64;
         let mut segments: Vec<u64> = self.found.islands.iter().map(|it| it.segment.get()).collect();
         segments.dedup();
         let segment = segment_number(self.shard, &name_of(path)).unwrap_or_default();
