@@ -27,6 +27,8 @@ const DELETE_BYTES_MAX: u64 = 68 << 10;
 /// The allowance has this many units for each full segment, and at most this share of the log.
 const ALLOWANCE_UNITS: u64 = 4;
 const ALLOWANCE_SHARE: u64 = 16;
+/// A file of more than four such blocks can need another for its list of extents.
+const EXTENT_BLOCK_BYTES: u64 = 4096;
 
 /// The segments that the files must be able to replace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,22 +39,43 @@ pub struct Cover {
     deletes: u64,
     /// Space for the file system's own blocks.
     allowance: u64,
+    /// The part of it that deletes may not take.
+    kept_allowance: u64,
 }
 
 impl Cover {
-    pub(crate) fn of(segment_bytes: u64, unit: u64, segments: impl Iterator<Item = u64>) -> Cover {
-        let (sum, max) = segments.fold((0, 0), |(sum, max), bytes| (sum + bytes, bytes.max(max)));
+    /// With `counts_extents`, the allowance includes a list of extents for each full segment.
+    pub(crate) fn of(
+        segment_bytes: u64,
+        unit: u64,
+        segments: impl Iterator<Item = u64>,
+        counts_extents: bool,
+    ) -> Cover {
+        let mut sum = 0;
+        let mut max = 0;
+        let mut extent_bytes = 0;
+        for bytes in segments {
+            sum += bytes;
+            max = bytes.max(max);
+            if counts_extents && bytes > (segment_bytes / 2).max(4 * EXTENT_BLOCK_BYTES) {
+                extent_bytes += EXTENT_BLOCK_BYTES;
+            }
+        }
         let largest = max.max(COVERED_BYTES_MIN.min(segment_bytes));
         // A copy has no more bytes than its original, but it lands in fragmented space, and may
         // need a block for its list of extents. Copies may also fill twice as many segments. A pass
         // can lose that much once; the next one frees as many of those blocks as it takes. Half of
         // the allowance is for that loss, and the other half is still there during the next pass.
         let allowance = (sum / segment_bytes * ALLOWANCE_UNITS * unit).min(sum / ALLOWANCE_SHARE);
+        // In steps, so that not every new segment resizes a file.
+        let step = (largest / 32).next_power_of_two();
         Cover {
             largest,
             deletes: largest.min(segment_bytes.max(DELETE_BYTES_MAX)),
-            // In steps, so that not every new segment resizes a file.
-            allowance: allowance.next_multiple_of((largest / 32).next_power_of_two()),
+            allowance: allowance
+                .max(allowance / 2 + extent_bytes.min(2 * allowance))
+                .next_multiple_of(step),
+            kept_allowance: allowance.next_multiple_of(step) / 2,
         }
     }
 }

@@ -89,6 +89,8 @@ fn filled_while_closed(dir: &Path, backend: BackendKind) {
                 compactions += store.compact().unwrap().freed_segments.min(1);
                 assert!(store.delete(key.to_le_bytes()).unwrap());
             }
+            // So each delete takes a block.
+            store.fsync().unwrap();
         }
     }
     assert!(compactions >= 2);

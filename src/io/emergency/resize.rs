@@ -49,7 +49,10 @@ impl EmergencyFiles {
         if !self.is_in_use.swap(true, Ordering::Relaxed) {
             // Nothing was set aside when the largest segment was written, so it may never fit
             // twice. Deletes then come first, because they can make its copy unnecessary.
-            self.resize(storage, Cover { largest: now.deletes, allowance: 0, ..now })?;
+            self.resize(
+                storage,
+                Cover { largest: now.deletes, allowance: 0, kept_allowance: 0, ..now },
+            )?;
         }
         if !self.suffice_for(next) {
             self.resize(storage, now)?;
@@ -77,8 +80,8 @@ impl EmergencyFiles {
     }
 
     fn resize_with(&self, storage: &dyn Storage, cover: Cover, may_shrink: bool) -> Result<()> {
-        // Deletes come before the half of the allowance that a pass may have used up for good.
-        let essential = Cover { allowance: cover.allowance / 2, ..cover };
+        // Deletes come before the part of the allowance that a pass may have used up for good.
+        let essential = Cover { allowance: cover.kept_allowance, ..cover };
         if essential != cover && !self.suffice_for(essential) {
             self.resize_in_order(storage, essential, may_shrink)?;
         }
@@ -208,7 +211,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let storage = StdStorage::new(dir.path());
         let files = EmergencyFiles::new(vec!["file".to_owned()], 4096);
-        files.resize(&storage, Cover::of(4096, 4096, std::iter::empty())).unwrap();
+        files.resize(&storage, Cover::of(4096, 4096, std::iter::empty(), false)).unwrap();
         // This storage panics if a file is opened for writing.
         let read_only = Hooked::new(StdStorage::new(dir.path()), |_| ());
         assert!(!files.lack_one(&read_only));
