@@ -3,12 +3,13 @@
 #
 #   scripts/releases.sh golden           writes the golden directories that tests/releases lacks
 #   scripts/releases.sh check [PART...]  runs these parts, or all of them:
-#       1 to 6    kills that release while it appends, then upgrades, extends and verifies its log
+#       1 to 7    kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
 #       mixed-N   runs release N, from 3 on, together with the current commands: followers,
 #                 consumers, writers and the archive; from 4 on also a switchover and packs, and
 #                 from 5 on state machines
 #       mixed     does so for each of these releases
+#       dense     runs the commands of release 7 on a log with dense segments, and goes back to it
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
 # third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
@@ -19,7 +20,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # The commit of each release. The first writes format 1, and the others format 2.
-commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881)
+commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6)
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
@@ -354,6 +355,48 @@ mixed() {
     [ "$1" -lt 5 ] || mixed_machines "$1"
 }
 
+# Follows "From 0.1.4" in docs/upgrading.md.
+dense() {
+    local appended=0 old=$work/ringwal-r7 log=$scratch/dense command status=0
+    build 7 ringwal
+    append "$old" "$log" 10
+    follow "$RINGWAL" "$old" "$log"
+    timeout 60 "$old" tail "$log" --follow >"$log-tail" 2>&1 &
+    until [ -s "$log-tail" ]; do
+        kill -0 $! || fail "the tail did not start"
+        sleep 0.02
+    done
+    seq 11 500 | "$RINGWAL" append "$log" --window 1 --durability written 2>/dev/null
+    wait $! || status=$?
+    grep -q replaced "$log-tail" || fail "the old tail ended with $status: $(cat "$log-tail")"
+
+    cp -r "$log" "$log-before"
+    for command in append checkpoint demote dump export recover stat verify; do
+        refuses 'version 5' "$old" "$command" "$log"
+    done
+    refuses 'version 5' "$old" salvage "$log" --dry-run
+    refuses 'version 5' "$old" recover "$log" --recovery tolerate-tail
+    refuses 'version 5' "$old" truncate "$log" --before 11 --beyond-checkpoint --execute
+    for command in consumers history tail; do
+        refuses 'state file is missing or unreadable' "$old" "$command" "$log"
+    done
+    diff -r -x lock "$log" "$log-before" || fail "a refusal changed the log"
+    follow "$old" "$RINGWAL" "$log"
+    same "$log" "$log-copy"
+
+    "$RINGWAL" salvage "$log" --to "$log-back" >/dev/null
+    same "$log" "$log-back"
+    append "$old" "$log-back" 1
+
+    local padded=("$RINGWAL" append "$log" --durability written --direct-io true)
+    echo 501 | "${padded[@]}" 2>/dev/null
+    "$RINGWAL" truncate "$log" --before 501 --beyond-checkpoint --execute >/dev/null
+    echo 502 | "${padded[@]}" 2>/dev/null
+    append "$old" "$log" 1
+    follow "$old" "$old" "$log"
+    echo "dense: release 7 refuses such a log, follows it, and opens it after either way back"
+}
+
 scratch=$(mktemp -d) writer=""
 trap '[ -z "$writer" ] || kill -KILL "$writer"; rm -rf "$scratch"' EXIT
 case ${1:-} in
@@ -362,9 +405,9 @@ case ${1:-} in
         ;;
     check)
         shift
-        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed
+        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed dense
         for part in "$@"; do
-            [[ $part =~ ^([1-6]|mixed|mixed-[3-6])$ ]] || fail "there is no part '$part'"
+            [[ $part =~ ^([1-7]|dense|mixed|mixed-[3-7])$ ]] || fail "there is no part '$part'"
         done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
@@ -372,14 +415,15 @@ case ${1:-} in
         fi
         for part in "$@"; do
             case $part in
-                mixed) for release in 3 4 5 6; do mixed "$release"; done ;;
+                mixed) for release in 3 4 5 6 7; do mixed "$release"; done ;;
+                dense) dense ;;
                 mixed-*) mixed "${part#mixed-}" ;;
                 *) check "$part" ;;
             esac
         done
         ;;
     *)
-        echo "usage: $0 golden | check [RELEASE|mixed-RELEASE|mixed]..." >&2
+        echo "usage: $0 golden | check [RELEASE|mixed-RELEASE|mixed|dense]..." >&2
         exit 2
         ;;
 esac

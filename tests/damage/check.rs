@@ -164,10 +164,10 @@ impl<'a> Checker<'a> {
         self.valid_behind(case, unit)
     }
 
-    /// An intact batch after this one.
+    /// An intact batch that was written when this one was durable.
     fn valid_behind(&self, case: &Case<'_>, unit: &Unit) -> Option<String> {
         let mut later =
-            self.shape.units.iter().filter(|later| later.live.start() > unit.live.end());
+            self.shape.units.iter().filter(|later| later.durable_seq >= *unit.live.end());
         let found = later.find(|later| self.is_intact(case.files, later))?;
         Some(format!("the batch at byte {} of {}", found.start, segment_name(found.segment)))
     }
@@ -268,7 +268,14 @@ impl<'a> Checker<'a> {
             return ensure(found.path.starts_with(&self.dir), || "another path".to_owned());
         }
         let Some(unit) = case.lost else { return Err("a false alarm".to_owned()) };
-        if matches!(case.edit, Edit::CopyOfSister { .. }) {
+        // A dense batch that has moved to the next block looks like one after a gap. It is read,
+        // and the loss starts after it.
+        let name = segment_name(unit.segment);
+        let batch = &self.shape.files[&name][unit.start..unit.end];
+        let next_block = (unit.start + 1).next_multiple_of(4096);
+        let there = case.files.get(&name).and_then(|file| file.get(next_block..));
+        let has_moved = batch[4] == 5 && there.is_some_and(|bytes| bytes.starts_with(batch));
+        if has_moved || matches!(case.edit, Edit::CopyOfSister { .. }) {
             return ensure(first >= *unit.live.start(), || "it begins earlier".to_owned());
         }
         let is_first = first == *unit.live.start() && last <= self.shape.last_seq();
@@ -276,7 +283,6 @@ impl<'a> Checker<'a> {
         if found.path == self.dir {
             return ensure(found.kind == CorruptionKind::SegmentMissing, || "no file".to_owned());
         }
-        let name = segment_name(unit.segment);
         let before =
             self.shape.units.iter().filter(|u| u.segment == unit.segment && u.end <= unit.start);
         let least = before.map(|unit| unit.end).max().unwrap_or(0) as u64;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ringwal::wal::format::EventRecord;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{BackendKind, Batch, Log, Seq, Strategy};
+use ringwal::{BackendKind, Batch, Durability, Log, Seq, Strategy};
 use tempfile::TempDir;
 
 use crate::model::{
@@ -30,16 +30,33 @@ pub(crate) struct Making {
     /// The number of batches written, including truncated ones.
     made: usize,
     known_seq: u64,
+    level: Durability,
+    /// The first records of the batches that followed an unsynced one, with the watermark then.
+    unsynced: BTreeMap<u64, u64>,
     shape: Shape,
 }
 
 impl Making {
     pub(crate) fn new(name: &'static str, tag: u8, segment_bytes: u64) -> Making {
+        Making::at(Durability::Synced, name, tag, segment_bytes)
+    }
+
+    pub(crate) fn at(level: Durability, name: &'static str, tag: u8, segment_bytes: u64) -> Making {
         let shape = Shape { name, ..Shape::default() };
         let dir = scratch();
         let (log, batches) = (None, Vec::new());
-        let mut making =
-            Making { dir, log, segment_bytes, tag, batches, made: 0, known_seq: 0, shape };
+        let mut making = Making {
+            dir,
+            log,
+            segment_bytes,
+            tag,
+            batches,
+            made: 0,
+            known_seq: 0,
+            level,
+            unsynced: BTreeMap::new(),
+            shape,
+        };
         making.open();
         making
     }
@@ -50,7 +67,8 @@ impl Making {
 
     pub(crate) fn open(&mut self) {
         // The model would not know of a watermark that a timer stores.
-        let builder = builder(self.dir.path()).note_after(None);
+        let builder =
+            builder(self.dir.path()).note_after(None).sync_after(None).durability(self.level);
         let log = builder.segment_bytes(self.segment_bytes).open().unwrap();
         self.log = Some(log);
         self.note_state();
@@ -66,6 +84,10 @@ impl Making {
             self.shape.ever.entry(seq).or_default().push(record.clone());
             self.shape.records.insert(seq, record);
         }
+        let durable_seq = self.log().durable_seq().get();
+        if durable_seq + 1 < first_seq {
+            self.unsynced.insert(first_seq, durable_seq);
+        }
         let last = self.log().append(&batch).unwrap();
         assert_eq!(last.get() + 1 - batch.len() as u64, first_seq, "{}", self.shape.name);
         self.batches.push((first_seq, lengths.to_vec()));
@@ -76,6 +98,10 @@ impl Making {
         for n in 0..count {
             self.append(&[len + 3 * n]);
         }
+    }
+
+    pub(crate) fn flush(&mut self) {
+        self.log().flush().unwrap();
     }
 
     pub(crate) fn rotate(&mut self) {
@@ -159,7 +185,10 @@ impl Making {
                 continue;
             };
             let end = ends.entry(segment).or_default();
-            let start = end.next_multiple_of(block_bytes());
+            let (start, durable_seq) = match self.unsynced.get(first_seq) {
+                Some(&durable_seq) => (end.next_multiple_of(HEADER), durable_seq),
+                None => (end.next_multiple_of(block_bytes()), first_seq - 1),
+            };
             let mut records = Vec::new();
             let mut at = start + HEADER;
             for len in lengths {
@@ -170,7 +199,7 @@ impl Making {
             let next = self.batches.get(index + 1).map_or(u64::MAX, |(first, _)| *first);
             let last = (first_seq + lengths.len() as u64 - 1).min(next - 1);
             let live = *first_seq..=last.min(self.shape.last_seq());
-            self.shape.units.push(Unit { segment, start, end: at, live, records });
+            self.shape.units.push(Unit { segment, start, end: at, durable_seq, live, records });
         }
     }
 
@@ -224,8 +253,18 @@ pub(crate) fn event_log(tag: u8) -> Shape {
     let inner = TempDir::new().unwrap();
     let shape = Shape { name: "event log, crashed", is_event_log: true, ..Shape::default() };
     let (log, batches) = (None, Vec::new());
-    let mut making =
-        Making { dir: inner, log, segment_bytes: 0, tag, batches, made: 0, known_seq: 0, shape };
+    let mut making = Making {
+        dir: inner,
+        log,
+        segment_bytes: 0,
+        tag,
+        batches,
+        made: 0,
+        known_seq: 0,
+        level: Durability::Synced,
+        unsynced: BTreeMap::new(),
+        shape,
+    };
     let copy_state = |making: &Making| {
         fs::copy(dir.path().join("wal/state"), making.dir.path().join("state")).unwrap();
     };

@@ -47,6 +47,8 @@ pub(crate) struct Unit {
     pub(crate) start: usize,
     /// Where its last record ends.
     pub(crate) end: usize,
+    /// The last record that was durable when it was written.
+    pub(crate) durable_seq: u64,
     /// The records in it that count.
     pub(crate) live: RangeInclusive<u64>,
     /// Where each of its records begins in the file, void ones included, and how long it is.

@@ -80,7 +80,9 @@ fn is_whole(shape: &Shape, files: &Files, unit: &Unit) -> bool {
     let bytes = &shape.files[&name][unit.start..unit.end];
     let segments = files.iter().filter(|(name, _)| segment_number(name).is_some());
     segments.into_iter().any(|(_, file)| {
-        (0..file.len()).step_by(block_bytes()).any(|at| file[at..].starts_with(bytes))
+        (unit.start % block_bytes()..file.len())
+            .step_by(block_bytes())
+            .any(|at| file[at..].starts_with(bytes))
     })
 }
 

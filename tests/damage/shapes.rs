@@ -1,5 +1,7 @@
 //! Logs of several shapes.
 
+use ringwal::Durability;
+
 use crate::making::{Making, event_log};
 use crate::model::{Shape, block_bytes, segment_bytes, segment_name};
 
@@ -46,6 +48,7 @@ pub(crate) fn all(tag: u8) -> Vec<Shape> {
 
     shapes.push(recycled(tag));
     shapes.extend(truncated(tag));
+    shapes.extend(dense(tag));
 
     let mut log = plain("checkpoint, crashed", segment_bytes());
     log.appends(2, 60);
@@ -94,6 +97,35 @@ fn recycled(tag: u8) -> Shape {
     let last = &shape.files[&segment_name(14)];
     assert!(last[2 * block_bytes()..].starts_with(b"RWAL"), "an earlier life");
     shape
+}
+
+/// Logs whose batches share blocks. The last segment of the second is in a recycled file.
+fn dense(tag: u8) -> [Shape; 2] {
+    let fill = |log: &mut Making, lengths: &[usize]| {
+        for &len in lengths {
+            log.appends(3, len);
+            log.flush();
+        }
+    };
+    let mut closed = Making::at(Durability::Written, "dense, closed", tag, segment_bytes());
+    fill(&mut closed, &[50, block_bytes() / 3, 440]);
+    closed.close();
+
+    let mut crashed = Making::at(Durability::Written, "dense, crashed", tag, segment_bytes());
+    for _ in 0..2 {
+        fill(&mut crashed, &[50; 4]);
+        crashed.rotate();
+    }
+    crashed.appends(1, 50);
+    crashed.truncate_before(25);
+    for _ in 0..2 {
+        crashed.rotate();
+        fill(&mut crashed, &[200, 50]);
+    }
+    let crashed = crashed.finish();
+    let last = &crashed.files[&segment_name(32)];
+    assert!(last[2 * block_bytes()..].starts_with(b"RWAL"), "an earlier life");
+    [closed.finish(), crashed]
 }
 
 fn truncated(tag: u8) -> Vec<Shape> {

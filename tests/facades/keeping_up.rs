@@ -66,8 +66,9 @@ fn readers_of_a_raw_log_read_no_segment_for_small_or_large_batches() {
 #[test]
 fn readers_of_a_store_of_streams_and_of_an_event_log_read_no_segment() {
     let disk = SimDisk::new(1);
-    let store = DataWal::builder("sim").open_sim(&disk).unwrap();
-    let put = |nth: u64| store.at(Durability::Synced).put(nth.to_string(), "value").unwrap();
+    // At its default durability, a store writes to the page cache, and its readers use that.
+    let store = DataWal::builder("sim").durability(Durability::Synced).open_sim(&disk).unwrap();
+    let put = |nth: u64| store.put(nth.to_string(), "value").unwrap();
     assert_reads_no_segment(&disk, &store.consumers(), 5, put);
 
     let disk = SimDisk::new(2);

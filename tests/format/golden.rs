@@ -28,9 +28,20 @@ fn place() -> Place {
 
 /// A batch padded to 512 bytes with the three records, in this segment.
 fn padded(first_seq: u64, salt: u64, segment: u64) -> Vec<u8> {
+    frame(9, first_seq, salt, segment)
+}
+
+/// Two blocks of 512 bytes, each with two dense frames and filler.
+fn dense_segment() -> Vec<u8> {
+    let block =
+        |seq| [frame(6, seq, SALT, 1), frame(6, seq + 3, SALT, 1), vec![b'~'; 256]].concat();
+    [block(1), block(7)].concat()
+}
+
+fn frame(unit_log2: u8, first_seq: u64, salt: u64, segment: u64) -> Vec<u8> {
     let payload: usize = RECORDS.iter().map(|bytes| 8 + bytes.len()).sum();
     let header = BatchHeader {
-        unit_log2: 9,
+        unit_log2,
         shard: 0,
         first_seq,
         time_nanos: 1_700_000_000_123_456_789,
@@ -81,8 +92,17 @@ fn slots(first: &State, second: &State) -> Vec<u8> {
 
 /// The slot of a log that was upgraded from format 1 before record 25, made from the specification.
 fn upgraded_slot(generation: u64) -> Vec<u8> {
+    slot_of_version(3, generation)
+}
+
+/// The state of such a log once it has dense segments.
+fn dense_state(generation: u64) -> State {
+    State::decode(&slot_of_version(5, generation)).unwrap()
+}
+
+fn slot_of_version(version: u8, generation: u64) -> Vec<u8> {
     edited(state(generation).encode().to_vec(), |slot| {
-        (slot[4], slot[48]) = (3, 25);
+        (slot[4], slot[48]) = (version, 25);
         let digest = digest(None, &slot[..88], &slot[104..]);
         slot[88..104].copy_from_slice(&digest);
     })
@@ -124,6 +144,13 @@ fn batch_files() -> Vec<(&'static str, Vec<u8>)> {
         ("batch_newer_version.bin", edited(one(), |bytes| (bytes[4], bytes[60]) = (3, !bytes[60]))),
         ("batch_older_version.bin", edited(one(), |bytes| (bytes[4], bytes[60]) = (1, !bytes[60]))),
         ("batch_bad_version.bin", edited(one(), |bytes| bytes[4] = 3)),
+        ("batch_dense.bin", frame(6, 1, SALT, 1)),
+        ("batch_dense_bad_unit.bin", edited(frame(6, 1, SALT, 1), |bytes| bytes[5] = 9)),
+        ("segment_dense.bin", dense_segment()),
+        (
+            "segment_dense_lost_write.bin",
+            edited(dense_segment(), |bytes| bytes[128..256].fill(b'~')),
+        ),
         ("segment_clean.bin", [one(), next(SALT)].concat()),
         ("segment_other_salt.bin", [one(), next(!SALT)].concat()),
         ("segment_other_segment.bin", [one(), padded(4, SALT, 4)].concat()),
@@ -135,6 +162,7 @@ fn batch_files() -> Vec<(&'static str, Vec<u8>)> {
 
 fn state_files() -> Vec<(&'static str, Vec<u8>)> {
     vec![
+        ("state_dense.bin", slots(&dense_state(4), &dense_state(5))),
         ("state_upgraded.bin", slots(&upgraded(4), &upgraded(5))),
         ("state_upgraded_on_a_full_disk.bin", [upgraded_slot(4), upgraded_slot(5)].concat()),
         (
@@ -209,6 +237,7 @@ fn valid_batches_are_read_for_ever() {
     for (name, first_seq, shard, salt, unit) in [
         ("batch_padded.bin", 1, 0, SALT, 512),
         ("batch_without_padding.bin", 1, 0, SALT, 512),
+        ("batch_dense.bin", 1, 0, SALT, 64),
         ("batch_stand_alone.bin", 42, 7, 0, 1),
     ] {
         let bytes = read(name);
@@ -225,9 +254,17 @@ fn valid_batches_are_read_for_ever() {
 }
 
 #[test]
+fn a_dense_state_keeps_every_field() {
+    let (state, _) = newest(&read("state_dense.bin")).unwrap();
+    assert_eq!(state.cuts.v1_before(), 25);
+    assert!(state.encode()[..] == slot_of_version(5, 5));
+}
+
+#[test]
 fn damaged_batches_are_classified_for_ever() {
     let end = 64 + 3 * 8 + 35;
     for (name, expected) in [
+        ("batch_dense_bad_unit.bin", BatchError::Unit),
         ("batch_empty_file.bin", BatchError::Short { needed: 64 }),
         ("batch_torn_in_header.bin", BatchError::Short { needed: 64 }),
         ("batch_torn_after_header.bin", BatchError::Short { needed: end }),

@@ -8,6 +8,7 @@ mod bad_input;
 mod checkpoint_gap;
 mod consumers;
 mod damage_reports;
+mod dense;
 mod edge_cases;
 mod fast_open;
 mod get;

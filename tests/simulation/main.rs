@@ -5,6 +5,7 @@
 mod consumers;
 mod copies;
 mod copy_on_write;
+mod dense;
 mod fast_open;
 mod forged;
 mod handover;

@@ -45,8 +45,9 @@ fn a_spare_may_be_deleted_at_any_step_and_acknowledged_records_survive_a_power_c
         let builder = Log::builder("sim").segment_bytes(16_384).queue_depth(3);
         let builder = builder.strategy(Some(Strategy::ALL[seed as usize % 3]));
         let builder = builder.direct_io(seed % 2 == 0);
-        let log = builder.clone().open_sim(&disk).unwrap();
         let levels = [Durability::Synced, Durability::Written];
+        let builder = builder.durability(levels[seed as usize / 2 % 2]);
+        let log = builder.clone().open_sim(&disk).unwrap();
         for n in 0..24 {
             drop(log.at(levels[usize::from(n / 5 % 2)]).submit(record(n)).unwrap());
             for step in 0..3 {

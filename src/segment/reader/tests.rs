@@ -347,6 +347,8 @@ fn the_segments_of_the_corpus_are_classified_for_ever() {
     }
     for (name, next_seq, kind) in [
         ("segment_clean.bin", 7, EndOfFile),
+        ("segment_dense.bin", 13, EndOfFile),
+        ("segment_dense_lost_write.bin", 4, Damaged),
         ("segment_other_salt.bin", 4, Damaged),
         ("segment_stale_seq.bin", 4, Stale),
         ("segment_other_segment.bin", 4, Damaged),

@@ -13,7 +13,7 @@ fn compact_to_writes_the_live_records_sorted_and_leaves_the_source() {
         let store = builder().open().unwrap();
         for round in 0..3 {
             for n in (0..60).rev() {
-                store.put(key(n), format!("{round} {n}")).unwrap();
+                store.put(key(n), format!("{round} {n:3000}")).unwrap();
             }
         }
         for n in 0..20 {
@@ -202,8 +202,8 @@ fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
         let store = builder().open().unwrap();
         let mut expected = Map::new();
         for n in 0..60 {
-            store.put(key(n), vec![n as u8; 300]).unwrap();
-            expected.insert(key(n), vec![n as u8; 300]);
+            store.put(key(n), vec![n as u8; 3000]).unwrap();
+            expected.insert(key(n), vec![n as u8; 3000]);
         }
         let snapshot = store.snapshot().unwrap();
         let half = store.iter().unwrap();

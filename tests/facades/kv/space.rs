@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ringwal::kv::{DataWal, WriteBatch};
-use ringwal::{BackendKind, Error};
+use ringwal::{BackendKind, Durability, Error};
 use support::executor::block_on;
 
 use super::{damage, key};
@@ -28,8 +28,8 @@ fn the_padding_of_small_puts_and_deletes_counts_as_garbage() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());
     for _ in 0..100 {
-        store.put("k", "v").unwrap();
-        store.delete("k").unwrap();
+        store.at(Durability::Synced).put("k", "v").unwrap();
+        store.at(Durability::Synced).delete("k").unwrap();
         assert_bounded(&store);
     }
 }
@@ -41,7 +41,7 @@ fn compact_frees_the_padding_of_small_segments_once() {
         let dir = tempfile::tempdir().unwrap();
         let builder = DataWal::builder(dir.path()).backend(BackendKind::Std);
         let store = builder.segment_bytes(units * unit).open().unwrap();
-        (0..16).for_each(|n| store.put(key(n), "value").unwrap());
+        (0..16).for_each(|n| store.at(Durability::Synced).put(key(n), "value").unwrap());
         store.compact().unwrap();
         assert!(store.stats().log_bytes <= 4 * unit, "{units}: {:?}", store.stats());
         assert_eq!(store.compact().unwrap().copied.records, 0, "{units}");
@@ -87,8 +87,8 @@ fn a_snapshot_does_not_block_writers() {
     store.put("k", "old").unwrap();
     let snapshot = store.snapshot().unwrap();
     // Ten segments, of which at most four may be waiting for the compactor.
-    for _ in 0..10 * segment_bytes() / support::unit_bytes(BackendKind::Std) {
-        store.put("k", "new").unwrap();
+    for _ in 0..10 * segment_bytes() / 4000 {
+        store.put("k", [7; 4000]).unwrap();
     }
     assert!(store.stats().held_bytes > 4 * segment_bytes());
     assert_eq!(snapshot.items().unwrap(), [(b"k".to_vec(), b"old".to_vec())]);

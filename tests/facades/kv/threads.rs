@@ -239,6 +239,10 @@ fn readers_and_snapshots_see_a_batch_whole() {
                 batch.put(format!("{key}"), n.to_le_bytes()).unwrap();
             }
             store.write(&batch).unwrap();
+            // A sync ends the block, so the batches fill several segments.
+            if n % 2 == 1 {
+                store.fsync().unwrap();
+            }
         };
         write(0);
         std::thread::scope(|scope| {

@@ -115,6 +115,7 @@ pub fn sign_frames(bytes: &mut [u8], segment: u64) {
         frame[HEADER_SIZE - 16..HEADER_SIZE].copy_from_slice(&digest);
         let unit = 1 << (frame[5] & 0x1f);
         start += (HEADER_SIZE + payload).max(at).next_multiple_of(unit);
+        start += ringwal::format::dense::filler_bytes(bytes.get(start..).unwrap_or_default());
     }
 }
 

@@ -7,6 +7,7 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+use ringwal::format::v1::parse_either;
 use ringwal::format::{
     BatchHeader, HEADER_SIZE, Place, RecordHead, State, VERSION, decode, encode_stand_alone,
     newest, push_record, seal, slot_of, state_file,
@@ -67,7 +68,8 @@ pub fn batch(input: &[u8]) {
     let Some((how, bytes)) = split(input, |bytes| sign_frames(bytes, 1)) else { return };
     let here = place(1);
     if let Ok(batch) = decode(&bytes, Some(&here)) {
-        let header = *batch.header();
+        // The batch's own header would include a gap.
+        let (header, _) = parse_either(&bytes).expect("a header that was decoded");
         let mut frame = vec![0; header.frame_bytes() as usize];
         let (mut at, mut heads) = (HEADER_SIZE, Vec::new());
         for (record, seq) in batch.records().zip(header.first_seq..) {

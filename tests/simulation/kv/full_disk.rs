@@ -205,7 +205,8 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_reserve() {
         }
     }
     for key in (0..500).map(|key| format!("{key:05}")) {
-        if store.delete(&key).is_err() {
+        // A synced delete takes a block, so the reserve runs out again and again.
+        if store.at(Durability::Synced).delete(&key).is_err() {
             store.compact().unwrap();
             assert!(store.delete(&key).unwrap());
         }

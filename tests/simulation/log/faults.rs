@@ -43,10 +43,15 @@ pub(crate) struct Scenario {
     pub(crate) name: &'static str,
     pub(crate) before: Before,
     acts: &'static [Act],
+    is_dense: bool,
 }
 
 const fn scenario(name: &'static str, before: Before, acts: &'static [Act]) -> Scenario {
-    Scenario { name, before, acts }
+    Scenario { name, before, acts, is_dense: false }
+}
+
+const fn dense(name: &'static str, before: Before, acts: &'static [Act]) -> Scenario {
+    Scenario { name, before, acts, is_dense: true }
 }
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -69,11 +74,16 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         use Act::{Append, Checkpoint, Flush};
         &[Checkpoint, Append, Flush, Checkpoint, Checkpoint]
     }),
+    dense("sharing blocks", Before::Killed, {
+        use Act::{Append, Flush, Rotate, Run};
+        &[Append, Run, Append, Run, Append, Flush, Append, Run, Append, Rotate, Append]
+    }),
     scenario("reading", Before::PowerCut, &[Act::Append, Act::Flush, Act::Read, Act::Read]),
 ];
 
 /// For a disk that copies on write.
 pub(crate) const LINK_SCENARIOS: &[Scenario] = &[
+    dense("changing the layout", Before::Closed, &[Act::Append]),
     scenario("the first ballast", Before::Nothing, &[Act::Append, Act::Settle]),
     scenario(
         "rotating with links",
@@ -183,6 +193,7 @@ impl World {
         (at, fault, for_good): (u64, SimFault, bool),
     ) -> Result<bool, Broken> {
         self.prepare(scenario.before)?;
+        self.is_dense = scenario.is_dense;
         match for_good {
             true => self.disk.fail_from(at, fault),
             false => self.disk.fail_at(at, fault),

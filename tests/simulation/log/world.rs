@@ -78,6 +78,8 @@ pub(crate) struct World {
     pub(crate) fault: Option<SimFault>,
     /// The strategy, in place of a random one.
     pub(crate) strategy: Option<Strategy>,
+    /// Every open writes dense segments, instead of some.
+    pub(crate) is_dense: bool,
     /// Short runs with many changes of `state`.
     of_state: bool,
     pub(crate) story: Vec<String>,
@@ -111,6 +113,7 @@ impl World {
             telling: false,
             fault: None,
             strategy: None,
+            is_dense: false,
             of_state: false,
             story: Vec::new(),
         }
@@ -182,7 +185,10 @@ impl World {
         self.open()?;
         let log = self.log.take().ok_or("no log")?;
         let record = self.model.record(20);
-        let seq = log.append(&record).map_err(|error| format!("the last append: {error}"))?;
+        let seq = log
+            .at(Durability::Synced)
+            .append(&record)
+            .map_err(|error| format!("the last append: {error}"))?;
         ensure!(seq.get() == self.model.last() + 1, "the last append got {seq}");
         log.close().map_err(|error| format!("the last close: {error}"))?;
         drop(log);
@@ -238,8 +244,13 @@ impl World {
             .recovery(rng.pick(&[RecoveryPolicy::Strict, RecoveryPolicy::TolerateTail]))
             // The default mixes linked batches with inline commits.
             .strategy(self.strategy.or(Some(strategy).filter(|_| batch_bytes != 8192)))
-            .preallocate(Some(blocks))
-            .direct_io(rng.percent(60));
+            .preallocate(Some(blocks));
+        let layout = rng.below(100);
+        let builder = if self.is_dense || layout >= 70 {
+            builder.durability(Durability::Written)
+        } else {
+            builder.direct_io(layout < 50)
+        };
         if self.telling {
             self.story.push(format!("{builder:?}"));
         }

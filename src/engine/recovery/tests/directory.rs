@@ -150,7 +150,7 @@ fn files_of_another_version_are_refused_by_name() {
             match run(&memory, RecoveryPolicy::TolerateTail, mode) {
                 Err(Error::UnsupportedVersion { path, version, newest }) => {
                     assert!(path.to_str().unwrap().ends_with(file));
-                    assert_eq!((version, newest), (expected, expected - 1));
+                    assert_eq!((version, newest), (expected, 5));
                 }
                 other => panic!("{other:?}"),
             }

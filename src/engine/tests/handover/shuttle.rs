@@ -98,6 +98,8 @@ impl Run {
             .batch_records([1, 2, 65_536][roll(3) as usize])
             .batch_delay(Duration::from_micros([0, 0, 20][roll(3) as usize]))
             .queue_bytes([4096, 8192, 1 << 20][roll(3) as usize])
+            // Each append has a level of its own, so this chooses only the layout.
+            .durability(if rarely(2) { Durability::Written } else { Durability::Synced })
             .gather(!rarely(3))
             .inline(!rarely(3))
             .note_after((!rarely(3)).then_some(Duration::from_millis(10)))

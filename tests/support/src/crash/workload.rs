@@ -172,6 +172,8 @@ impl Writer<'_> {
         // The default mixes linked batches with inline commits.
         let strategy = strategy.filter(|&it| it != Strategy::LinkedFsync || rng.below(2) == 0);
         let builder = builder_in(&self.life.dir)
+            // Each append has a level of its own, so this chooses only the layout.
+            .durability(rng.pick(&[Durability::Synced, Durability::Written]))
             .backend(kind)
             .strategy(strategy)
             .segment_bytes(rng.pick(&[4096, 16_384, 65_536]))
