@@ -1,44 +1,15 @@
-//! The cost of the periodic sync, and of an old leader's return.
+//! The cost of an old leader's return.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use ringwal::Log;
-use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, InProcessTransport, Transport, WalShipper};
 
-use crate::records::{check, fill, numbered};
-use crate::rounds::{Bound, Figure, Outcome, Setup, interleave};
+use crate::records::{check, fill};
+use crate::rounds::{Bound, Figure, Outcome, Setup};
 use crate::shipping::follow;
 
 const NAME: &str = "standby";
-/// The length of one variant in one round.
-const TIME: Duration = Duration::from_millis(500);
-
-/// Puts per second from one thread, at the store's default durability, which is `Written`.
-fn put_rate(setup: &Setup, has_periodic_sync: bool) -> Outcome<f64> {
-    let dir = setup.new_dir()?;
-    let builder = DataWal::builder(dir.path());
-    let store = if has_periodic_sync { builder } else { builder.sync_after(None) }.open()?;
-    let (start, mut puts) = (Instant::now(), 0);
-    while start.elapsed() < TIME {
-        store.put(numbered::<16>(puts), numbered::<100>(puts))?;
-        puts += 1;
-    }
-    let rate = puts as f64 / start.elapsed().as_secs_f64();
-    store.close()?;
-    let store = DataWal::open_read_only(dir.path())?;
-    for put in 0..puts {
-        assert_eq!(store.get(numbered::<16>(put))?.as_deref(), Some(&numbered::<100>(put)[..]));
-    }
-    Ok(rate)
-}
-
-pub(crate) fn puts(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let [without, with] = interleave([&|_| put_rate(setup, false), &|_| put_rate(setup, true)])?;
-    let (name, ratio) = ("written puts with the periodic sync, of none", with.over(&without));
-    println!("{name}: {ratio}, at {:.0}/s", with.median());
-    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.95))])
-}
 
 /// Counts the bytes that it receives.
 struct Counting(InProcessTransport, usize);

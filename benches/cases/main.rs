@@ -31,6 +31,7 @@ mod records;
 mod rounds;
 mod shipping;
 mod unattended;
+mod unsynced;
 
 #[cfg(not(ringwal_uring))]
 mod limit {
@@ -85,7 +86,7 @@ const CASES: [(&str, Case); 34] = [
     ("confirmed-bulk", confirmed::bulk),
     ("confirmed-ship", confirmed::ship),
     ("confirmed-tasks", confirmed::tasks),
-    ("puts", failover::puts),
+    ("puts", unsynced::puts),
     ("rejoin", failover::rejoin),
     ("execute", machine::execute),
     ("snapshot", machine::snapshot),
