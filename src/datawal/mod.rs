@@ -73,12 +73,9 @@
 //! An open log preallocates its last file: 256 KiB for the first, up to 8 MiB for later ones.
 //! Closing the log trims it.
 //!
-//! This API allows one writer at a time, so each write is its own batch and fills a 4 KiB block.
-//! Until they are compacted, 20,000 puts of 100 bytes take 83 MB, compared with 2.7 MB in datawal.
-//! In one run on ext4, a put took 50 to 130 times as long as in datawal with io_uring, and 12 to 18
-//! times with [`BackendKind::Std`](crate::BackendKind). A put plus `fsync` took 1/12 to 1/30 of
-//! datawal's time with io_uring, and about the same with `Std`. For many puts per `fsync`, use
-//! `kv`, where a [`WriteBatch`](crate::kv::WriteBatch) or concurrent threads share blocks.
+//! This API allows one writer at a time, so each write is its own batch, with a header of 64 bytes.
+//! The manual says [what a `Written` log costs](crate::manual::durability#what-each-level-costs),
+//! and has [timings](crate::manual::measurements#key-value-store).
 //!
 //! # Migrating to `kv`
 //!

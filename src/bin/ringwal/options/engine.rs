@@ -78,7 +78,8 @@ pub(crate) struct EngineArgs {
     /// [default: 200ms].
     #[arg(long, value_name = "DURATION|none", value_parser = parse_idle)]
     sync_after: Option<Limit<Duration>>,
-    /// Bypass the page cache where the file system allows it [default: true].
+    /// Bypass the page cache where the file system allows it [default: true, unless the durability
+    /// is written].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     direct_io: Option<bool>,
     /// How disk space for a segment is allocated before it is used.
