@@ -18,6 +18,8 @@ mod held_syncs;
 mod joined_writes;
 mod large_records;
 mod page_cache;
+#[cfg(not(ringwal_model))]
+mod shared_disk;
 mod spares;
 mod state_machine;
 

@@ -65,7 +65,7 @@ pub enum Op {
 #[derive(Clone, Debug)]
 pub enum FileOp {
     /// Prepares a spare segment called `name`, recycling the file `reuse` if given, and opens it as
-    /// `file`. A failure leaves no file.
+    /// `file`. A failure leaves no file called `name`.
     Prepare {
         /// The id of the file in later operations.
         file: FileId,
@@ -73,6 +73,8 @@ pub enum FileOp {
         name: String,
         /// A retired file to rename instead of creating a new one.
         reuse: Option<String>,
+        /// Whether a failure leaves that file, under its old name, instead of removing it.
+        keep: bool,
         /// Its length.
         bytes: u64,
         /// How its blocks are allocated.
@@ -115,6 +117,8 @@ pub enum FileOp {
         next: Cover,
         /// Spares to remove first.
         remove: Vec<String>,
+        /// Closed spares to shorten first, with their new lengths.
+        shorten: Vec<(String, u64)>,
     },
     /// Renames a closed file, durably.
     Rename {

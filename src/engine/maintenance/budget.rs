@@ -158,7 +158,7 @@ impl Log {
         let free_bytes = budget.for_segments.saturating_sub(used_bytes);
         let supply = &mut self.shared().queue().supply;
         supply.gate.unused_bytes = Some(free_bytes);
-        supply.limit_recycled(0);
+        supply.limit_recycled();
         if supply.has_surplus() {
             self.shared().wake_ring();
         }

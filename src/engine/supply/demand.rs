@@ -171,7 +171,11 @@ impl Supply {
     /// Segments were freed, and the files in `recycled` were kept. A failed allocation may now
     /// succeed. Little disk space may be free, so segment sizes start small again.
     pub(crate) fn space_freed(&mut self, recycled: Vec<Recycled>) {
+        // Until the next round of retention, the files would count twice against a byte limit.
+        let bytes = recycled.iter().map(|it| it.bytes).sum();
+        self.gate.unused_bytes = self.gate.unused_bytes.map(|unused| unused.saturating_add(bytes));
         self.recycled.extend(recycled);
+        self.limit_recycled();
         let was_disk_full = std::mem::take(&mut self.gate.is_disk_full)
             || self.refusals.is_full && self.refusals.was_by_disk;
         if self.has_emergency_segments() && self.refusals.cause.is_some() {

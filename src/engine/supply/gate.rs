@@ -86,6 +86,19 @@ impl Gate {
         Ok(())
     }
 
+    /// Returns what was taken for a spare of `bytes` that has failed.
+    pub(super) fn refund(&mut self, bytes: u64) {
+        self.unused_bytes = self.unused_bytes.map(|unused| unused.saturating_add(bytes));
+        if let Some(quota) = &mut self.quota {
+            quota.free_bytes = quota.free_bytes.saturating_add(bytes);
+        }
+    }
+
+    /// Whether the byte limit, if there is one, has `bytes` to spare.
+    pub(super) fn has_unused(&self, bytes: u64) -> bool {
+        self.unused_bytes.is_none_or(|unused| bytes <= unused) && self.allows(bytes)
+    }
+
     /// Whether the quota, if there is one, allows a spare of `bytes`.
     pub(crate) fn allows(&self, bytes: u64) -> bool {
         self.quota.as_ref().is_none_or(|quota| quota.after(bytes).is_some())

@@ -16,11 +16,11 @@ fn builder() -> Builder {
 }
 
 /// Four of these fill a large segment.
-fn record(seq: Seq) -> [u8; 3900] {
+pub(super) fn record(seq: Seq) -> [u8; 3900] {
     [seq.get() as u8; 3900]
 }
 
-fn append(log: &Log, records: usize) -> Result<()> {
+pub(super) fn append(log: &Log, records: usize) -> Result<()> {
     for _ in 0..records {
         log.append(record(log.appended_seq().next()))?;
     }
@@ -28,7 +28,7 @@ fn append(log: &Log, records: usize) -> Result<()> {
     Ok(())
 }
 
-fn settle(log: &Log) {
+pub(super) fn settle(log: &Log) {
     assert!((0..10_000).any(|_| !log.step()));
 }
 
@@ -37,8 +37,13 @@ fn sizes(disk: &SimDisk, prefix: &str) -> Vec<u64> {
     names.map(|name| disk.open(&name, Access::Read).unwrap().bytes().unwrap()).collect()
 }
 
-fn used_bytes(disk: &SimDisk) -> u64 {
+pub(super) fn used_bytes(disk: &SimDisk) -> u64 {
     sizes(disk, "").iter().sum()
+}
+
+/// Another program takes every free block.
+pub(super) fn fill(disk: &SimDisk) {
+    disk.set_capacity(Some(sizes(disk, "").iter().map(|it| it.next_multiple_of(512)).sum()));
 }
 
 /// A log with a large spare and eight large recycled files.
@@ -53,7 +58,7 @@ fn busy_log(disk: &SimDisk) -> Log {
     log
 }
 
-fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
+pub(super) fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
     SpaceCheck::default().run_if_due(log.shared(), disk, now);
     settle(log);
 }
@@ -96,21 +101,59 @@ fn only_a_fast_log_with_default_options_becomes_busy() {
     }
 }
 
+/// Appends a record at a time, and frees all but the last `kept`.
+fn churn(log: &Log, kept: u64, after_each_step: impl Fn()) {
+    for _ in 0..40 {
+        after_each_step();
+        append(log, 1).unwrap();
+        after_each_step();
+        log.truncate_before(Seq::new(log.durable_seq().get().saturating_sub(kept))).unwrap();
+        settle(log);
+    }
+}
+
 #[test]
-fn an_idle_log_frees_its_extra_files_except_the_spare_of_a_permit() {
+fn an_idle_log_shortens_the_files_that_its_options_keep_and_frees_the_others() {
     let disk = SimDisk::new(1);
     let log = busy_log(&disk);
+    check_space(&log, &disk, Instant::now() + IDLE_AFTER);
+    assert_eq!(sizes(&disk, "spare"), [LARGE, USUAL, USUAL]);
+}
+
+#[test]
+fn an_idle_log_frees_further_large_spares_unless_a_permit_is_held() {
+    let disk = SimDisk::new(1);
+    let log = builder().spare_segments(3).open_sim(&disk).unwrap();
+    append(&log, 20).unwrap();
     let permit = support::executor::block_on(log.reserve(100)).unwrap();
     check_space(&log, &disk, Instant::now() + IDLE_AFTER);
-    assert_eq!(sizes(&disk, "spare"), [LARGE]);
+    assert_eq!(sizes(&disk, "spare"), [LARGE; 3]);
     drop(permit);
     check_space(&log, &disk, Instant::now() + IDLE_AFTER);
-    assert_eq!(sizes(&disk, "spare"), [USUAL]);
+    assert_eq!(sizes(&disk, "spare"), [LARGE, LARGE, USUAL]);
+}
+
+#[test]
+fn a_log_that_was_busy_continues_in_its_files_while_another_program_takes_all_space() {
+    for kept in [0, 12] {
+        let disk = SimDisk::new(1);
+        let log = builder().open_sim(&disk).unwrap();
+        churn(&log, kept, || ());
+        assert!(sizes(&disk, "wal").contains(&LARGE));
+        log.shared().queue().supply.set_free_bytes(0);
+        churn(&log, kept, || fill(&disk));
+
+        disk.set_capacity(None);
+        churn(&log, kept, || ());
+        let files = [sizes(&disk, "wal"), sizes(&disk, "spare")].concat();
+        assert!(files.iter().all(|&bytes| bytes <= USUAL), "{files:?}");
+        assert!(sizes(&disk, "spare").len() <= 3);
+    }
 }
 
 #[test]
 fn the_extra_files_take_at_most_a_tenth_of_the_free_space() {
-    for (free_bytes, files) in [(2 << 20, 9), (1 << 20, 6), (200_000, 1)] {
+    for (free_bytes, files) in [(2 << 20, 9), (1 << 20, 6), (200_000, 3)] {
         let disk = SimDisk::new(1);
         let start = Instant::now();
         let log = busy_log(&disk);

@@ -81,7 +81,8 @@ impl Committer {
             }
             ReplacementStep::Prepare => {
                 let SegmentFile { bytes, blocks, .. } = *segment;
-                let prepare = FileOp::Prepare { file, name, reuse: None, bytes, blocks };
+                let prepare =
+                    FileOp::Prepare { file, name, reuse: None, keep: false, bytes, blocks };
                 self.submit(InFlightOp::Replace, prepare);
                 Some(ReplacementStep::Rewrite)
             }
