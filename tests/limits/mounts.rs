@@ -1,4 +1,4 @@
-//! Mounts on which a sync does not make data durable.
+//! Mounts on which a sync does not make data durable, such as a tmpfs.
 
 use super::*;
 
@@ -36,4 +36,31 @@ fn syncs_ignored(dir: &Path, backend: BackendKind) {
         assert_eq!(found.is_some(), warning.is_some(), "{name}: {report}");
         assert!(found.zip(warning).is_none_or(|(line, word)| line.contains(word)), "{report}");
     }
+}
+
+#[cfg(target_arch = "x86_64")]
+#[test]
+fn a_tmpfs_refuses_a_spare_without_allocating_its_free_pages() {
+    let case: Case = |dir, backend| {
+        fs::create_dir(dir).unwrap();
+        let mut mount = Command::new("mount");
+        mount.args(["-t", "tmpfs", "-o", "size=4m", "none"]).arg(dir);
+        if !mount.status().unwrap().success() {
+            return skip("no tmpfs can be mounted");
+        }
+        let dir = dir.join("log");
+        if backend != BackendKind::Std || !preallocates(&dir) {
+            return;
+        }
+        // An attempt would poison the log.
+        let action = libc::SECCOMP_RET_ERRNO | libc::EIO as u32;
+        if let Err(error) = resource::filter_call(libc::SYS_fallocate, action) {
+            return skip(format!("no system call filter: {error}"));
+        }
+        let builder = builder(&dir, backend).segment_bytes(4 << 20);
+        let log = builder.first_segment_bytes(1 << 20).open().unwrap();
+        let error = append_until_refused(&log);
+        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+    };
+    run_case("a_tmpfs_refuses_a_spare_without_allocating_its_free_pages", case, Some(EXT4));
 }
