@@ -183,7 +183,7 @@ impl AlignedBuf {
 
     /// Allocates enough huge pages for one buffer of `bytes`, a multiple of [`BUF_ALIGN`], and
     /// splits them into as many such buffers as fit.
-    fn in_huge_pages(bytes: usize) -> Vec<AlignedBuf> {
+    pub(crate) fn in_huge_pages(bytes: usize) -> Vec<AlignedBuf> {
         assert!(bytes.is_multiple_of(BUF_ALIGN), "each buffer starts at an aligned address");
         let AlignedBuf { allocation, .. } = AlignedBuf::zeroed_huge(bytes);
         let buffers = (0..allocation.size / bytes).map(|index| AlignedBuf {
