@@ -13,7 +13,7 @@ fn set_mode(path: &Path, mode: u32) {
 }
 
 /// Makes `dir` a working directory that every user may write to.
-fn enter(dir: &Path) {
+pub(crate) fn enter(dir: &Path) {
     fs::create_dir_all(dir).unwrap();
     set_mode(dir, 0o777);
     std::env::set_current_dir(dir).unwrap();

@@ -20,6 +20,8 @@ pub(crate) enum Limit {
     Threads,
     /// The locked memory of the user.
     LockedBytes,
+    /// The address space.
+    AddressBytes,
 }
 
 impl Limit {
@@ -30,6 +32,7 @@ impl Limit {
             Limit::Descriptors => libc::RLIMIT_NOFILE,
             Limit::Threads => libc::RLIMIT_NPROC,
             Limit::LockedBytes => libc::RLIMIT_MEMLOCK,
+            Limit::AddressBytes => libc::RLIMIT_AS,
         };
         let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
         // SAFETY: the kernel writes one such struct to where the pointer points.

@@ -6,7 +6,7 @@
 //! 1. Chunks serve only sequential reads from the start of the file. All other reads, and all reads
 //!    after a chunk has failed, go to the file itself. So every error belongs to a read that the
 //!    caller requested.
-//! 2. At most [`LANES`] times [`CHUNKS`] chunks are in memory.
+//! 2. A file has 2 MiB of chunks, or 8 MiB if it is one of the [`WIDE_FILES_MAX`].
 //! 3. A chunk may be older than the read that it serves, so the file must not change.
 //!
 //! Threading: any thread may read. The threads exit after the last chunk, or on drop.
@@ -15,17 +15,35 @@ use crate::sync::plain::Mutex;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::error::Result;
 use crate::io::{AlignedBuf, FileView, StorageFile};
+use crate::sys::has_memory_limit;
 
-const CHUNK_BYTES: usize = 512 << 10;
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Shape {
+    /// The number of threads. Thread `n` reads chunks `n`, `n + lanes` and so on.
+    lanes: usize,
+    chunk_bytes: usize,
+}
 
-/// The number of threads. Thread `n` reads chunks `n`, `n + LANES` and so on.
-const LANES: usize = 2;
+const NARROW: Shape = Shape { lanes: 2, chunk_bytes: 512 << 10 };
+
+/// The chunks of a lane fill one huge page, so that each read is one piece of memory for the disk.
+const WIDE: Shape = Shape { lanes: 4, chunk_bytes: 1 << 20 };
+
+/// A file up to this size is not worth zeroing the huge pages.
+const NARROW_BYTES_MAX: u64 = 16 << 20;
+
+/// How many files a process reads in the wide shape at once. Logs that open together keep the disk
+/// busy without it.
+const WIDE_FILES_MAX: usize = 4;
+static WIDE_FILES: AtomicUsize = AtomicUsize::new(0);
 
 /// Chunks per thread: it reads one while the caller verifies the other.
 const CHUNKS: usize = 2;
@@ -43,6 +61,7 @@ pub(super) struct ReadAhead<F> {
 /// The chunks in order.
 #[derive(Debug)]
 struct Stream {
+    shape: Shape,
     lanes: Vec<Lane>,
     /// The offset of the next sequential read.
     at: u64,
@@ -54,7 +73,7 @@ struct Stream {
 struct Lane {
     chunks: Receiver<Chunk>,
     used: Sender<AlignedBuf>,
-    thread: Option<JoinHandle<()>>,
+    thread: JoinHandle<()>,
 }
 
 #[derive(Debug)]
@@ -65,41 +84,51 @@ struct Chunk {
 
 impl<F: StorageFile> ReadAhead<F> {
     /// Starts prefetching the first `bytes` of `file` through `direct`, its direct I/O handle.
-    /// `None` if the file is small or no thread can be started.
+    /// `None` if the file is small or a thread cannot be started.
     pub(super) fn new(file: F, direct: &File, bytes: u64) -> Option<ReadAhead<F>> {
         if bytes < FILE_BYTES_MIN {
             return None;
         }
-        let lanes = (0..LANES).map(|lane| Lane::new(lane, direct.try_clone()?, bytes));
-        let lanes = lanes.collect::<io::Result<Vec<_>>>().ok()?;
-        Some(ReadAhead { file, stream: Mutex::new(Stream { lanes, at: 0, current: None }) })
+        let direct = Arc::new(direct.try_clone().ok()?);
+        let mut stream = Stream::new(bytes);
+        for lane in 0..stream.shape.lanes {
+            stream.lanes.push(Lane::new(stream.shape, lane, Arc::clone(&direct), bytes).ok()?);
+        }
+        Some(ReadAhead { file, stream: Mutex::new(stream) })
     }
 }
 
 impl Lane {
-    fn new(lane: usize, direct: File, bytes: u64) -> io::Result<Lane> {
+    fn new(shape: Shape, lane: usize, direct: Arc<File>, bytes: u64) -> io::Result<Lane> {
         let (filled, chunks) = bounded(CHUNKS);
         let (used, empty) = bounded(CHUNKS);
-        let read = move || read_chunks(&direct, lane, bytes, &empty, &filled);
+        let offsets = (0..bytes).step_by(shape.chunk_bytes).skip(lane).step_by(shape.lanes);
+        let read = move || read_chunks(&direct, offsets, bytes, &empty, &filled);
         let thread = thread::Builder::new().name("ringwal-reader".to_owned()).spawn(read)?;
-        for _ in 0..CHUNKS {
-            let _never_full = used.send(AlignedBuf::zeroed(CHUNK_BYTES));
+        let buffers = if shape == WIDE {
+            AlignedBuf::in_huge_pages(shape.chunk_bytes)
+        } else {
+            (0..CHUNKS).map(|_| AlignedBuf::zeroed(shape.chunk_bytes)).collect()
+        };
+        assert_eq!(buffers.len(), CHUNKS, "the channel has space for all buffers");
+        for buf in buffers {
+            let _ended = used.send(buf);
         }
-        Ok(Lane { chunks, used, thread: Some(thread) })
+        Ok(Lane { chunks, used, thread })
     }
 }
 
 /// Reads the chunks of a lane, until one cannot be read whole or the receiver is gone.
 fn read_chunks(
     direct: &File,
-    lane: usize,
+    offsets: impl Iterator<Item = u64>,
     bytes: u64,
     empty: &Receiver<AlignedBuf>,
     filled: &Sender<Chunk>,
 ) {
-    for offset in (0..bytes).step_by(CHUNK_BYTES).skip(lane).step_by(LANES) {
+    for offset in offsets {
         let Ok(mut buf) = empty.recv() else { return };
-        let wanted = usize::try_from(bytes - offset).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
+        let wanted = (bytes - offset).min(buf.len() as u64) as usize;
         // Do not continue a short read: its remainder may be misaligned.
         let len = loop {
             match direct.read_at(&mut buf, offset) {
@@ -117,15 +146,28 @@ fn read_chunks(
 }
 
 impl Stream {
+    /// A stream for a file of `bytes`, still without its lanes.
+    fn new(bytes: u64) -> Stream {
+        let one_more = |files| (files < WIDE_FILES_MAX).then_some(files + 1);
+        // Under a limit, trying the allocation would not do: if it succeeded, the replay might lack
+        // that memory, and abort the process.
+        let is_wide = bytes > NARROW_BYTES_MAX
+            && !has_memory_limit()
+            && WIDE_FILES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
+        let shape = if is_wide { WIDE } else { NARROW };
+        Stream { shape, lanes: Vec::new(), at: 0, current: None }
+    }
+
     /// Serves a read at `offset` from the chunks; returns the number of bytes copied.
     fn read(&mut self, buf: &mut [u8], offset: u64) -> usize {
         if offset != self.at {
             return 0;
         }
+        let chunk_bytes = self.shape.chunk_bytes as u64;
         let mut filled = 0;
         while filled < buf.len() {
-            let index = usize::try_from(self.at / CHUNK_BYTES as u64).unwrap_or(usize::MAX);
-            let lane = &self.lanes[index % LANES];
+            let index = usize::try_from(self.at / chunk_bytes).unwrap_or(usize::MAX);
+            let lane = &self.lanes[index % self.shape.lanes];
             let chunk = match self.current.take() {
                 Some(chunk) => chunk,
                 None => match lane.chunks.recv() {
@@ -133,7 +175,7 @@ impl Stream {
                     Err(_) => break,
                 },
             };
-            let from = (self.at % CHUNK_BYTES as u64) as usize;
+            let from = (self.at % chunk_bytes) as usize;
             let rest = chunk.buf[..chunk.len].get(from..).unwrap_or(&[]);
             let len = rest.len().min(buf.len() - filled);
             buf[filled..filled + len].copy_from_slice(&rest[..len]);
@@ -150,14 +192,16 @@ impl Stream {
     }
 }
 
-impl<F> Drop for ReadAhead<F> {
+impl Drop for Stream {
     fn drop(&mut self) {
-        let stream = self.stream.get_mut();
-        let threads: Vec<_> =
-            stream.lanes.drain(..).filter_map(|mut lane| lane.thread.take()).collect();
+        // The threads must be gone before the log starts its own, which may reach a limit.
+        let threads: Vec<_> = self.lanes.drain(..).map(|lane| lane.thread).collect();
         for thread in threads {
             // The panic hook has reported any panic, which only cost speed.
             let _panicked = thread.join();
+        }
+        if self.shape == WIDE {
+            WIDE_FILES.fetch_sub(1, Ordering::Relaxed);
         }
     }
 }
@@ -181,12 +225,11 @@ impl<F: StorageFile> FileView for ReadAhead<F> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::error::Error;
     use crate::io::{Access, StdStorage, Storage};
 
+    const CHUNK_BYTES: usize = NARROW.chunk_bytes;
     const LEN: usize = FILE_BYTES_MIN as usize + 7 * CHUNK_BYTES + 1234;
     const KEPT: usize = LEN - 3 * CHUNK_BYTES;
 
@@ -270,6 +313,12 @@ mod tests {
             assert!(matches!(refused, Err(Error::ReadOnly)), "{refused:?}");
         }
         assert!(std::fs::read(dir.path().join("file")).unwrap() == content(LEN));
+    }
+
+    #[test]
+    fn of_a_hundred_files_at_once_only_a_few_get_huge_pages() {
+        let streams: Vec<_> = (0..100).map(|_| Stream::new(32 << 20)).collect();
+        assert!(streams.iter().filter(|it| it.shape == WIDE).count() <= WIDE_FILES_MAX);
     }
 
     #[test]
