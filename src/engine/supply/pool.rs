@@ -64,7 +64,10 @@ impl Supply {
 
     /// How many more files a truncation may recycle.
     pub(crate) fn free_slots(&self) -> usize {
-        let slots = self.sizing().recycled.saturating_sub(self.recycled.len());
+        // A log that may be over its byte limit must be within it when the truncation returns.
+        let may_be_over = self.gate.unused_bytes == Some(0) && self.gate.quota.is_none();
+        let files = if may_be_over { self.config.recycled } else { self.sizing().recycled };
+        let slots = files.saturating_sub(self.recycled.len());
         if !self.busy.was_large {
             return slots;
         }

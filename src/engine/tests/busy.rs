@@ -64,7 +64,7 @@ pub(super) fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
 }
 
 #[test]
-fn only_a_fast_log_with_default_options_becomes_busy() {
+fn a_log_with_default_options_keeps_more_files_while_it_fills_them_and_larger_ones_if_fast() {
     let sizing_after = |log: &Log, millis_of_segments: &[u64]| {
         let supply = &mut log.shared().queue().supply;
         let mut now = Instant::now();
@@ -81,14 +81,20 @@ fn only_a_fast_log_with_default_options_becomes_busy() {
     let default = || Log::builder("sim");
     let limited = |bytes| open(default().retention(Retention::new().bytes(bytes)));
     assert_eq!(sizing_at(&open(default()), 500), (128, 8));
-    assert_eq!(sizing_at(&open(default()), 501), (32, 2));
+    assert_eq!(sizing_at(&open(default()), 501), (32, 32));
+    assert_eq!(sizing_after(&open(default()), &[9999]), (32, 32));
+    assert_eq!(sizing_at(&open(default()), 10_000), (32, 2));
+    for (pause, expected) in [(9999, (128, 8)), (10_000, (32, 32))] {
+        let millis = [[1; 8].as_slice(), &[pause, 1]].concat();
+        assert_eq!(sizing_after(&open(default()), &millis), expected);
+    }
     let short_bursts = [[1; 7].as_slice(), &[501], &[1; 7]].concat();
-    assert_eq!(sizing_after(&open(default()), &short_bursts), (32, 2));
+    assert_eq!(sizing_after(&open(default()), &short_bursts), (32, 32));
     assert_eq!(sizing_at(&open(default().segment_bytes(32 << 20)), 1), (32, 2));
     assert_eq!(sizing_at(&open(default().recycle_segments(2)), 1), (32, 2));
     assert_eq!(sizing_at(&open(default().kind(Some(crate::Kind::Machine))), 1), (32, 2));
-    assert_eq!(sizing_at(&limited(1 << 30), 1), (64, 8));
-    assert_eq!(sizing_at(&limited(256 << 20), 1), (16, 8));
+    assert_eq!(sizing_at(&limited(1 << 30), 1), (64, 16));
+    assert_eq!(sizing_at(&limited(256 << 20), 1), (16, 32));
 
     for (segment_size, expected) in [(32 << 20, (128, 8)), (16 << 20, (16, 2))] {
         let config = WalConfig { dir: "sim".into(), segment_size, ..WalConfig::default() };
@@ -148,6 +154,30 @@ fn a_log_that_was_busy_continues_in_its_files_while_another_program_takes_all_sp
         let files = [sizes(&disk, "wal"), sizes(&disk, "spare")].concat();
         assert!(files.iter().all(|&bytes| bytes <= USUAL), "{files:?}");
         assert!(sizes(&disk, "spare").len() <= 3);
+    }
+}
+
+#[test]
+fn a_steady_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
+    for is_idle in [false, true] {
+        let disk = SimDisk::new(1);
+        let start = Instant::now();
+        let log = builder().open_sim(&disk).unwrap();
+        log.shared().queue().supply.never_enlarge();
+        for records in [40, 30] {
+            append(&log, records).unwrap();
+            log.truncate_before(log.durable_seq()).unwrap();
+            assert_eq!(sizes(&disk, "spare").len(), 1 + 32);
+        }
+        assert_eq!(log.metrics().spares_recycled, 30);
+        if is_idle {
+            check_space(&log, &disk, Instant::now() + IDLE_AFTER);
+        } else {
+            log.shared().queue().supply.set_free_bytes(0);
+            check_space(&log, &disk, start);
+        }
+        // On the full disk, two extra files leave 28 free.
+        assert_eq!(sizes(&disk, "spare").len(), if is_idle { 3 } else { 5 });
     }
 }
 

@@ -24,6 +24,7 @@ enum FreedBy {
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Pace {
     NeverBusy,
+    Steady,
     Fast,
 }
 
@@ -53,6 +54,9 @@ fn first_refused(seed: u64, freed_by: FreedBy, pace: Pace) -> u64 {
     }
     let disk = SimDisk::new(seed);
     let log = builder.open_sim(&disk).unwrap();
+    if pace == Pace::Steady {
+        log.shared().queue().supply.never_enlarge();
+    }
     let mut sink = log.consumer("sink").unwrap();
     let mut committed = 0;
 
@@ -104,8 +108,10 @@ fn compare(freed_by: FreedBy, seeds: u64) {
     let mut survivors = 0;
     for seed in 0..support::short_or_full(seeds, 10 * seeds) {
         let usual = first_refused(seed, freed_by, Pace::NeverBusy);
-        let busy = first_refused(seed, freed_by, Pace::Fast);
-        assert!(busy >= usual, "seed {seed}: record {busy} was refused");
+        for pace in [Pace::Steady, Pace::Fast] {
+            let busy = first_refused(seed, freed_by, pace);
+            assert!(busy >= usual, "seed {seed}, {pace:?}: record {busy} was refused");
+        }
         survivors += u64::from(usual == u64::MAX);
     }
     assert!(survivors > 0, "every history was too hard");
