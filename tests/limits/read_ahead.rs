@@ -9,28 +9,34 @@ fn status(key: &str) -> u64 {
     line.split_whitespace().next().unwrap().parse().unwrap()
 }
 
-/// One segment with this many records of a little less than 1 MiB.
+/// A log with records of a little less than 1 MiB. All but the first are in one segment.
 fn make(dir: &Path, records: u8) {
     let builder = Log::builder(dir).backend(BackendKind::Std);
     let log = builder.preallocate(Some(Blocks::AsTheyCome)).open().unwrap();
     for seq in 1..=records {
         drop(log.submit(vec![seq; 1_000_000]).unwrap());
+        if seq == 1 {
+            log.rotate().unwrap();
+        }
     }
     log.close().unwrap();
 }
 
-/// Replays a log, and returns the number of threads that were reading ahead at its first record.
-fn readers(dir: &Path, records: u8, at_first: impl Fn()) -> u64 {
+/// Replays a log, and returns the number of threads that were started for its second segment.
+fn readers(dir: &Path, records: u8, threads_max: Option<u64>) -> u64 {
     // A thread is still counted for a moment after it was joined.
     let ids = || fs::read_dir("/proc/self/task").unwrap().map(|it| it.unwrap().file_name());
-    let before: Vec<_> = ids().collect();
+    let mut before = Vec::new();
     let mut threads = 0;
     let mut shown = 0;
     let opened = builder(dir, BackendKind::Std).open_replaying(|_, bytes| {
         shown += 1;
         if shown == 1 {
+            before.extend(ids());
+            Limit::Threads.set(threads_max);
+        } else if shown == 2 {
             threads = ids().filter(|id| !before.contains(id)).count() as u64;
-            at_first();
+            Limit::Threads.set(None);
         }
         assert!(bytes == vec![shown; 1_000_000], "record {shown}");
         Ok(())
@@ -50,7 +56,7 @@ fn only_a_large_log_without_limits_is_read_ahead_with_more_memory() {
     become_nobody();
     let [small, large] = ["small", "large"].map(Path::new);
     make(small, 8);
-    match readers(small, 8, || ()) {
+    match readers(small, 8, None) {
         0 => return skip("no direct I/O"),
         threads => assert_eq!(threads, 2),
     }
@@ -58,10 +64,9 @@ fn only_a_large_log_without_limits_is_read_ahead_with_more_memory() {
 
     // More attempts than a process may have at once, so each must give its turn back.
     for _ in 0..5 {
-        Limit::Threads.set(Some(1));
-        assert_eq!(readers(large, 18, || Limit::Threads.set(None)), 0);
+        assert_eq!(readers(large, 18, Some(1)), 0);
     }
-    assert_eq!(readers(large, 18, || ()), 4);
+    assert_eq!(readers(large, 18, None), 4);
     Limit::AddressBytes.set(Some((status("VmSize:") << 10) + (32 << 20)));
-    assert_eq!(readers(large, 18, || ()), 2);
+    assert_eq!(readers(large, 18, None), 2);
 }
