@@ -182,6 +182,21 @@ fn a_steady_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
 }
 
 #[test]
+fn a_recycled_file_that_cannot_be_enlarged_is_reused_at_its_size() {
+    let disk = SimDisk::new(1);
+    let log = builder().open_sim(&disk).unwrap();
+    log.shared().queue().supply.set_free_bytes(0);
+    append(&log, 4).unwrap();
+    log.truncate_before(log.durable_seq()).unwrap();
+    // As at a quota, the file system reports space that it does not grant.
+    log.shared().queue().supply.set_free_bytes(1 << 30);
+    fill(&disk);
+    append(&log, 1).unwrap();
+    assert_eq!(sizes(&disk, "spare").len(), 2);
+    assert_eq!(log.metrics().spares_recycled, 1);
+}
+
+#[test]
 fn the_extra_files_take_at_most_a_tenth_of_the_free_space() {
     for (free_bytes, files) in [(2 << 20, 9), (1 << 20, 6), (200_000, 3)] {
         let disk = SimDisk::new(1);
