@@ -16,11 +16,11 @@ fn builder() -> Builder {
 }
 
 /// Four of these fill a large segment.
-fn record(seq: Seq) -> [u8; 3900] {
+pub(super) fn record(seq: Seq) -> [u8; 3900] {
     [seq.get() as u8; 3900]
 }
 
-fn append(log: &Log, records: usize) -> Result<()> {
+pub(super) fn append(log: &Log, records: usize) -> Result<()> {
     for _ in 0..records {
         log.append(record(log.appended_seq().next()))?;
     }
@@ -28,7 +28,7 @@ fn append(log: &Log, records: usize) -> Result<()> {
     Ok(())
 }
 
-fn settle(log: &Log) {
+pub(super) fn settle(log: &Log) {
     assert!((0..10_000).any(|_| !log.step()));
 }
 
@@ -37,8 +37,13 @@ fn sizes(disk: &SimDisk, prefix: &str) -> Vec<u64> {
     names.map(|name| disk.open(&name, Access::Read).unwrap().bytes().unwrap()).collect()
 }
 
-fn used_bytes(disk: &SimDisk) -> u64 {
+pub(super) fn used_bytes(disk: &SimDisk) -> u64 {
     sizes(disk, "").iter().sum()
+}
+
+/// Another program takes every free block.
+pub(super) fn fill(disk: &SimDisk) {
+    disk.set_capacity(Some(sizes(disk, "").iter().map(|it| it.next_multiple_of(512)).sum()));
 }
 
 /// A log with a large spare and eight large recycled files.
@@ -53,13 +58,13 @@ fn busy_log(disk: &SimDisk) -> Log {
     log
 }
 
-fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
+pub(super) fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
     SpaceCheck::default().run_if_due(log.shared(), disk, now);
     settle(log);
 }
 
 #[test]
-fn only_a_fast_log_with_default_options_becomes_busy() {
+fn a_log_with_default_options_keeps_more_files_while_it_fills_them_and_larger_ones_if_fast() {
     let sizing_after = |log: &Log, millis_of_segments: &[u64]| {
         let supply = &mut log.shared().queue().supply;
         let mut now = Instant::now();
@@ -76,14 +81,20 @@ fn only_a_fast_log_with_default_options_becomes_busy() {
     let default = || Log::builder("sim");
     let limited = |bytes| open(default().retention(Retention::new().bytes(bytes)));
     assert_eq!(sizing_at(&open(default()), 500), (128, 8));
-    assert_eq!(sizing_at(&open(default()), 501), (32, 2));
+    assert_eq!(sizing_at(&open(default()), 501), (32, 32));
+    assert_eq!(sizing_after(&open(default()), &[9999]), (32, 32));
+    assert_eq!(sizing_at(&open(default()), 10_000), (32, 2));
+    for (pause, expected) in [(9999, (128, 8)), (10_000, (32, 32))] {
+        let millis = [[1; 8].as_slice(), &[pause, 1]].concat();
+        assert_eq!(sizing_after(&open(default()), &millis), expected);
+    }
     let short_bursts = [[1; 7].as_slice(), &[501], &[1; 7]].concat();
-    assert_eq!(sizing_after(&open(default()), &short_bursts), (32, 2));
+    assert_eq!(sizing_after(&open(default()), &short_bursts), (32, 32));
     assert_eq!(sizing_at(&open(default().segment_bytes(32 << 20)), 1), (32, 2));
     assert_eq!(sizing_at(&open(default().recycle_segments(2)), 1), (32, 2));
     assert_eq!(sizing_at(&open(default().kind(Some(crate::Kind::Machine))), 1), (32, 2));
-    assert_eq!(sizing_at(&limited(1 << 30), 1), (64, 8));
-    assert_eq!(sizing_at(&limited(256 << 20), 1), (16, 8));
+    assert_eq!(sizing_at(&limited(1 << 30), 1), (64, 16));
+    assert_eq!(sizing_at(&limited(256 << 20), 1), (16, 32));
 
     for (segment_size, expected) in [(32 << 20, (128, 8)), (16 << 20, (16, 2))] {
         let config = WalConfig { dir: "sim".into(), segment_size, ..WalConfig::default() };
@@ -96,21 +107,98 @@ fn only_a_fast_log_with_default_options_becomes_busy() {
     }
 }
 
+/// Appends a record at a time, and frees all but the last `kept`.
+fn churn(log: &Log, kept: u64, after_each_step: impl Fn()) {
+    for _ in 0..40 {
+        after_each_step();
+        append(log, 1).unwrap();
+        after_each_step();
+        log.truncate_before(Seq::new(log.durable_seq().get().saturating_sub(kept))).unwrap();
+        settle(log);
+    }
+}
+
 #[test]
-fn an_idle_log_frees_its_extra_files_except_the_spare_of_a_permit() {
+fn an_idle_log_shortens_the_files_that_its_options_keep_and_frees_the_others() {
     let disk = SimDisk::new(1);
     let log = busy_log(&disk);
+    check_space(&log, &disk, Instant::now() + IDLE_AFTER);
+    assert_eq!(sizes(&disk, "spare"), [LARGE, USUAL, USUAL]);
+}
+
+#[test]
+fn an_idle_log_frees_further_large_spares_unless_a_permit_is_held() {
+    let disk = SimDisk::new(1);
+    let log = builder().spare_segments(3).open_sim(&disk).unwrap();
+    append(&log, 20).unwrap();
     let permit = support::executor::block_on(log.reserve(100)).unwrap();
     check_space(&log, &disk, Instant::now() + IDLE_AFTER);
-    assert_eq!(sizes(&disk, "spare"), [LARGE]);
+    assert_eq!(sizes(&disk, "spare"), [LARGE; 3]);
     drop(permit);
     check_space(&log, &disk, Instant::now() + IDLE_AFTER);
-    assert_eq!(sizes(&disk, "spare"), [USUAL]);
+    assert_eq!(sizes(&disk, "spare"), [LARGE, LARGE, USUAL]);
+}
+
+#[test]
+fn a_log_that_was_busy_continues_in_its_files_while_another_program_takes_all_space() {
+    for kept in [0, 12] {
+        let disk = SimDisk::new(1);
+        let log = builder().open_sim(&disk).unwrap();
+        churn(&log, kept, || ());
+        assert!(sizes(&disk, "wal").contains(&LARGE));
+        log.shared().queue().supply.set_free_bytes(0);
+        churn(&log, kept, || fill(&disk));
+
+        disk.set_capacity(None);
+        churn(&log, kept, || ());
+        let files = [sizes(&disk, "wal"), sizes(&disk, "spare")].concat();
+        assert!(files.iter().all(|&bytes| bytes <= USUAL), "{files:?}");
+        assert!(sizes(&disk, "spare").len() <= 3);
+    }
+}
+
+#[test]
+fn a_steady_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
+    for is_idle in [false, true] {
+        let disk = SimDisk::new(1);
+        let start = Instant::now();
+        let log = builder().open_sim(&disk).unwrap();
+        log.shared().queue().supply.never_enlarge();
+        for records in [40, 30] {
+            append(&log, records).unwrap();
+            log.truncate_before(log.durable_seq()).unwrap();
+            assert_eq!(sizes(&disk, "spare").len(), 1 + 32);
+        }
+        assert_eq!(log.metrics().spares_recycled, 30);
+        if is_idle {
+            check_space(&log, &disk, Instant::now() + IDLE_AFTER);
+        } else {
+            log.shared().queue().supply.set_free_bytes(0);
+            check_space(&log, &disk, start);
+        }
+        // On the full disk, two extra files leave 28 free.
+        assert_eq!(sizes(&disk, "spare").len(), if is_idle { 3 } else { 5 });
+    }
+}
+
+#[test]
+fn a_recycled_file_that_cannot_be_enlarged_is_reused_at_its_size() {
+    let disk = SimDisk::new(1);
+    let log = builder().open_sim(&disk).unwrap();
+    log.shared().queue().supply.set_free_bytes(0);
+    append(&log, 4).unwrap();
+    log.truncate_before(log.durable_seq()).unwrap();
+    // As at a quota, the file system reports space that it does not grant.
+    log.shared().queue().supply.set_free_bytes(1 << 30);
+    fill(&disk);
+    append(&log, 1).unwrap();
+    assert_eq!(sizes(&disk, "spare").len(), 2);
+    assert_eq!(log.metrics().spares_recycled, 1);
 }
 
 #[test]
 fn the_extra_files_take_at_most_a_tenth_of_the_free_space() {
-    for (free_bytes, files) in [(2 << 20, 9), (1 << 20, 6), (200_000, 1)] {
+    for (free_bytes, files) in [(2 << 20, 9), (1 << 20, 6), (200_000, 3)] {
         let disk = SimDisk::new(1);
         let start = Instant::now();
         let log = busy_log(&disk);
