@@ -78,7 +78,7 @@ impl Watermarks {
         drop(gone);
     }
 
-    fn wake_followers(&self, durable: u64) {
+    pub(crate) fn wake_followers(&self, durable: u64) {
         let mut followers = self.followers.lock();
         if followers.is_empty() {
             return;
