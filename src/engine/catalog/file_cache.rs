@@ -5,7 +5,8 @@
 //! 2. Bytes are trusted only after their checksum matches.
 //! 3. A read is valid only if the segment is still live *afterwards*: a recycled file may hold
 //!    another record of the same length at the same offset.
-//! 4. The file of a truncated segment is closed, to free its disk space.
+//! 4. The file of a truncated segment is closed, to free its disk space. A writer cannot do that
+//!    in the cache of a tail in another process, or of a closed log, so those keep only one file.
 //! 5. Once the log is closed, its readers learn of the next writer's truncations from `state`, as
 //!    readers in another process do.
 //!
@@ -54,6 +55,7 @@ pub(crate) struct FileCache {
     /// The first segment may start with records before this one, which `state` marks as truncated.
     pub(crate) truncated_before: Seq,
     shard: ShardId,
+    keeps_one: bool,
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
     /// The number of calls to `retain`, to detect a truncation during an open.
     releases: AtomicU64,
@@ -71,11 +73,22 @@ impl FileCache {
             unverified_before: Seq::NONE,
             truncated_before: Seq::NONE,
             shard,
+            keeps_one: false,
             open: RwLock::default(),
             releases: AtomicU64::new(0),
             closed: OnceLock::new(),
             process: Process::current(),
         }
+    }
+
+    /// Keeps only the last file, for a tail in another process: invariant 4.
+    pub(crate) fn keeping_one(self) -> FileCache {
+        FileCache { keeps_one: true, ..self }
+    }
+
+    /// Whether a truncation leaves this cache's file open: invariant 4.
+    pub(crate) fn misses_truncations(&self) -> bool {
+        self.keeps_one || self.closed.get().is_some()
     }
 
     /// Notes which segments `recovery` skipped, and where the log begins.
@@ -177,7 +190,8 @@ impl FileCache {
         // would fail instead, at the same segment in each attempt.
         let share = sys::descriptors_max().map_or(u64::MAX, |most| most / DESCRIPTORS_PART);
         let first_seq = segment.first_seq;
-        let files_max = share.clamp(1, FILES_MAX as u64) as usize;
+        let files_max =
+            if self.misses_truncations() { 1 } else { share.clamp(1, FILES_MAX as u64) as usize };
         {
             let mut open = self.open.write();
             if self.releases.load(Ordering::Acquire) != releases {

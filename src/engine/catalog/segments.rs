@@ -35,6 +35,11 @@ impl Segments {
         }
     }
 
+    /// Whether a segment begins at `first_seq`.
+    pub(crate) fn contains(&self, first_seq: Seq) -> bool {
+        self.find(first_seq).is_some_and(|(found, _)| found.first_seq == first_seq)
+    }
+
     /// The current position in the history of tail truncations. A reader records it when it starts.
     pub(crate) fn mark(&self) -> CutMark {
         match self {

@@ -48,6 +48,19 @@ impl Tail {
         self.reader.seek(seq);
     }
 
+    /// Lets a truncation in this process close the tail's file, for a tail that has not returned a
+    /// record yet, and whose records a cursor holds.
+    pub(crate) fn borrow_files(&mut self) {
+        self.reader.borrows = true;
+    }
+
+    /// Closes a borrowed file that no truncation can close. The next read opens it again.
+    pub(crate) fn close_file(&self) {
+        if self.reader.files.misses_truncations() {
+            self.reader.files.retain(|_| false);
+        }
+    }
+
     /// Returns `first`, the record that the tail has just returned, and the rest of its batch.
     pub(crate) fn batch_from(&mut self, first: Record) -> Vec<Record> {
         let rest = self.reader.left_in_batch();

@@ -25,6 +25,7 @@
 
 use std::sync::Arc;
 
+use crate::engine::catalog::borrowed::BorrowedFile;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::StateWatch;
@@ -75,7 +76,7 @@ impl Proof {
     pub(super) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> Result<Proof> {
         let watch = watch_state(&*storage, shard)?;
         let (state, _) = watch.state()?;
-        let files = FileCache::new(Arc::clone(&storage), shard, Origin::of(&state));
+        let files = FileCache::new(Arc::clone(&storage), shard, Origin::of(&state)).keeping_one();
         let mut proof = Proof {
             storage,
             shard,
@@ -136,7 +137,10 @@ impl Proof {
     pub(super) fn reader(&self, next: Seq) -> Reader {
         let files = Arc::clone(&self.files);
         let mark = CutMark::default();
-        Reader::new(files, self.shard, self.segments(), next, self.durable(), mark)
+        let mut reader =
+            Reader::new(files, self.shard, self.segments(), next, self.durable(), mark);
+        reader.borrows = true;
+        reader
     }
 
     pub(super) fn segments(&self) -> Segments {
@@ -271,7 +275,9 @@ impl Proof {
             self.storage.open(&segment_filename(self.shard, first_seq), Access::Read).is_ok()
         };
         if let Some(scanner) = self.scanner.as_ref().filter(|it| it.has_begun()) {
-            return exists(scanner.expected_seq());
+            // `state` changes before a freed file is removed, so the last listing may have had it.
+            let is_freed = scanner.expected_seq() <= self.state.first_seq;
+            return is_freed || exists(scanner.expected_seq());
         }
         if self.segments.last().is_some_and(|last| last.last_seq == Seq::NONE) {
             return true;
@@ -312,6 +318,7 @@ impl Proof {
         let segments: Arc<[SegmentInfo]> = named.iter().enumerate().map(segment).collect();
         self.find_conflict(&segments)?;
         self.segments = segments;
+        self.files.retain(|kept| self.segments().contains(kept));
         let checkpoint = state.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.seq);
         let before_last = named.last().map_or(0, |(first_seq, _)| first_seq - 1);
         let truncated = state.first_seq - 1;
@@ -330,12 +337,8 @@ impl Proof {
         self.last_batch = self.last_batch.filter(|_| self.scanner.is_some());
         let (Some(active), None) = (active, &self.scanner) else { return Ok(()) };
         self.files.retain(|kept| kept != active.first_seq);
-        let file = match self.files.get(active, || true) {
-            Ok(file) => file,
-            // The file was removed after the listing; the next poll lists again.
-            Err(error) if error.is_missing() => return Ok(()),
-            Err(error) => return Err(error),
-        };
+        // A file that was removed after the listing has no batch, so the next poll lists again.
+        let file = BorrowedFile::of(&self.files, &self.segments(), active);
         let scanner = SegmentScanner::new(file, self.shard.get(), self.files.origin, first_seq)?;
         self.scanner = Some(scanner.with_cuts(&self.state.cuts));
         Ok(())

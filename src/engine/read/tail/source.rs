@@ -73,6 +73,7 @@ impl Source {
         let again = match self {
             Source::InProcess { .. } => {
                 let mut new = self.reader(next);
+                new.borrows = reader.borrows;
                 new.extend(None, new.end_seq().min(left_after_close(reader)?));
                 (new, self.left(reader)?)
             }
