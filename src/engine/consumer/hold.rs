@@ -99,7 +99,7 @@ fn released_by(
         };
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
         let kept = match is_unlimited {
-            true => Some(view.last_common(cursor)),
+            true => Some(view.last_released(cursor)),
             false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, &spans),
         };
         if let Some(kept) = kept {
@@ -168,7 +168,7 @@ pub(super) fn known_allowance(_: &View, _: Seq, _: &[Span]) -> Option<(Seq, u64)
 
 /// The record after which the consumer holds all others; `None` if it is lost or over a limit.
 fn holds_after(cursor: &Cursor, view: &View, spans: &[Span]) -> Option<Seq> {
-    let kept = view.last_common(cursor);
+    let kept = view.last_released(cursor);
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
     let is_over = view.limit_used(cursor, kept, spans) > 1.0;
     (!is_lost && !is_over).then_some(kept)

@@ -212,6 +212,17 @@ impl View {
         self.common(cursor).unwrap_or_else(|_| kept_seq(cursor, &self.state))
     }
 
+    /// [`last_common`](Self::last_common) for a truncation, which asks again for each segment.
+    pub(super) fn last_released(&self, cursor: &Cursor) -> Seq {
+        // Every open, cut, restore and promotion begins an epoch, so no number was reused since
+        // such a commit. Reading its record would take the disk's bandwidth from the appends.
+        let epoch = cursor.trail.links().last().map(|link| link.id);
+        let is_unchanged =
+            epoch == Some(self.state.epoch()) && cursor.cuts == self.state.cuts.count();
+        let seq = Seq::new(cursor.seq);
+        if is_unchanged && seq <= self.tail.written_seq() { seq } else { self.last_common(cursor) }
+    }
+
     /// The larger of the shares of its two limits that `cursor` uses. It needs the records after
     /// `kept`.
     pub(super) fn limit_used(&self, cursor: &Cursor, kept: Seq, spans: &[Span]) -> f64 {
