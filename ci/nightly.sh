@@ -34,6 +34,7 @@ declare -A commands=(
     [kills]="env RINGWAL_KILL_SEED=$seed RINGWAL_KILL_CYCLES=$(scaled 3000) cargo test --locked --all-features --test kill killed_writers -- --nocapture"
     [machine-crates]="env VALUES=$(scaled 10000) SEED=$seed scripts/machine-crates.sh"
     [releases]="scripts/releases.sh check"
+    [space]="cargo test --locked --all-features --test cli space::followed_logs -- --ignored --nocapture"
     [spool]="env RINGWAL_SPOOL_KILLS=$(scaled 2000) cargo test --locked --all-features --example spool"
     [handover]="env RINGWAL_SHUTTLE_ITERATIONS=$(scaled 100000) ci/model-check.sh"
     [raft]="ci/raft.sh $(scaled 600)"

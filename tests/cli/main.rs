@@ -23,6 +23,8 @@ mod round_trip;
 mod shipping;
 mod soak;
 #[cfg(target_os = "linux")]
+mod space;
+#[cfg(target_os = "linux")]
 mod stdio;
 mod tail;
 mod upgrade;

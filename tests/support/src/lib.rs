@@ -6,6 +6,7 @@ pub mod releases;
 pub mod rng;
 pub mod stream_model;
 pub mod subprocess;
+pub mod usage;
 pub mod wire;
 
 use std::path::{Path, PathBuf};
