@@ -287,3 +287,28 @@ async fn appends_continue_while_the_store_fails_and_an_idle_log_sends_no_request
     let restarted = store.archive().archiver(log.consumers()).start().await;
     assert!(matches!(restarted, Err(Error::Fenced)), "{restarted:?}");
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn an_archiver_whose_store_is_down_keeps_no_freed_segment_open() {
+    for is_elsewhere in [false, true] {
+        let (store, dir) = (Faulty::new(0), tempfile::tempdir().unwrap());
+        let log = Log::builder(dir.path()).recycle_segments(0).open().unwrap();
+        let consumers =
+            if is_elsewhere { Log::builder(dir.path()).consumers() } else { log.consumers() };
+        let limits = ConsumerOptions::new().lag_bytes_max(Some(1));
+        let builder = store.archive().archiver(consumers).limits(limits).interval(Duration::ZERO);
+        let archiver = builder.start().await.unwrap();
+        archiver.wait_archived(log.append("one").unwrap()).await.unwrap();
+        store.state().is_down = true;
+        let seq = log.append("two").unwrap();
+        support::poll_until(|| archiver.status().failure.is_some());
+        log.rotate().unwrap();
+        assert_eq!(log.truncate_before(seq.next()).unwrap().first_seq, seq.next());
+        support::poll_until(|| {
+            support::usage::deleted_segments(std::process::id(), dir.path()) == 0
+        });
+        store.state().is_down = false;
+        archiver.wait_archived(log.append("three").unwrap()).await.unwrap();
+    }
+}
