@@ -23,6 +23,7 @@ declare -A commands=(
     [bank]="env RINGWAL_BANK_SEED=$seed ci/bank.sh $(scaled 100)"
     [benchmarks]="cargo bench --locked --features cli --bench cases"
     [check]="ci/check.sh full"
+    [container]="ci/container.sh"
     [features]="ci/features.sh full"
     [shipping]="env RINGWAL_SHIPPING_KILLS=$(scaled 500) RINGWAL_SHIPPING_SWAPS=$(scaled 100) ci/test.sh --test cli shipping::"
     [alerts]="scripts/alerts.sh"
