@@ -3,7 +3,7 @@
 #
 #   scripts/interface.sh             compiles a program that uses every recorded item of the API
 #   scripts/interface.sh --openraft  does the same for the openraft integration
-#   scripts/interface.sh --complete  also fails if cargo-public-api finds an unrecorded item
+#   scripts/interface.sh --complete  also fails if --record would add anything
 #   scripts/interface.sh --record    adds what is new in the API, the command and the metrics
 #
 # Recording never removes a line. The last two forms build cargo-public-api once, unless it is on
@@ -97,4 +97,6 @@ if [ "$mode" = --record ]; then
 elif sort -u "$work"/api*.txt | comm -23 - <(sort -u $snapshots/api*.txt) | grep .; then
     echo "These items are not recorded; run scripts/interface.sh --record"
     exit 1
+else
+    RINGWAL_COMPLETE_INTERFACE=1 ci/test.sh --test cli interface::
 fi

@@ -1,7 +1,7 @@
 //! Compares the command and the exported metrics with the snapshots in `tests/interface`.
 //!
 //! A snapshot has one fact per line. A test fails if a recorded fact no longer holds. New facts are
-//! allowed, and `scripts/interface.sh --record` adds them.
+//! allowed, except by `scripts/interface.sh --complete`. Its `--record` adds them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -30,6 +30,10 @@ fn assert_snapshot(name: &str, found: &Facts, unknown: &Facts) {
         fs::write(path, lines).unwrap();
     } else {
         assert!(!recorded.is_empty(), "{name} is empty");
+    }
+    if std::env::var_os("RINGWAL_COMPLETE_INTERFACE").is_some() {
+        let new: Vec<_> = found.difference(&recorded).collect();
+        assert!(new.is_empty(), "{name} lacks {new:#?}; run scripts/interface.sh --record");
     }
 }
 
