@@ -149,11 +149,8 @@ impl Writer {
     }
 
     #[cfg(unix)]
-    pub(crate) fn signal(&self, signal: libc::c_int) {
-        let pid = self.child.id().to_string();
-        let number = signal.to_string();
-        let status = Command::new("kill").args([format!("-{number}"), pid]).status().unwrap();
-        assert!(status.success());
+    pub(crate) fn signal(&self, number: libc::c_int) {
+        signal(self.child.id(), &format!("-{number}"));
     }
 
     /// Closes its input and waits for it.
@@ -165,8 +162,7 @@ impl Writer {
 
 /// Sends a signal, such as `-TERM`, to a process.
 pub(crate) fn signal(pid: u32, name: &str) {
-    let status = Command::new("kill").args([name, &pid.to_string()]).status().unwrap();
-    assert!(status.success(), "{name}");
+    assert!(support::subprocess::signal(pid, name), "{name}");
 }
 
 /// Stops a process when its log has several segments, which it may remove at any time.

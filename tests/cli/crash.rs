@@ -183,9 +183,8 @@ fn a_bench_that_is_hung_up_removes_its_directory() {
         scratch.join("logs/0/state").exists()
     });
     for _ in 0..2 {
-        let pid = bench.id().to_string();
         // The second time it may be gone already.
-        let _sent = Command::new("kill").args(["-HUP", &pid]).status().unwrap();
+        let _sent = support::subprocess::signal(bench.id(), "-HUP");
     }
     let output = bench.wait_with_output().unwrap();
     assert_exit(&output, 1);

@@ -105,10 +105,8 @@ fn every_atomic_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
     command.stdout(Stdio::piped()).stderr(Stdio::null());
     let mut writer = Writer(command.spawn().unwrap());
     let mut acks = BufReader::new(writer.0.stdout.take().unwrap());
-    let pid = writer.0.id().to_string();
-    let signal = |name: &str| {
-        assert!(Command::new("kill").args([name, &pid]).status().unwrap().success());
-    };
+    let pid = writer.0.id();
+    let signal = |name: &str| assert!(support::subprocess::signal(pid, name));
     let threads = format!("/proc/{pid}/task");
     let has_stopped = || {
         fs::read_dir(&threads).unwrap().all(|thread| {

@@ -21,6 +21,13 @@ pub fn own_dir() -> Option<PathBuf> {
     std::env::var_os(OWN_DIR).map(PathBuf::from)
 }
 
+/// Sends a signal, such as `-TERM`, to a process. Returns whether it was sent.
+#[must_use]
+pub fn signal(pid: u32, name: &str) -> bool {
+    // The shell's builtin, because a minimal system has no program `kill`.
+    Command::new("sh").args(["-c", &format!("kill {name} {pid}")]).status().unwrap().success()
+}
+
 /// Runs the test again with these variables, in `parent` or on a new disk there, for which `make`
 /// makes a file system of `$IMAGE`. That takes root and a mount namespace; where they are missing,
 /// it says that the test was skipped.
