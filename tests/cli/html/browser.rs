@@ -1,8 +1,9 @@
 //! Renders a page in Chromium, if it is installed, and inspects the DOM after the script has run.
 
 use std::fs;
-use std::path::PathBuf;
-use std::process::Command;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Output};
+use std::sync::LazyLock;
 
 /// Runs first, and counts script errors.
 const BEFORE: &str = "<script>let failed=0;addEventListener('error',()=>failed++)</script>";
@@ -43,28 +44,49 @@ fn is_root() -> bool {
     false
 }
 
+/// Has the browser print the DOM of `html` in a window of `size`.
+fn render(chromium: &Path, html: &str, size: &str) -> std::io::Result<Output> {
+    let dir = tempfile::tempdir().unwrap();
+    let page = dir.path().join("page.html");
+    fs::write(&page, html).unwrap();
+    let mut command = Command::new(chromium);
+    command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run"]);
+    command.args(["--disable-background-networking", "--disable-component-update"]);
+    command.args(["--disable-sync", "--dump-dom", &format!("--window-size={size}")]);
+    command.arg(format!("--user-data-dir={}", dir.path().join("profile").display()));
+    // Chromium creates a socket there, whose path must be short.
+    command.env_remove("TMPDIR");
+    if is_root() {
+        command.arg("--no-sandbox");
+    }
+    command.arg(format!("file://{}", page.display())).output()
+}
+
+/// The browser, or why there is none. An installed one cannot start where its sandbox is denied.
+static BROWSER: LazyLock<Result<PathBuf, String>> = LazyLock::new(|| {
+    const TRIVIAL: &str = "<p>shown</p>";
+    let chromium = chromium().ok_or("no Chromium on the PATH")?;
+    let said = match render(&chromium, TRIVIAL, "500,900") {
+        Ok(shown) if String::from_utf8_lossy(&shown.stdout).contains(TRIVIAL) => {
+            return Ok(chromium);
+        }
+        Ok(failed) => String::from_utf8_lossy(&failed.stderr).into_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(format!("Chromium shows no page: {}", said.lines().next().unwrap_or("no message")))
+});
+
 /// Asserts that the page works in a wide and in a narrow window.
 #[track_caller]
 pub(crate) fn assert_shown(test: &str, page: &str) {
-    let Some(chromium) = chromium() else {
-        return support::skipped!("{test} in a browser: no Chromium on the PATH");
+    let chromium = match &*BROWSER {
+        Ok(chromium) => chromium,
+        Err(why) => return support::skipped!("{test} in a browser: {why}"),
     };
-    let dir = tempfile::tempdir().unwrap();
-    let copy = dir.path().join("page.html");
     let html = page.replacen("<head>", &format!("<head>{BEFORE}"), 1);
-    fs::write(&copy, html.replacen("</body>", &format!("{AFTER}</body>"), 1)).unwrap();
+    let html = html.replacen("</body>", &format!("{AFTER}</body>"), 1);
     for size in ["1400,900", "500,900"] {
-        let mut command = Command::new(&chromium);
-        command.args(["--headless", "--disable-gpu", "--disable-quic", "--no-first-run"]);
-        command.args(["--disable-background-networking", "--disable-component-update"]);
-        command.args(["--disable-sync", "--dump-dom", &format!("--window-size={size}")]);
-        command.arg(format!("--user-data-dir={}", dir.path().join("profile").display()));
-        // Chromium creates a socket there, whose path must be short.
-        command.env_remove("TMPDIR");
-        if is_root() {
-            command.arg("--no-sandbox");
-        }
-        let output = command.arg(format!("file://{}", copy.display())).output().unwrap();
+        let output = render(chromium, &html, size).unwrap();
         let dom = String::from_utf8_lossy(&output.stdout);
         let found =
             dom.split_once("<p id=\"found\">").and_then(|(_, rest)| rest.split_once("</p>"));
