@@ -28,6 +28,10 @@ fn is_allowed(licence: &str) -> bool {
 
 #[test]
 fn every_dependency_has_an_allowed_licence_and_is_from_the_registry() {
+    if std::env::var_os("RINGWAL_NETWORK_TESTS").is_none() {
+        let test = "every_dependency_has_an_allowed_licence_and_is_from_the_registry";
+        return support::skipped!("{test}: it downloads packages; set RINGWAL_NETWORK_TESTS=1");
+    }
     let metadata = cargo(&["metadata", "--locked", "--all-features", "--format-version", "1"]);
     let metadata: Value = serde_json::from_str(&metadata).unwrap();
     let packages = metadata["packages"].as_array().unwrap();
@@ -53,7 +57,7 @@ fn a_licence_that_nobody_allowed_is_refused() {
 
 #[test]
 fn the_package_has_the_sources_and_what_a_reader_needs_and_no_tools_of_ours() {
-    let files = cargo(&["package", "--list", "--allow-dirty", "--locked"]);
+    let files = cargo(&["package", "--list", "--allow-dirty", "--frozen"]);
     let files: Vec<&str> = files.lines().collect();
     for needed in ["src/lib.rs", "src/bin/ringwal/main.rs", "examples/ingest.rs"] {
         assert!(files.contains(&needed), "{needed} is missing");
