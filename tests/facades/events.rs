@@ -47,8 +47,11 @@ pub(crate) fn events(numbers: impl IntoIterator<Item = u64>) -> Vec<SignalEvent>
 }
 
 pub(crate) fn builder(variant: Variant, config: WalConfig) -> WalBuilder {
-    let builder = WalHandle::builder(config).backend(variant.backend);
-    builder.strategy(variant.strategy).queue_depth(variant.depth)
+    let builder = WalHandle::builder(config).backend(variant.backend).strategy(variant.strategy);
+    match variant.depth {
+        Some(depth) => builder.queue_depth(depth),
+        None => builder,
+    }
 }
 
 pub(crate) fn open(variant: Variant, dir: &Path) -> (WalHandle, Vec<SignalEvent>, WalReport) {

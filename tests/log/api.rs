@@ -62,7 +62,7 @@ fn a_lone_appender_writes_its_own_batches_unless_told_not_to() {
         let backend = log.backend();
         let is_as_asked = variant.strategy.is_none_or(|asked| asked == backend.strategy);
         assert!(is_as_asked || !backend.refused.is_empty(), "{variant:?} {backend}");
-        let inline = variant.strategy != Some(Strategy::LinkedFsync) && variant.depth < 4;
+        let inline = variant.strategy != Some(Strategy::LinkedFsync) && !variant.is_deep();
         // The first one waits for its segment's name as well, and the ring thread may be about.
         assert_eq!((1..=19).contains(&metrics.inline_batches), inline, "{variant:?} {metrics:?}");
         assert_eq!((metrics.batches, metrics.records, metrics.in_flight), (20, 20, 0));

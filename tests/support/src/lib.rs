@@ -30,19 +30,25 @@ macro_rules! skipped {
 pub struct Variant {
     pub backend: BackendKind,
     pub strategy: Option<Strategy>,
-    pub depth: usize,
+    /// `None` is the default, the only setting with which batches can share a write.
+    pub depth: Option<usize>,
 }
 
 impl Variant {
     pub fn builder(self, dir: &Path) -> Builder {
-        Log::builder(dir)
-            .backend(self.backend)
-            .strategy(self.strategy)
-            .queue_depth(self.depth)
-            // The deep ones leave everything to the ring thread, at once.
-            .inline(self.depth < 4)
-            .gather(self.depth < 4)
-            .segment_bytes(sixteen_units())
+        let mut builder = Log::builder(dir).backend(self.backend).strategy(self.strategy);
+        if let Some(depth) = self.depth {
+            builder = builder.queue_depth(depth);
+        }
+        if self.is_deep() {
+            builder = builder.inline(false).gather(false);
+        }
+        builder.segment_bytes(sixteen_units())
+    }
+
+    /// A deep variant leaves everything to the ring thread, at once.
+    pub fn is_deep(self) -> bool {
+        self.depth.is_some_and(|depth| depth >= 4)
     }
 }
 
@@ -68,13 +74,13 @@ pub fn uring_runs(test: &str) -> bool {
 /// The std backend, and io_uring with the default and with every strategy.
 pub fn variants(test: &str) -> Vec<Variant> {
     let mut variants = vec![
-        Variant { backend: BackendKind::Std, strategy: None, depth: 1 },
-        Variant { backend: BackendKind::Std, strategy: None, depth: 4 },
+        Variant { backend: BackendKind::Std, strategy: None, depth: None },
+        Variant { backend: BackendKind::Std, strategy: None, depth: Some(4) },
     ];
     if uring_runs(test) {
-        variants.push(Variant { backend: BackendKind::Uring, strategy: None, depth: 3 });
+        variants.push(Variant { backend: BackendKind::Uring, strategy: None, depth: None });
         for strategy in Strategy::ALL {
-            for depth in [1, 2, 16] {
+            for depth in [1, 2, 16].map(Some) {
                 let backend = BackendKind::Uring;
                 variants.push(Variant { backend, strategy: Some(strategy), depth });
             }
