@@ -20,7 +20,7 @@
 mod average;
 mod backoff;
 mod delay;
-pub(super) mod joins;
+pub(crate) mod joins;
 mod overlap;
 pub(super) mod spin;
 #[cfg(test)]

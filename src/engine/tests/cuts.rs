@@ -90,3 +90,15 @@ fn a_cut_changes_nothing_if_its_segment_cannot_be_opened_to_read_or_to_write() {
     }
     assert_eq!(log.append("next").unwrap(), Seq::new(9));
 }
+
+/// A reader rejects such frames by their salt, but they would hide the new ones from the search.
+#[test]
+fn a_cut_removes_the_frames_that_were_kept_for_a_tail() {
+    let log = Log::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+    let mut tail = log.tail(crate::TailFrom::First).unwrap();
+    assert_eq!(tail.next_timeout(std::time::Duration::ZERO).unwrap(), None);
+    log.append("cut").unwrap();
+    assert!(log.shared().last_frames.get(1, 0).is_some());
+    log.truncate_after(Seq::NONE).unwrap();
+    assert!(log.shared().last_frames.get(1, 0).is_none());
+}

@@ -1,6 +1,7 @@
 //! Batches that share a write and a sync under a backlog.
 
 use crate::engine::Log;
+use crate::engine::commit::policy::joins::OpenWrite;
 use crate::engine::options::Builder;
 use crate::io::{SimDisk, SimFault, Strategy};
 
@@ -57,6 +58,22 @@ fn joined_writes_share_one_sync() {
         let syncs = trace.iter().filter(|call| call.contains("sync") && call.contains(".seg"));
         assert_eq!(syncs.count(), 1, "{trace:?}");
     }
+}
+
+/// A backend would keep the two writes apart, but the second would start without a free slot.
+#[test]
+fn a_batch_joins_only_a_write_to_its_own_segment() {
+    let log = open(&SimDisk::new(1), |builder| builder);
+    drop(log.submit([1; 3000]).unwrap());
+    let mut write = OpenWrite::new(log.shared().queue().oldest().unwrap(), 1 << 20);
+    let mut next_joins = || {
+        log.flush().unwrap();
+        drop(log.submit([1; 3000]).unwrap());
+        write.add(log.shared().queue().oldest().unwrap())
+    };
+    assert!(next_joins());
+    log.rotate().unwrap();
+    assert!(!next_joins());
 }
 
 /// Injects `fault` into a backlog, and cuts the power. Returns how many records were acknowledged.
