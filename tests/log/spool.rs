@@ -248,6 +248,32 @@ fn a_record_that_can_never_fit_frees_nothing_and_stops_no_other() {
     log.append(vec![7; LIMIT as usize]).unwrap();
 }
 
+#[test]
+fn only_a_record_that_can_never_fit_is_told_so_whatever_else_fills_the_log() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = builder(dir.path()).open().unwrap();
+    let mut consumer = log.consumer("slow").unwrap();
+    let huge = vec![7; LIMIT as usize];
+    assert_full(log.append(&huge), "never");
+    fill(&log, "consumer slow");
+    assert_full(block_on(log.append_async(&huge)), "never");
+    assert_full(block_on(log.reserve(huge.len())), "never");
+    assert_full(decided(|| log.try_submit(&huge)), "never");
+    // This call takes the refusal of the spare that the last one has asked for.
+    assert_full(decided(|| log.try_submit(RECORD)), "consumer slow");
+    // No size is left that is refused forever without being told.
+    for percent in (84..100).step_by(3) {
+        catch_up(&log, &mut consumer);
+        poll_until(|| match log.append(&huge[..huge.len() * percent / 100]) {
+            Ok(_) => true,
+            Err(error) => error.to_string().contains("never"),
+        });
+    }
+    drop((consumer, log));
+    let log = builder(dir.path()).record_bytes_max(huge.len() / 2).open().unwrap();
+    assert!(matches!(log.append(&huge), Err(Error::RecordTooLarge { .. })));
+}
+
 // Checks promise 32.
 #[test]
 fn the_limit_holds_and_no_record_is_missed_while_producers_outrun_the_consumer() {

@@ -213,7 +213,7 @@ impl<'a> Admission<'a> {
             Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
             Err(Blocked::Capacity) => Err(Error::QueueFull),
             Err(Blocked::Segment) => {
-                let refusal = queue.supply.take_refusal();
+                let refusal = queue.supply.take_refusal().map(|it| queue.explain(it));
                 shared.metrics().appends_refused += u64::from(refusal.is_some());
                 drop(queue);
                 shared.wake_ring();

@@ -72,8 +72,15 @@ impl Budget {
             free_bytes: self.for_segments.saturating_sub(sealed_bytes),
             segment_bytes: options.segment_bytes,
             block_bytes: padded(backend, 1),
+            spare_bytes_max: self.spare_bytes_max(options, backend),
             reason: NOT_APPLIED.to_owned(),
         }
+    }
+
+    /// The largest spare that fits beside the ready ones of an empty log.
+    fn spare_bytes_max(self, options: &LogOptions, backend: &Backend) -> u64 {
+        let ready_bytes = padded(backend, options.segment_bytes) * options.spare_segments as u64;
+        self.for_segments.saturating_sub(ready_bytes)
     }
 }
 
@@ -118,9 +125,8 @@ impl Log {
         let padded = |bytes: u64| padded(self.backend(), bytes);
         let segment_bytes = self.full_segment_bytes();
         // Nothing is freed for a spare that even an empty log has no space for.
-        let ready_bytes =
-            padded(self.options().segment_bytes) * self.options().spare_segments as u64;
-        let can_fit = |bytes: &u64| bytes + ready_bytes <= budget.for_segments;
+        let bytes_max = budget.spare_bytes_max(self.options(), self.backend());
+        let can_fit = |bytes: &u64| *bytes <= bytes_max;
         let spare_bytes = unmet_bytes.map(padded).filter(can_fit).unwrap_or(0).max(segment_bytes);
         let committer = self.shared().committer();
         let Usage { used_bytes, ahead_bytes } = self.usage(&committer);

@@ -152,6 +152,24 @@ impl Supply {
         Ok(())
     }
 
+    /// Makes the `refusal` of the append that has just found no segment say so if no retry helps.
+    /// Permits have reserved `reserved_bytes`.
+    pub(crate) fn explain(&self, mut refusal: Error, reserved_bytes: u64) -> Error {
+        // The refused spare may have been for a larger append, so its size does not decide. Nor do
+        // the permits, for which a request includes up to twice their bytes.
+        let bytes = self.last_need.saturating_sub(2 * reserved_bytes);
+        if let (Error::LogFull { reason, .. }, Some(quota)) = (&mut refusal, &self.gate.quota)
+            && bytes.next_multiple_of(quota.block_bytes) > quota.spare_bytes_max
+        {
+            *reason = format!(
+                "it needs {bytes} bytes, and retention never makes space for more than {}, so do \
+                 not retry; append or reserve less at a time, or raise the limit",
+                quota.spare_bytes_max
+            );
+        }
+        refusal
+    }
+
     /// Withdraws the request of an append that has stopped waiting.
     pub(crate) fn withdraw(&mut self, request: &Request) {
         if request.raised_to.is_some() && self.wanted == request.raised_to {

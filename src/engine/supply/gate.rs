@@ -40,6 +40,8 @@ pub(crate) struct Quota {
     pub(crate) segment_bytes: u64,
     /// A file occupies whole blocks of this size.
     pub(crate) block_bytes: u64,
+    /// The largest spare for which retention frees space.
+    pub(crate) spare_bytes_max: u64,
     /// Why there is no more space, and the next step.
     pub(crate) reason: String,
 }

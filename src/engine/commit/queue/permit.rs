@@ -9,9 +9,15 @@
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::{Blocked, PermitBytes};
+use crate::error::Error;
 use crate::format::HEADER_SIZE;
 
 impl WriteQueue {
+    /// The supply's `refusal`, as it applies to the append that has just found no segment.
+    pub(crate) fn explain(&self, refusal: Error) -> Error {
+        self.supply.explain(refusal, self.reserved_bytes as u64)
+    }
+
     /// Reserves capacity and segment space for `payload` bytes.
     pub(crate) fn acquire_permit(
         &mut self,
