@@ -133,7 +133,8 @@ pub enum Error {
     /// The log has reached the byte limit of a retention with
     /// [`refuse_when_full`](crate::Retention::refuse_when_full). Nothing was written and the log is
     /// intact. The same call succeeds once the oldest records are no longer needed, unless its own
-    /// records are too large for the limit.
+    /// records are too large for the limit. The reason then says so; set
+    /// [`record_bytes_max`](crate::Builder::record_bytes_max) to get another error for those.
     LogFull {
         /// The log's directory.
         path: PathBuf,
@@ -407,7 +408,7 @@ impl fmt::Display for Error {
             ),
             Error::LogFull { path, limit, reason } => write!(
                 f,
-                "nothing was appended, because {} would exceed its limit of {limit} bytes: \
+                "an append was refused, because {} would exceed its limit of {limit} bytes: \
                  {reason}",
                 path.display()
             ),

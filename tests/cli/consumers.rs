@@ -187,6 +187,8 @@ fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
     let spool = "append --retain-bytes 1MiB --refuse-when-full --size 65000 --generate";
     let said = stderr(&expect(1, &format!("{spool} 30"), &dir));
     assert!(said.contains("or use --beyond-checkpoint"), "{said}");
+    assert_ne!(json(0, "verify", &dir)["last_seq"], 0);
+    assert!(said.contains("an append was refused") && !said.contains("nothing was"), "{said}");
     let said = stderr(&expect(1, &format!("{spool} 30 --beyond-checkpoint"), &dir));
     assert!(said.contains("consumer audit has not committed"), "{said}");
     assert!(said.contains("of the log's byte limit") && !said.contains("--set"), "{said}");
