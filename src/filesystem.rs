@@ -24,7 +24,7 @@ pub(crate) struct Filesystem {
     pub(crate) block_bytes: u64,
     /// Why a sync does not make data durable on this mount, if that is known.
     pub(crate) warning: Option<String>,
-    /// Why a lock does not keep out other machines on this mount, if that is known.
+    /// Why a lock may not keep out other machines on this mount, if that is known.
     pub(crate) lock_warning: Option<String>,
 }
 
@@ -128,11 +128,13 @@ mod platform {
 
     pub(super) fn filesystem(dir: &File) -> Option<Filesystem> {
         let (magic, block_bytes) = magic_and_block_bytes(dir)?;
-        Some(describe(magic, block_bytes, &mount_line(dir).unwrap_or_default()))
+        let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
+        Some(describe(magic, block_bytes, &mount_line(dir).unwrap_or_default(), &release))
     }
 
     pub(super) fn copies_on_write(dir: &File) -> bool {
-        magic_and_block_bytes(dir).is_some_and(|(magic, _)| describe(magic, 0, "").copy_on_write)
+        magic_and_block_bytes(dir)
+            .is_some_and(|(magic, _)| describe(magic, 0, "", "").copy_on_write)
     }
 
     pub(super) fn is_smb(dir: &File) -> bool {
@@ -160,8 +162,9 @@ mod platform {
         mounts.lines().find(|line| line.split(' ').next() == Some(id)).map(str::to_owned)
     }
 
-    /// Combines the result of `statfs` with a line of `mountinfo`, which may be empty.
-    pub(super) fn describe(magic: u32, block_bytes: u64, mount: &str) -> Filesystem {
+    /// Combines the result of `statfs` with a line of `mountinfo` and the kernel's release. Both
+    /// may be empty.
+    pub(super) fn describe(magic: u32, block_bytes: u64, mount: &str, release: &str) -> Filesystem {
         let mut fields = mount.split_once(" - ").unwrap_or_default().1.split(' ');
         let mount_type = fields.next();
         let options = fields.nth(1).unwrap_or_default();
@@ -182,14 +185,7 @@ mod platform {
             )),
             None => None,
         };
-        let local_locks = options.split(',').find(|option| LOCAL_LOCKS.contains(option));
-        let lock_warning = local_locks.map(|option| {
-            format!(
-                "{name} is mounted with `{option}`, so locks do not keep out a writer on another \
-                 machine, and two writers lose acknowledged records; use a mount without that \
-                 option"
-            )
-        });
+        let lock_warning = lock_warning(magic, &name, options, release);
         Filesystem {
             name,
             copy_on_write: class == Class::CopyOnWrite,
@@ -199,6 +195,36 @@ mod platform {
             warning,
             lock_warning,
         }
+    }
+
+    /// Why a `flock` may not keep out every other writer.
+    fn lock_warning(magic: u32, name: &str, options: &str, release: &str) -> Option<String> {
+        const EFFECT: &str =
+            "keep out a writer on another machine, and two writers lose acknowledged records";
+        if let Some(option) = options.split(',').find(|option| LOCAL_LOCKS.contains(option)) {
+            return Some(format!(
+                "{name} is mounted with `{option}`, so locks do not {EFFECT}; use a mount without \
+                 that option"
+            ));
+        }
+        match magic {
+            // No mount option shows whether the server implements locks.
+            FUSE => Some(format!(
+                "{name} keeps locks within one mount unless its server implements them, so they \
+                 may not {EFFECT}; write to the log only through this mount"
+            )),
+            CIFS | SMB2 if version(release).is_some_and(|found| found < [5, 5]) => Some(format!(
+                "{name} keeps locks local before Linux 5.5, so they may not {EFFECT}; upgrade the \
+                 kernel, or write to the log only from this machine"
+            )),
+            _ => None,
+        }
+    }
+
+    /// The first two numbers of a kernel release, such as `5.4.0-42-generic`.
+    fn version(release: &str) -> Option<[u32; 2]> {
+        let mut numbers = release.split('.');
+        Some([numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?])
     }
 
     /// Mount options with which a sync succeeds although the data is not on stable storage.
@@ -241,6 +267,7 @@ mod platform {
         Other,
     }
 
+    const FUSE: u32 = 0x6573_5546;
     const NINE_P: u32 = 0x0102_1997;
     pub(super) const XFS: u32 = 0x5846_5342;
     pub(super) const NFS: u32 = 0x6969;
@@ -258,7 +285,7 @@ mod platform {
         (0x0102_1994, "tmpfs", Class::Memory),
         (0x8584_58f6, "ramfs", Class::Memory),
         (0x794c_7630, "overlayfs", Class::Other),
-        (0x6573_5546, "fuse", Class::Remote),
+        (FUSE, "fuse", Class::Remote),
         (NFS, "nfs", Class::Remote),
         (NINE_P, "9p", Class::Remote),
         (CIFS, "cifs", Class::Remote),
@@ -338,7 +365,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     #[test]
     fn mountinfo_reveals_9p_and_options_that_disable_syncs() {
-        let ext4 = |mount: &str| platform::describe(0xef53, 4096, mount);
+        let ext4 = |mount: &str| platform::describe(0xef53, 4096, mount, "");
         let share = ext4("36 25 0:31 / /mnt/a\\040-\\040b rw shared:1 - 9p share rw,trans=virtio");
         assert_eq!((&*share.name, share.is_remote), ("9p", true));
         assert_eq!(ext4("").name, "ext4");
@@ -366,7 +393,11 @@ mod tests {
             (0x2003_0528, 64 << 10, page),     // orangefs
             (0x1234, 1 << 20, page),
         ] {
-            assert_eq!(platform::describe(magic, block_bytes, "").cached_unit(), unit, "{magic:x}");
+            assert_eq!(
+                platform::describe(magic, block_bytes, "", "").cached_unit(),
+                unit,
+                "{magic:x}"
+            );
         }
     }
 
@@ -381,9 +412,26 @@ mod tests {
             ("rw,vers=4.2,local_lock=none", false),
         ] {
             let mount = format!("36 25 0:31 / /nolock rw - nfs server:/ {options}");
-            let found = platform::describe(platform::NFS, 4096, &mount);
+            let found = platform::describe(platform::NFS, 4096, &mount, "");
             assert_eq!(found.lock_warning.is_some(), warns, "{options}");
             assert_eq!(found.warning, None, "syncs work there");
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn fuse_and_old_smb_clients_may_keep_locks_local_without_an_option() {
+        for (magic, release, warns) in [
+            (0x6573_5546, "6.1.0", true),              // fuse
+            (0xff53_4d42, "4.19.0", true),             // cifs
+            (0xfe53_4d42, "5.4.0-42-generic\n", true), // smb2
+            (0xfe53_4d42, "5.5.0", false),
+            (0xfe53_4d42, "5.10.0", false),
+            (0xfe53_4d42, "", false),
+            (platform::NFS, "4.19.0", false),
+        ] {
+            let found = platform::describe(magic, 4096, "", release);
+            assert_eq!(found.lock_warning.is_some(), warns, "{} on {release}", found.name);
         }
     }
 

@@ -12,6 +12,8 @@ mod damage_reports;
 mod events;
 #[cfg(target_os = "linux")]
 mod full_disk;
+#[cfg(target_os = "linux")]
+mod fuse;
 mod html;
 mod import;
 #[cfg(target_os = "linux")]
