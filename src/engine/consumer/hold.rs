@@ -115,9 +115,10 @@ fn released_by(
     // C5: if a consumer's record is the last one to go, nobody can compare it later.
     while let Some(last) = oldest[..released.segments].last() {
         let has_diverged = |(_, cursor): &&(String, Result<Cursor>)| {
-            cursor.as_ref().map(position_of).is_ok_and(|position| {
+            cursor.as_ref().is_ok_and(|cursor| {
+                let position = position_of(cursor);
                 let is_last = position.seq == last.last_seq && position.is_identified();
-                is_last && !view.contains(position).unwrap_or(false)
+                is_last && !view.has_record_of(cursor)
             })
         };
         let Some((name, _)) = cursors.iter().find(has_diverged) else { break };

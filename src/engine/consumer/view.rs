@@ -125,6 +125,15 @@ impl View {
         Ok(found.is_some_and(|it| it.position() == position))
     }
 
+    /// Whether the log's record at the cursor is known to be the one that was committed.
+    pub(super) fn has_record_of(&self, cursor: &Cursor) -> bool {
+        match self.contains(position_of(cursor)) {
+            // Damage hides the record for good, so the histories must prove it.
+            Err(Error::Corrupt(_)) => self.common(cursor).is_ok_and(|seq| seq.get() == cursor.seq),
+            found => found.unwrap_or(false),
+        }
+    }
+
     /// Whether the log has had no cut and no new epoch since the view was created.
     pub(super) fn is_current(&self, state: &State) -> bool {
         let mark = |state: &State| (state.cuts.count(), state.epoch());
