@@ -124,6 +124,14 @@ impl fmt::Display for Corruption {
             ", records {} to {} (known from {witness}); nothing was changed: restore the file, or \
              salvage the rest into a new log",
             self.first_seq, self.last_seq
+        )?;
+        if self.kind == CorruptionKind::OtherLog {
+            return Ok(());
+        }
+        // Only a search of the whole log can tell, because more damage may follow.
+        f.write_str(
+            "; if a checkpoint or every consumer is past the damage, `ringwal verify` says whether \
+             `ringwal truncate` can remove it in place",
         )
     }
 }

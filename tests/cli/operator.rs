@@ -5,6 +5,7 @@ mod by_stream;
 #[cfg(feature = "sim")]
 mod clocks;
 mod covered;
+mod delivered;
 mod examples;
 mod exports;
 mod large_batches;

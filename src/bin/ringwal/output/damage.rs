@@ -3,10 +3,11 @@
 use std::path::Path;
 
 use ringwal::replication::ShardId;
-use ringwal::{Checkpoint, Corruption, Error, Log, LostRecords, Recovery};
+use ringwal::{Checkpoint, Corruption, Error, Log, LostRecords, Recovery, Seq};
 use serde_json::{Value, json};
 
-use crate::options::log_dir::log_dir;
+use crate::options::log_dir::{knows_what_it_needs, log_dir};
+use crate::options::old_kind::{read_state, unstated_kind};
 use crate::output::advice::log_arguments;
 use crate::output::exit::Failure;
 use crate::output::stdio::say_also;
@@ -49,18 +50,45 @@ pub(crate) fn with_covered_hint<T>(
     result
 }
 
-/// If the checkpoint covers all damage in the log, prints the command that removes the damage.
+/// If the checkpoint covers all damage in the log, or every consumer has committed the damaged
+/// records, prints the command that removes the damage.
 pub(crate) fn hint_if_covered(first: &Corruption, dir: &Path, shard: ShardId) {
     let log = log_dir(dir);
-    let Ok(Some(Checkpoint { seq, .. })) = Checkpoint::read_shard(&log, shard) else { return };
+    let checkpoint = Checkpoint::read_shard(&log, shard).ok().flatten();
+    let covered = checkpoint.map_or(Seq::NONE, |it| it.seq);
+    let committed = committed_by_all(&log, shard).unwrap_or(Seq::NONE);
     // Searching reads the whole log, so the cheap test comes first.
-    let search = || Log::builder(&log).shard(shard).salvage()?.freed_before(seq.next());
-    if first.first_seq <= seq && search().is_ok() {
+    if first.first_seq > covered.max(committed) {
+        return;
+    }
+    let kind = read_state(&log, shard).and_then(|state| state.kind);
+    if kind.or_else(|| unstated_kind(&log, shard)).is_some_and(knows_what_it_needs) {
+        return;
+    }
+    let Ok(found) = Log::builder(&log).shard(shard).salvage() else { return };
+    let missing = found.covered.iter().chain(&found.lost).map(|it| it.last_seq);
+    let last_damaged = missing.fold(first.first_seq, Seq::max);
+    let repairs = |last: &Seq| last_damaged <= *last && found.freed_before(last.next()).is_ok();
+    // The checkpoint comes first, because it says that the program needs none of its records.
+    let Some(last) = [covered, committed].into_iter().find(repairs) else { return };
+    let truncate = format!("ringwal truncate {} --before {}", log_arguments(dir), last.next());
+    if last <= covered {
         say_also(format_args!(
-            "covered:  the checkpoint at record {seq} covers the damage, so nothing is lost. To \
-             remove it:\n          ringwal truncate {} --before {} --execute",
-            log_arguments(dir),
-            seq.next()
+            "covered:  the checkpoint at record {covered} covers the damage, so nothing is lost. \
+             To remove it:\n          {truncate} --execute"
+        ));
+    } else {
+        say_also(format_args!(
+            "covered:  every consumer has committed the records up to {last}, which include the \
+             damage. If only consumers need them, and your program does not replay them, delete \
+             them:\n          {truncate} --beyond-checkpoint --execute"
         ));
     }
+}
+
+/// The last record that every consumer has committed; `None` if there is no consumer, or if a
+/// position is unknown.
+fn committed_by_all(log: &Path, shard: ShardId) -> Option<Seq> {
+    let consumers = Log::builder(log).shard(shard).consumers().list().ok()?;
+    consumers.iter().map(|it| Some(it.committed?.seq())).min()?
 }

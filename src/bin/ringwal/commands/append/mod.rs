@@ -26,6 +26,7 @@ use crate::commands::append::worker::{AppendRun, Tally};
 use crate::options::log_dir::{existing_or, is_new};
 use crate::options::old_kind::{read_state, unstated_kind};
 use crate::output::consumers::warn_of_consumers;
+use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
@@ -48,7 +49,8 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     let path = existing_or(&args.dir);
     require_raw(&path, args)?;
     let retention = args.retention.retention().refuse_when_full(args.refuse_when_full);
-    let log = args.engine.builder(&path).retention(retention).open()?;
+    let opened = args.engine.builder(&path).retention(retention).open().map_err(Failure::from);
+    let log = with_covered_hint(opened, &args.dir, ShardId::new(args.engine.shard))?;
     if is_new(log.recovery()) {
         say_also(format_args!("created:  a new log in {}", path.display()));
     }
