@@ -84,6 +84,7 @@ fn forward(dir: &Path, target: &Path) -> Outcome {
     let sink = Sink::new(target);
     if let Some(position) = retry(|| sink.position()) {
         // This fails if the spool was restored, so that its numbers belong to other records.
+        // After a salvage, or a reset that skips records, clear the sink's position.
         Log::builder(dir).tail_after(position)?;
     }
     while let Some(records) = gather(&mut consumer)? {

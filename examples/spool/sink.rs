@@ -2,6 +2,7 @@
 //!
 //! The lines go to a text file. A second file has the position and the committed length of the
 //! first, and a transaction commits by replacing it. That survives a kill, but not a power cut.
+//! To clear the position, move both files away.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Seek, SeekFrom, Write};

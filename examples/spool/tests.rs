@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use ringwal::{Error, Log, Seq, TailFrom};
+use ringwal::{ConsumerOptions, Error, Log, Seq, TailFrom};
 use support::rng::Rng;
 
 const TEST: &str = "tests::every_stored_line_arrives_exactly_once_although_both_sides_are_killed";
@@ -163,4 +163,54 @@ fn the_forwarder_skips_what_the_sink_has_unless_the_spool_has_other_records() {
     log.close().unwrap();
     let error = super::forward(&spool, &target).unwrap_err();
     assert!(matches!(error.downcast_ref(), Some(Error::Diverged { .. })), "{error}");
+}
+
+/// Appends each line in a segment of its own.
+fn append(spool: &Path, lines: &[&str]) {
+    for line in lines {
+        Log::open(spool).unwrap().append(*line).unwrap();
+    }
+}
+
+/// Clears the sink's position, and returns the lines that it gets from then on.
+fn delivered_after_clearing(dir: &Path) -> Vec<String> {
+    for name in ["delivered", "delivered.commit"] {
+        std::fs::rename(dir.join(name), dir.join(format!("old-{name}"))).unwrap();
+    }
+    Side::start("forward", dir).delivered(dir)
+}
+
+#[test]
+fn the_steps_after_a_salvage_deliver_each_saved_line_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let (spool, target) = paths(dir.path());
+    append(&spool, &["one", "two"]);
+    assert_eq!(Side::start("forward", dir.path()).delivered(dir.path()), ["one", "two"]);
+    append(&spool, &["three", "lost", "five"]);
+    let damaged = dir.path().join("damaged");
+    std::fs::rename(&spool, &damaged).unwrap();
+    std::fs::remove_file(&support::segments(&damaged)[3]).unwrap();
+    let salvage = Log::builder(&damaged).salvage().unwrap();
+    salvage.write_to(&spool).unwrap();
+    let stored = super::Sink::new(&target).position().unwrap().unwrap();
+    let start = ConsumerOptions::new().start(salvage.new_seq(stored.seq().next()));
+    Log::builder(&spool).consumers().open_with(super::CONSUMER, start).unwrap();
+    let error = super::forward(&spool, &target).unwrap_err();
+    assert!(matches!(error.downcast_ref(), Some(Error::Diverged { .. })), "{error}");
+    assert_eq!(delivered_after_clearing(dir.path()), ["three", "five"]);
+}
+
+#[test]
+fn the_steps_after_a_reset_deliver_the_lines_from_the_new_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let (spool, target) = paths(dir.path());
+    append(&spool, &["one"]);
+    assert_eq!(Side::start("forward", dir.path()).delivered(dir.path()), ["one"]);
+    append(&spool, &["skipped"]);
+    Log::builder(&spool).consumers().reset(super::CONSUMER, TailFrom::END).unwrap();
+    append(&spool, &["three"]);
+    Log::open(&spool).unwrap().truncate_before(Seq::new(3)).unwrap();
+    let error = super::forward(&spool, &target).unwrap_err();
+    assert!(matches!(error.downcast_ref(), Some(Error::Truncated { .. })), "{error}");
+    assert_eq!(delivered_after_clearing(dir.path()), ["three"]);
 }
