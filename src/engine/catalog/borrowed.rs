@@ -108,6 +108,10 @@ impl StorageFile for BorrowedFile {
         self.with(|file| file.replacement())
     }
 
+    fn replace_with_copy(&self) -> Result<()> {
+        Err(Error::ReadOnly)
+    }
+
     fn write_back(&self) -> Result<()> {
         Err(Error::ReadOnly)
     }
