@@ -10,7 +10,9 @@ mod header;
 mod heads;
 mod place;
 
-use super::{DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, RECORD_HEAD_SIZE, RecordHead, VERSION, dense};
+use super::{
+    DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, MAGIC, RECORD_HEAD_SIZE, RecordHead, VERSION, dense,
+};
 use crate::crc;
 pub use crate::format::batch::error::BatchError;
 pub use crate::format::batch::header::BatchHeader;
@@ -80,11 +82,29 @@ pub fn decode<'a>(bytes: &'a [u8], place: Option<&Place>) -> Result<VerifiedBatc
     let header = &mut batch.header;
     if header.is_dense()
         && let Some(rest) = bytes.get(to_index(header.frame_bytes())..)
-        && let Some(gap) = dense::gap_bytes(rest, header.salt, header.last_seq().saturating_add(1))
+        && let Some(gap) = gap_bytes(rest, header.salt, header.last_seq().saturating_add(1))
     {
         header.payload_bytes = header.payload_bytes.saturating_add(gap as u32);
     }
     Ok(batch)
+}
+
+/// The size of the gap, which may be 0, between the start of `bytes` and the dense frame with
+/// `salt` that begins with record `seq`. `None` unless that frame is the next one (G3 of `dense`).
+pub(crate) fn gap_bytes(bytes: &[u8], salt: u64, seq: u64) -> Option<usize> {
+    for (index, unit) in dense::units(bytes).iter().enumerate() {
+        // The author of a record cannot know the salt, and a recycled file had another one.
+        if unit.starts_with(&MAGIC)
+            && let Ok((header, _)) = BatchHeader::parse(unit)
+            && header.salt == salt
+            && header.first_seq >= seq
+        {
+            // The search never passes a later batch, which may be the witness of a loss.
+            let is_next = header.first_seq == seq && header.is_dense();
+            return is_next.then_some(index * HEADER_SIZE);
+        }
+    }
+    None
 }
 
 /// Like [`decode`], but ignores the bytes after the payload.

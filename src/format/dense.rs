@@ -19,7 +19,7 @@
 //! - G5 `state` has version 5 before the first dense frame is written, and while one may be live.
 //!   Releases that cannot read these frames therefore refuse the log.
 
-use crate::format::{BatchHeader, HEADER_SIZE, MAGIC};
+use crate::format::HEADER_SIZE;
 
 /// The version of dense frames, and of the `state` of a log that may have them. Frames have no
 /// version 3, and nothing has version 4: the golden files use those for a version that is unknown.
@@ -35,30 +35,13 @@ pub const BLOCK_BYTES_MAX: usize = 64 << 10;
 /// G4.
 pub(crate) const FILLER: u8 = b'~';
 
-/// The size of the gap, which may be 0, between the start of `bytes` and the dense frame with
-/// `salt` that begins with record `seq`. `None` unless that frame is the next one (G3).
-pub(crate) fn gap_bytes(bytes: &[u8], salt: u64, seq: u64) -> Option<usize> {
-    for (index, unit) in units(bytes).iter().enumerate() {
-        // The author of a record cannot know the salt, and a recycled file had another one.
-        if unit.starts_with(&MAGIC)
-            && let Ok((header, _)) = BatchHeader::parse(unit)
-            && header.salt == salt
-            && header.first_seq >= seq
-        {
-            // The search never passes a later batch, which may be the witness of a loss.
-            let is_next = header.first_seq == seq && header.is_dense();
-            return is_next.then_some(index * HEADER_SIZE);
-        }
-    }
-    None
-}
-
 /// The length of the filler at the start of `bytes`. It shows where a damaged batch begins.
 pub fn filler_bytes(bytes: &[u8]) -> usize {
     let filled = units(bytes).iter().take_while(|unit| **unit == [FILLER; HEADER_SIZE]);
     filled.count() * HEADER_SIZE
 }
 
-fn units(bytes: &[u8]) -> &[[u8; HEADER_SIZE]] {
+/// The places at the start of `bytes` where the header after a gap can be.
+pub(super) fn units(bytes: &[u8]) -> &[[u8; HEADER_SIZE]] {
     bytes[..bytes.len().min(BLOCK_BYTES_MAX)].as_chunks().0
 }

@@ -1,7 +1,8 @@
 //! Crosses the gaps of a [dense segment](crate::format::dense), for every reader of its files.
 
 use crate::error::Result;
-use crate::format::dense::{BLOCK_BYTES_MAX, filler_bytes, gap_bytes};
+use crate::format::dense::{BLOCK_BYTES_MAX, filler_bytes};
+use crate::format::gap_bytes;
 use crate::io::StorageFile;
 use crate::segment::window::Window;
 

@@ -155,7 +155,7 @@ fn a_tail_that_lags_by_more_than_twice_the_queue_reads_the_disk_until_it_has_cau
     let (log, mut tail) = followed(&disk, builder);
     let mut reads_disk = |lag| {
         let before = segment_reads(&disk);
-        (0..lag).for_each(|nth| _ = log.append([nth; 4000]).unwrap());
+        (0..lag).for_each(|nth| _ = log.append([nth; 3500]).unwrap());
         assert!(drain(&mut tail).into_iter().eq(0..lag));
         segment_reads(&disk) > before
     };

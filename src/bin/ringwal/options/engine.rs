@@ -78,8 +78,8 @@ pub(crate) struct EngineArgs {
     /// [default: 200ms].
     #[arg(long, value_name = "DURATION|none", value_parser = parse_idle)]
     sync_after: Option<Limit<Duration>>,
-    /// Bypass the page cache where the file system allows it [default: true, unless the durability
-    /// is written].
+    /// Bypass the page cache where the file system allows it. A log whose durability is written
+    /// uses the cache unless this option is given [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     direct_io: Option<bool>,
     /// How disk space for a segment is allocated before it is used.
@@ -289,8 +289,9 @@ pub(crate) mod tests {
         let builder = |args: &[&str]| format!("{:?}", parse(args).builder("log".as_ref()));
         let command = EngineOnly::command();
         let takes_value = command.get_arguments().filter(|arg| arg.get_action().takes_values());
-        // No value of these selects the default, in which the log or the kernel adapts to the load.
-        let adaptive = ["depth", "ring-cpu", "segment-bytes", "recycle-segments"].map(Some);
+        // No value of these selects the default, which adapts to the load or the durability.
+        let adaptive =
+            ["depth", "direct-io", "ring-cpu", "segment-bytes", "recycle-segments"].map(Some);
         let takes_value = takes_value.filter(|arg| !adaptive.contains(&arg.get_long()));
         for arg in takes_value.filter(|arg| arg.get_default_values().is_empty()) {
             let (flag, help) = (arg.get_long().unwrap(), arg.get_help().unwrap().to_string());
