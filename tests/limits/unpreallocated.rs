@@ -128,6 +128,27 @@ fn store_frees_space(dir: &Path, backend: BackendKind) {
 }
 
 #[test]
+fn unsynced_writes_are_refused_and_do_not_poison_once_another_program_fills_btrfs() {
+    let test = "unsynced_writes_are_refused_and_do_not_poison_once_another_program_fills_btrfs";
+    run_case(test, open_store_frees_space, Some(BTRFS));
+}
+
+fn open_store_frees_space(dir: &Path, backend: BackendKind) {
+    let store = DataWal::builder(dir).backend(backend).open().unwrap();
+    let put = |key: u32| store.put(key.to_string(), [7; 100]);
+    (0..100).for_each(|key| put(key).unwrap());
+    store.fsync().unwrap();
+    take_free_space(dir);
+    let refused = (100..100_000).find_map(|key| put(key).err());
+    assert!(matches!(refused, Some(Error::NoSpace { .. })), "{refused:?}");
+    for key in 0..10 {
+        assert!(store.delete(key.to_string()).unwrap());
+    }
+    store.compact().unwrap();
+    assert_eq!(store.get("10").unwrap().unwrap(), [7; 100]);
+}
+
+#[test]
 fn streams_free_space_on_btrfs() {
     let case: Case = |dir, backend| with_and_without_quota(dir, backend, streams_free_space);
     run_case("streams_free_space_on_btrfs", case, Some(BTRFS));

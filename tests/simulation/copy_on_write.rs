@@ -161,3 +161,16 @@ fn a_full_store_can_be_emptied_after_a_fault_at_any_call() {
         },
     );
 }
+
+#[test]
+fn unsynced_puts_share_blocks_only_without_emergency_segments() {
+    let log_bytes = |reserve_segments| {
+        let disk = SimDisk::copying_on_write(1);
+        disk.set_unit(4096);
+        let builder = DataWal::builder("sim").reserve_segments(reserve_segments);
+        let store = builder.open_sim(&disk).unwrap();
+        (0..100_u8).for_each(|key| store.put([key], "value").unwrap());
+        store.metrics().written_bytes
+    };
+    assert_eq!([2, 0].map(log_bytes), [100 * 4096, 100 * 128]);
+}
