@@ -68,9 +68,10 @@ fn file_rate(setup: &Setup, sync_every: u64) -> Outcome<f64> {
 
 pub(crate) fn puts(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut figures = Vec::new();
+    // The bounds are the lower of the published figures for the two disks.
     for (name, sync_every, published) in [
-        ("unsynced puts, of a loop of writes", u64::MAX, 0.3),
-        ("the same with a sync every 100 puts", 100, 0.5),
+        ("unsynced puts, of a loop of writes", u64::MAX, 0.2),
+        ("the same with a sync every 100 puts", 100, 0.52),
     ] {
         let [file, store] =
             interleave([&|_| file_rate(setup, sync_every), &|_| store_rate(setup, sync_every)])?;
