@@ -4,7 +4,7 @@ use std::fs;
 use std::ops::RangeInclusive;
 
 use ringwal::kv::DataWal;
-use ringwal::{Builder, Kind, Log, RecoveryPolicy, Seq};
+use ringwal::{Builder, Durability, Kind, Log, RecoveryPolicy, Seq};
 
 use crate::fixture::{Fixture, Running};
 
@@ -195,4 +195,21 @@ fn a_backup_does_not_displace_the_archiver_of_its_original() {
         });
         assert_eq!(logs.restored(""), logs.records("log"));
     }
+}
+
+#[test]
+fn the_restore_of_a_written_log_is_as_dense_as_its_source() {
+    let it = Fixture::local();
+    let log = Log::builder(it.path("log")).durability(Durability::Written).open().unwrap();
+    for number in 0..2000_u32 {
+        log.append(number.to_le_bytes()).unwrap();
+    }
+    log.close().unwrap();
+    it.exits(0, "run log URL --once");
+    it.exits(0, "restore URL restored");
+    let restored = Log::builder(it.path("restored")).read_only().unwrap();
+    let records = restored.map(|record| record.unwrap().data().to_vec());
+    assert!(records.eq((0..2000_u32).map(u32::to_le_bytes)));
+    let [source, copy] = ["log", "restored"].map(|name| support::disk_bytes(&it.path(name)));
+    assert!(copy <= 2 * source, "{copy} of {source} bytes");
 }
