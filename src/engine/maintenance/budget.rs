@@ -77,7 +77,7 @@ impl Budget {
         }
     }
 
-    /// The largest spare that fits beside the ready ones of an empty log.
+    /// The largest spare that fits next to the ready ones of an empty log.
     fn spare_bytes_max(self, options: &LogOptions, backend: &Backend) -> u64 {
         let ready_bytes = padded(backend, options.segment_bytes) * options.spare_segments as u64;
         self.for_segments.saturating_sub(ready_bytes)
