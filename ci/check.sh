@@ -1,12 +1,23 @@
 #!/usr/bin/env bash
-# Static checks: format, clippy and documentation for each set of features, the public API,
-# linters for scripts, and the files that only long runs use. `ci/check.sh full` also lints the tests
-# with fewer features, everything for macOS, and the library and the command for Windows.
-# `ci/check.sh scripts` checks only what needs no Rust.
+# Static checks: format, clippy and documentation for each set of features, clippy for macOS and
+# Windows, the public API, linters for scripts, and the files that only long runs use.
+#
+#   ci/check.sh full       also lints the tests with fewer features, and for macOS
+#   ci/check.sh platforms  only lints the library and the command for macOS and Windows
+#   ci/check.sh scripts    checks only what needs no Rust
+#
+# If rustup cannot add a target, `full` and `platforms` take it from conda-forge, with micromamba.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+mode=${1:-}
+case $mode in
+    "" | full | platforms | scripts) ;;
+    *) echo "usage: $0 [full | platforms | scripts]" >&2 && exit 2 ;;
+esac
 targets=--lib
-[ "${1:-}" != full ] || targets=--all-targets
+[ "$mode" != full ] || targets=--all-targets
+macos=aarch64-apple-darwin
+windows=x86_64-pc-windows-msvc
 linters=$PWD/target/linters
 # shellcheck source=ci/python.sh
 . ci/python.sh
@@ -42,6 +53,45 @@ lint() {
     fi
 }
 
+# A standard library works only with its own compiler, so this installs both.
+install_conda_rust() {
+    [ -d "$linters/rust/lib/rustlib/$1" ] ||
+        micromamba create -qy -p "$linters/rust" --override-channels -c conda-forge rust=1.96 \
+            "rust-std-$macos" "rust-std-$windows"
+}
+
+# clippy_for TARGET OPTION...
+clippy_for() {
+    local path=$PATH
+    say "clippy for $1"
+    if ! rustup target add "$1" 2>/dev/null; then
+        # A second compiler shares nothing with the other lints, which is too slow for the gate.
+        if [ -z "$mode" ]; then
+            echo "SKIPPED clippy for $1: rustup cannot add it; run ci/check.sh platforms"
+            return
+        fi
+        if ! install_conda_rust "$1"; then
+            echo "SKIPPED clippy for $1: neither rustup nor micromamba can add its standard library"
+            return
+        fi
+        path=$linters/rust/bin:$PATH
+    fi
+    # Nothing is linked or run, so the C code of dependencies and blake3's assembly are left out.
+    # `cargo clippy` could start rustup's clippy in spite of the PATH.
+    PATH=$path CC=true AR=true CARGO_FEATURE_PURE=1 \
+        cargo-clippy clippy --locked --all-features --bins --target "$@" -- -D warnings
+}
+
+lint_platforms() {
+    clippy_for "$macos" "$targets"
+    clippy_for "$windows" --lib
+}
+
+if [ "$mode" = platforms ]; then
+    lint_platforms
+    exit
+fi
+
 # These files are older than the linters.
 exempt=(':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts,sanitize}.sh)
 lint shellcheck '*.sh' .ci/run "${exempt[@]}"
@@ -54,7 +104,7 @@ lint actionlint '.github/workflows/*.yml'
 
 say "each mutation matches the source exactly once"
 scripts/mutate.py check
-[ "${1:-}" != scripts ] || exit 0
+[ "$mode" != scripts ] || exit 0
 
 say "format"
 cargo fmt --all --check
@@ -75,21 +125,7 @@ done
 say "the public API"
 scripts/interface.sh
 
-# Nothing is linked or run, so the C code of dependencies need not be compiled.
-clippy_for() {
-    say "clippy for $1"
-    if rustup target add "$1" 2>/dev/null; then
-        CC=true AR=true cargo clippy --locked --target "$@" -- -D warnings
-    else
-        echo "SKIPPED clippy for $1: rustup cannot add its standard library"
-    fi
-}
-if [ "$targets" = --all-targets ]; then
-    clippy_for aarch64-apple-darwin --all-targets --all-features
-    clippy_for x86_64-pc-windows-gnu --lib --bins --all-features
-else
-    clippy_for aarch64-apple-darwin --lib --features datawal
-fi
+lint_platforms
 
 say "documentation"
 RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps --all-features
