@@ -16,7 +16,8 @@ pub struct Corruption {
     pub offset: u64,
     /// The first record that is damaged or missing.
     pub first_seq: Seq,
-    /// The last record that is known to be damaged or missing.
+    /// The end of the affected range, as far as the witness shows it. Reading stops at the damage,
+    /// so records after `first_seq` may be intact, and a salvage saves those.
     pub last_seq: Seq,
     /// What is wrong there.
     pub kind: CorruptionKind,
@@ -119,12 +120,11 @@ impl fmt::Display for Corruption {
         if let Some(remedy) = &self.remedy {
             return write!(f, "; {remedy}");
         }
-        write!(
-            f,
-            ", records {} to {} (known from {witness}); nothing was changed: restore the file, or \
-             salvage the rest into a new log",
-            self.first_seq, self.last_seq
-        )?;
+        write!(f, ", records {} to {} (known from {witness})", self.first_seq, self.last_seq)?;
+        if self.kind == CorruptionKind::Damaged && self.last_seq > self.first_seq {
+            f.write_str("; those after the first may be intact")?;
+        }
+        f.write_str("; nothing was changed: restore the file, or salvage the rest into a new log")?;
         if self.kind == CorruptionKind::OtherLog {
             return Ok(());
         }
@@ -133,5 +133,21 @@ impl fmt::Display for Corruption {
             "; if a checkpoint or every consumer is past the damage, `ringwal verify` says whether \
              `ringwal truncate` can remove it in place",
         )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_damaged_range_is_said_to_have_records_that_may_be_intact() {
+        let may_be_intact = |kind, last_seq| {
+            let damage = Corruption::new("log", 0, (Seq::FIRST, last_seq), kind, Witness::Itself);
+            damage.to_string().contains("may be intact")
+        };
+        assert!(may_be_intact(CorruptionKind::Damaged, Seq::FIRST.next()));
+        assert!(!may_be_intact(CorruptionKind::Damaged, Seq::FIRST));
+        assert!(!may_be_intact(CorruptionKind::SegmentMissing, Seq::FIRST.next()));
     }
 }
