@@ -106,10 +106,12 @@ impl<S: StateMachine> Durable<S> {
     }
 
     /// The async form of [`execute`](Self::execute), for any runtime. `apply` runs on the thread
-    /// that polls the future. The commands of one task are applied in the order of their futures'
-    /// first polls, as with `join!`, `join_all` or `buffered`. That order can change if you nest
-    /// those, or if a timer also wakes one of their futures. In such code, await
-    /// [`submit_async`](Self::submit_async) for each command in turn.
+    /// that polls the future.
+    ///
+    /// Pending calls in one `join!`, `join_all`, `buffered` or `FuturesUnordered` are applied in
+    /// the order of their first polls. **They can be reordered if you nest those**, or if a timer
+    /// also wakes one of their futures. In such code, write `submit(&command)?.await`;
+    /// [`submit`](Self::submit) blocks the thread while the state is in use or the queue is full.
     ///
     /// While the state is in use, a poll retries the lock for 1 ms, or for up to 100 ms if
     /// thousands of commands are waiting.
@@ -127,7 +129,10 @@ impl<S: StateMachine> Durable<S> {
     }
 
     /// Applies and logs a command, and returns a ticket for its reply without waiting for the sync.
-    /// Blocks while the queue is full or the state is in use.
+    /// Blocks while the state is in use or the queue is full, or until a new segment is ready.
+    ///
+    /// A command's place is fixed once you have its ticket, so `submit(&command)?.await` keeps the
+    /// [order](crate::manual::tasks#order) of a task's commands in any combinator.
     ///
     /// # Errors
     ///
