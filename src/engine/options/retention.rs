@@ -87,7 +87,8 @@ impl Retention {
     ///   briefly by 128 KiB.
     /// - While the log checks whether it can free a segment, [`try_submit`](crate::Log::try_submit)
     ///   returns [`Error::QueueFull`]. The next call gets the result.
-    /// - The file `consumers.unlimited` makes other processes respect this option.
+    /// - Every writer must set the limit and this option again. The file `consumers.unlimited` only
+    ///   makes other processes keep uncommitted records.
     ///
     /// ```
     /// use ringwal::{Error, Log, Retention};
