@@ -13,6 +13,16 @@ scaled() { echo $((($1 * percent + 99) / 100)); }
 damage_places=all
 [ "$percent" -ge 100 ] || damage_places=$(scaled 2000)
 
+# slow_benchmarks PROFILE CASE...
+# shellcheck disable=SC2317,SC2329 # It is called through the table below.
+slow_benchmarks() {
+    if [ "$EUID" -ne 0 ] || [ ! -e /dev/fuse ] || [ ! -e /dev/loop-control ]; then
+        echo "SKIPPED benchmarks on $1: they need root, /dev/fuse and /dev/loop-control"
+        return
+    fi
+    scripts/slow-disk.sh "$1" cargo bench --locked --features cli --bench cases -- "${@:2}"
+}
+
 declare -A commands=(
     [properties]="env RINGWAL_FULL_TESTS=1 PROPTEST_RNG_SEED=$seed PROPTEST_CASES=$(scaled 256) ci/test.sh"
     [simulation]="env RINGWAL_SIM_SECONDS=$(scaled 600) ci/test.sh --test simulation"
@@ -22,6 +32,8 @@ declare -A commands=(
     [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=$(scaled 100000) PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=$(scaled 5000000) cargo test --locked -p ringwal-archive --no-default-features --lib"
     [bank]="env RINGWAL_BANK_SEED=$seed ci/bank.sh $(scaled 100)"
     [benchmarks]="cargo bench --locked --features cli --bench cases"
+    [benchmarks-4ms]="slow_benchmarks 4ms loads"
+    [benchmarks-gp3]="slow_benchmarks gp3 loads ingest-consumer backlog puts"
     [check]="ci/check.sh full"
     [container]="ci/container.sh"
     [features]="ci/features.sh full"

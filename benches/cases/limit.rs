@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use ringwal::{BackendKind, Log};
+use ringwal::Log;
 use tokio::runtime::Runtime;
 
 use crate::files::{evict, prepared_file, prepared_log};
@@ -186,10 +186,7 @@ fn compare(setup: &Setup, runtime: &Runtime, tasks: u64) -> Outcome<f64> {
 }
 
 pub(crate) fn limit(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let dir = setup.new_dir()?;
-    let backend = Log::open(dir.path())?.backend().clone();
-    if backend.kind != BackendKind::Uring || !backend.direct_io {
-        println!("limit: skipped, because it needs io_uring and direct I/O; here: {backend}");
+    if setup.skips_without_ring("limit")? {
         return Ok(Vec::new());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().build()?;

@@ -1,4 +1,4 @@
-//! Latency under the loads of a service, on both backends, relative to a hand-written log.
+//! Latency under the loads of a service, on both backends, relative to a writer thread.
 //!
 //! The unit of time is a *sync*: the median time of one direct write and `fdatasync` on this disk.
 //! In every round, the three logs get new files, alternate in time slices with the same random
@@ -9,10 +9,12 @@
 //! | `load` | the loads and their names |
 //! | `appenders` | runs a load for one time slice |
 //! | `subject` | prepares and verifies a log |
-//! | `hand_written` | the reference |
+//! | `hand_written` | the baseline: a hand-written log with a writer thread |
 //! | `table` | the results |
+//! | `backlog` | another case with the same logs |
 
 mod appenders;
+pub(crate) mod backlog;
 mod hand_written;
 mod load;
 mod subject;
@@ -23,9 +25,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringwal::{BackendKind, Log};
+use ringwal::BackendKind;
 
-use crate::rounds::{Bound, Figure, Outcome, Setup, interleave_for};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for};
 
 use load::{Load, Plan, SLICES};
 use subject::Subject;
@@ -35,42 +37,41 @@ use table::{Results, Row, Slice};
 const DISKS: [&str; 3] = ["local", "gp3", "4ms"];
 
 /// The default loads, and the figure of io_uring on each disk: the mean latency relative to the
-/// hand-written log, or for ingest the relative rate. The local disk is noisy, so it has the worst
-/// usual figure. With arrivals, its stalls decide the mean, so those loads have none.
-const PUBLISHED: [(&str, [Option<f64>; 3]); 7] = [
-    ("threads:16:0", [Some(1.05), Some(0.77), Some(0.77)]),
-    ("threads:16:1", [Some(1.0), Some(0.81), Some(1.02)]),
-    ("threads:16:10", [Some(1.18), Some(0.83), Some(1.02)]),
-    ("arrivals:2", [None, Some(0.84), Some(1.03)]),
-    ("arrivals:10", [None, Some(0.87), Some(1.02)]),
-    ("window:1000", [Some(1.3), Some(0.68), Some(0.58)]),
-    ("ingest:1024", [Some(0.7), Some(0.96), Some(0.76)]),
+/// writer thread, or for ingest the relative rate. The local disk's stalls decide the mean of
+/// arrivals, so those two figures are for the median.
+const EXPECTED: [(&str, [f64; 3]); 7] = [
+    ("threads:16:0", [1.05, 0.77, 0.77]),
+    ("threads:16:1", [0.98, 0.81, 1.02]),
+    ("threads:16:10", [1.18, 0.83, 1.02]),
+    ("arrivals:2", [1.62, 0.84, 1.03]),
+    ("arrivals:10", [1.7, 0.87, 1.02]),
+    ("window:1000", [1.21, 0.68, 0.58]),
+    ("ingest:1024", [1.21, 0.96, 0.76]),
 ];
+
+/// The relative rate of the default ingest on the std backend.
+const EXPECTED_STD_INGEST: [f64; 3] = [0.92, 0.98, 0.57];
 
 pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut names: Vec<&str> = setup.loads.iter().map(String::as_str).collect();
     if names.is_empty() {
-        names.extend(PUBLISHED.map(|(name, _)| name));
+        names.extend(EXPECTED.map(|(name, _)| name));
     }
     let loads = names.iter().map(|name| name.parse()).collect::<Result<Vec<Load>, _>>()?;
     let time = time_per_load()?;
-    let disk = env::var("RINGWAL_BENCH_DISK").unwrap_or(DISKS[0].to_owned());
-
-    let dir = setup.new_dir()?;
-    let backend = Log::open(dir.path().join("log"))?.backend().clone();
-    if backend.kind != BackendKind::Uring || !backend.direct_io {
-        println!("loads: skipped, because it needs io_uring and direct I/O; here: {backend}");
+    if setup.skips_without_ring("loads")? {
         return Ok(Vec::new());
     }
+    let dir = setup.new_dir()?;
     let sync = hand_written::sync_time(dir.path())?;
 
-    table::print_header(&disk, sync);
+    table::print_header(&setup.disk, sync);
     let mut rows = Vec::new();
     let mut figures = Vec::new();
     for (name, load) in names.into_iter().zip(loads) {
         let row = measure(setup, Plan { load, sync }, time)?;
         println!("{row}");
-        figures.extend(figure(name, &disk, &row));
+        figures.extend(bounded(name, &setup.disk, &row).unwrap_or_default());
         rows.push(row);
     }
     println!();
@@ -86,14 +87,25 @@ fn time_per_load() -> Outcome<Duration> {
     }
 }
 
-/// Returns `None` if there is no published figure for this load on this disk.
-fn figure(name: &str, disk: &str, row: &Row) -> Option<Figure> {
-    let (_, by_disk) = PUBLISHED.iter().find(|(known, _)| *known == name)?;
-    let published = by_disk[DISKS.iter().position(|known| *known == disk)?]?;
-    let bound =
-        if row.plan.load.is_ingest() { Bound::Speed(published) } else { Bound::Cost(published) };
-    let [on_uring, _] = row.ratios();
-    Some(Figure::new(format!("{name}, of the hand-written log"), on_uring.median(), bound))
+/// Returns `None` if this load has no bound on this disk.
+fn bounded(name: &str, disk: &str, row: &Row) -> Option<Vec<Figure>> {
+    let (_, by_disk) = EXPECTED.iter().find(|(known, _)| *known == name)?;
+    let at = DISKS.iter().position(|known| *known == disk)?;
+    let figure = |what, ratio: &Samples, bound| {
+        Figure::new(format!("{name}: {what}, of a writer thread"), ratio.median(), bound)
+    };
+    let [on_uring, on_std] = row.ratios();
+    Some(match row.plan.load {
+        Load::Ingest { .. } => vec![
+            figure("rate", &on_uring, Bound::Speed(by_disk[at])),
+            figure("rate on std", &on_std, Bound::Speed(EXPECTED_STD_INGEST[at])),
+        ],
+        Load::Arrivals { .. } if disk == "local" => {
+            let [on_uring, _] = row.median_ratios();
+            vec![figure("median latency", &on_uring, Bound::Cost(by_disk[at]))]
+        }
+        _ => vec![figure("mean latency", &on_uring, Bound::Cost(by_disk[at]))],
+    })
 }
 
 /// Runs as many rounds as fit in `time`, and at least one.

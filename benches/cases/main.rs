@@ -1,5 +1,7 @@
 //! Compares ringwal with the simplest code that does the same work, and checks each ratio against
-//! the published one (`docs/measurements.md`). Exits with 1 if one is worse by more than noise.
+//! its bound. Exits with 1 if one is worse by more than noise. A bound is loosened only if the last
+//! release fails it too, in the same run.
+//!
 //! Passing does not mean winning: the summary marks each ratio that loses to its baseline.
 //!
 //! ```text
@@ -9,7 +11,8 @@
 //! The logs are on the disk of the build directory, or in `RINGWAL_BENCH_DIR`. Those of
 //! `contention`, `store-pauses` (4 GiB) and `streams-pauses` are in `/dev/shm`, or in
 //! `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs that are read, copied and
-//! opened; the default is 256.
+//! opened; the default is 256. `replay` takes four times that, and `backlog` half.
+//! `RINGWAL_BENCH_DISK`, which `scripts/slow-disk.sh` sets, selects the bounds for that disk.
 //!
 //! An argument such as `threads:200:1` replaces the default loads of the case `loads`, and
 //! `RINGWAL_BENCH_SECONDS` sets the time for each load.
@@ -28,54 +31,46 @@ mod machine;
 mod process;
 mod reads;
 mod records;
+#[cfg(ringwal_uring)]
+mod replay;
 mod rounds;
 mod shipping;
 mod unattended;
 mod unsynced;
-
-#[cfg(not(ringwal_uring))]
-mod limit {
-    use crate::rounds::{Figure, Outcome, Setup};
-
-    pub(crate) fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
-        println!("limit: skipped, because this build has no io_uring");
-        Ok(Vec::new())
-    }
-}
-
-#[cfg(not(ringwal_uring))]
-mod loads {
-    use crate::rounds::{Figure, Outcome, Setup};
-
-    pub(crate) fn loads(_: &Setup) -> Outcome<Vec<Figure>> {
-        println!("loads: skipped, because this build has no io_uring");
-        Ok(Vec::new())
-    }
-}
 
 use std::env;
 use std::path::Path;
 use std::process::ExitCode;
 
 use rounds::{Figure, Outcome, Setup};
+#[cfg(ringwal_uring)]
+use {limit::limit, loads::backlog::backlog, loads::loads, replay::replay};
+#[cfg(not(ringwal_uring))]
+use {skip as backlog, skip as limit, skip as loads, skip as replay};
+
+#[cfg(not(ringwal_uring))]
+fn skip(_: &Setup) -> Outcome<Vec<Figure>> {
+    println!("SKIPPED backlog, limit, loads and replay: this build has no io_uring");
+    Ok(Vec::new())
+}
 
 /// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
 const CASES: [(&str, Case); 34] = [
-    ("loads", loads::loads),
+    ("loads", loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
-    ("limit", limit::limit),
+    ("limit", limit),
     ("growing", command::growing),
     ("ingest", command::ingest),
     ("contention", contention::contention),
     ("get", reads::get),
     ("scan", reads::scan),
-    ("open", reads::open),
+    ("replay", replay),
     ("ingest-consumer", unattended::ingest_with_consumer),
     ("retention", unattended::retention),
-    ("consumer", unattended::consumer),
+    ("backlog", backlog),
     ("held-segments", unattended::held_segments),
     ("follower", shipping::follower),
     ("lag", shipping::lag),
@@ -133,8 +128,9 @@ fn main() -> Outcome<ExitCode> {
     .ok_or("RINGWAL_BENCH_MIB: expected 16 to 900")?;
     let dir = env::var_os("RINGWAL_BENCH_DIR").unwrap_or(env!("CARGO_TARGET_TMPDIR").into());
     let tmpfs = env::var_os("RINGWAL_BENCH_TMPFS").unwrap_or("/dev/shm".into());
-    let setup =
-        Setup { dir: dir.into(), tmpfs: tmpfs.into(), log_bytes: u64::from(mib) << 20, loads };
+    let disk = env::var("RINGWAL_BENCH_DISK").unwrap_or("local".to_owned());
+    let log_bytes = u64::from(mib) << 20;
+    let setup = Setup { dir: dir.into(), disk, tmpfs: tmpfs.into(), log_bytes, loads };
 
     let mut figures = Vec::new();
     for (name, case) in CASES {

@@ -1,4 +1,4 @@
-//! Reads by sequence number and in order, from the page cache, and the time to open a log.
+//! Reads by sequence number and in order, from the page cache.
 //!
 //! Before reads are timed, every byte of every record is compared. In the rounds, each record's
 //! length and the number in its first bytes are checked.
@@ -8,8 +8,6 @@ use std::io::Read;
 
 use ringwal::{Log, Record, RecordRef};
 
-use crate::files::evict;
-use crate::records::{check, fill};
 use crate::rounds::{Bound, Figure, Outcome, Setup, geometric_mean, interleave, seconds};
 
 const RECORD_BYTES: [usize; 3] = [100, 1024, 16_384];
@@ -135,32 +133,4 @@ pub(crate) fn scan(setup: &Setup) -> Outcome<Vec<Figure>> {
     }
     let name = "speed of a scan, of a raw read";
     Ok(vec![Figure::new(name, geometric_mean(&ratios), Bound::Speed(0.44))])
-}
-
-/// The time to open a log with a cold cache, relative to that of a log of a quarter of the size.
-pub(crate) fn open(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let logs =
-        [(setup.new_dir()?, setup.log_bytes >> 10), (setup.new_dir()?, setup.log_bytes >> 8)];
-    for (dir, last) in &logs {
-        // A fast open reads the last segment, so that of both logs gets the same 8 MiB.
-        for last in [last - 8192, *last] {
-            fill(&Log::builder(dir.path()).first_segment_bytes(32 << 20).open()?, last)?;
-        }
-    }
-    let time = |nth: usize, is_fast| {
-        let dir = logs[nth].0.path();
-        evict(dir)?;
-        seconds(|| Ok(Log::builder(dir).fast_open(is_fast).open()?.close()?))
-    };
-    let [small, large, full] =
-        interleave([&|_| time(0, true), &|_| time(1, true), &|_| time(1, false)])?;
-    logs.iter().try_for_each(|(dir, last)| check(dir.path(), *last))?;
-    let (ratio, mib) = (large.over(&small), logs[1].1 >> 10);
-    println!(
-        "open {mib} MiB: {:.3} s; fast {:.3} s, {ratio} of a quarter of that size",
-        full.median(),
-        large.median()
-    );
-    let name = "time of a fast open, of a log of a quarter of the size";
-    Ok(vec![Figure::new(name, ratio.median(), Bound::AtMost(1.5))])
 }

@@ -12,6 +12,8 @@ pub(crate) const ROUNDS: usize = 9;
 pub(crate) struct Setup {
     /// Each case makes its temporary directories here.
     pub(crate) dir: PathBuf,
+    /// The disk of `dir`: `local`, or a profile of `scripts/slow-disk.sh`.
+    pub(crate) disk: String,
     /// A directory in memory.
     pub(crate) tmpfs: PathBuf,
     /// The size of a log that is read.
@@ -24,6 +26,18 @@ pub(crate) struct Setup {
 impl Setup {
     pub(crate) fn new_dir(&self) -> Outcome<tempfile::TempDir> {
         Ok(tempfile::tempdir_in(&self.dir)?)
+    }
+
+    /// Returns whether a log here lacks io_uring or direct I/O, and then reports `case` as skipped.
+    #[cfg(ringwal_uring)]
+    pub(crate) fn skips_without_ring(&self, case: &str) -> Outcome<bool> {
+        let dir = self.new_dir()?;
+        let backend = ringwal::Log::open(dir.path())?.backend().clone();
+        let skips = backend.kind != ringwal::BackendKind::Uring || !backend.direct_io;
+        if skips {
+            println!("SKIPPED {case}: it needs io_uring and direct I/O; here: {backend}");
+        }
+        Ok(skips)
     }
 }
 
@@ -87,7 +101,7 @@ pub(crate) fn geometric_mean(values: &[f64]) -> f64 {
     (values.iter().map(|value| value.ln()).sum::<f64>() / values.len() as f64).exp()
 }
 
-/// The factor by which noise may make a ratio worse than the published one.
+/// The factor by which noise may make a ratio worse than the expected one.
 const MARGIN: f64 = 1.3;
 
 /// A ratio within this factor of 1 counts as a tie.
@@ -96,9 +110,9 @@ const TIE: f64 = 1.15;
 /// What a figure must keep to. Beyond that, it is a regression.
 #[derive(Clone, Copy)]
 pub(crate) enum Bound {
-    /// A published speed, relative to a baseline. The figure may be lower by [`MARGIN`].
+    /// An expected speed, relative to a baseline. The figure may be lower by [`MARGIN`].
     Speed(f64),
-    /// A published time, relative to a baseline. The figure may be higher by [`MARGIN`].
+    /// An expected time, relative to a baseline. The figure may be higher by [`MARGIN`].
     Cost(f64),
     /// A fixed bound, which includes its margin.
     AtLeast(f64),
@@ -119,8 +133,8 @@ impl Figure {
 
     fn worst_allowed(&self) -> f64 {
         match self.bound {
-            Bound::Speed(published) => published / MARGIN,
-            Bound::Cost(published) => published * MARGIN,
+            Bound::Speed(expected) => expected / MARGIN,
+            Bound::Cost(expected) => expected * MARGIN,
             Bound::AtLeast(value) | Bound::AtMost(value) => value,
         }
     }

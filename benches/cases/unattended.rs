@@ -1,14 +1,12 @@
 //! The cost of consumers and retention.
 
-use std::io::Read;
 use std::time::Duration;
 
-use ringwal::{Consumer, Log, Retention, Seq, TailFrom};
+use ringwal::{Consumer, Log, Retention, Seq};
 
-use crate::files::evict;
 use crate::process::cpu_seconds;
 use crate::records::{RECORD_BYTES, check, checked, fill, numbered};
-use crate::rounds::{Bound, Figure, Outcome, Setup, interleave, interleave_for, seconds};
+use crate::rounds::{Bound, Figure, Outcome, Setup, interleave_for, seconds};
 
 const MIB: u64 = 1 << 20;
 /// The consumer commits after this many records.
@@ -57,7 +55,8 @@ pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "ingest with a consumer, of a plain log";
     let ratio = plain.over(&consumed);
     println!("{name}: {ratio}, at {:.0} MiB/s", (setup.log_bytes / MIB) as f64 / consumed.median());
-    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(0.72))])
+    let expected = if setup.disk == "gp3" { 0.93 } else { 0.72 };
+    Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(expected))])
 }
 
 /// The peak size of a log under full-speed ingest, relative to its limit.
@@ -81,40 +80,6 @@ pub(crate) fn retention(setup: &Setup) -> Outcome<Vec<Figure>> {
     };
     let records = setup.log_bytes >> 10;
     [(MIB, records / 16), (setup.log_bytes / 4, 2 * records)].into_iter().map(of).collect()
-}
-
-/// The speed of a consumer that catches up, relative to reading the files.
-pub(crate) fn consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
-    let dir = setup.new_dir()?;
-    let log = Log::open(dir.path())?;
-    let last = fill(&log, setup.log_bytes >> 10)?;
-    log.rotate()?;
-    drop(log.consumer("billing")?);
-    let read_files = || -> Outcome<()> {
-        let mut buffer = vec![0; MIB as usize];
-        for (_, path) in ringwal::wal::segment::list_segments(dir.path())? {
-            let mut file = std::fs::File::open(path)?;
-            while file.read(&mut buffer)? > 0 {}
-        }
-        Ok(())
-    };
-    let catch_up = || consume(&mut log.consumer("billing")?, last);
-    let of = |(cache, published)| {
-        let time = |read: &dyn Fn() -> Outcome<()>| {
-            log.consumers().reset("billing", TailFrom::First)?;
-            if cache == "cold" {
-                evict(dir.path())?;
-            }
-            seconds(read)
-        };
-        let [files, consumer] = interleave([&|_| time(&read_files), &|_| time(&catch_up)])?;
-        let name = format!("a consumer with a {cache} cache, of a raw read");
-        let (ratio, mib) = (files.over(&consumer), (setup.log_bytes / MIB) as f64);
-        println!("{name}: {ratio}, at {:.0} MiB/s", mib / consumer.median());
-        Ok(Figure::new(name, ratio.median(), Bound::Speed(published)))
-    };
-    // Cold rounds can vary by a factor of six, so that figure is the worst one that was seen.
-    [("cold", 0.38), ("warm", 0.44)].into_iter().map(of).collect()
 }
 
 /// The CPU time per append in microseconds. It includes reading the records back, which must

@@ -68,16 +68,16 @@ fn file_rate(setup: &Setup, sync_every: u64) -> Outcome<f64> {
 
 pub(crate) fn puts(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut figures = Vec::new();
-    // The bounds are the lower of the published figures for the two disks.
-    for (name, sync_every, published) in [
-        ("unsynced puts, of a loop of writes", u64::MAX, 0.2),
-        ("the same with a sync every 100 puts", 100, 0.52),
+    let [unsynced, synced] = if setup.disk == "gp3" { [0.2, 1.36] } else { [0.29, 0.52] };
+    for (name, sync_every, expected) in [
+        ("unsynced puts, of a loop of writes", u64::MAX, unsynced),
+        ("the same with a sync every 100 puts", 100, synced),
     ] {
         let [file, store] =
             interleave([&|_| file_rate(setup, sync_every), &|_| store_rate(setup, sync_every)])?;
         let ratio = store.over(&file);
         println!("{name}: {ratio}, at {:.0}/s", store.median());
-        figures.push(Figure::new(name, ratio.median(), Bound::Speed(published)));
+        figures.push(Figure::new(name, ratio.median(), Bound::Speed(expected)));
     }
     Ok(figures)
 }

@@ -130,6 +130,33 @@ fn arrivals(log: &Subject, plan: Plan, gap: Duration, mut seed: u64) -> Outcome<
     })
 }
 
+/// Arrivals that may outrun the disk, until `is_over`. Those beyond [`INGEST_WINDOW_BYTES`] have to
+/// wait, so latency counts from the due time.
+pub(super) fn paced(
+    log: &Subject,
+    record_bytes: usize,
+    gap: Duration,
+    mut seed: u64,
+    is_over: impl Fn() -> bool,
+) -> Outcome<Vec<Duration>> {
+    thread::scope(|scope| {
+        let (sender, receiver) = mpsc::sync_channel(INGEST_WINDOW_BYTES / record_bytes);
+        let waiter = scope.spawn(move || receiver.into_iter().map(Timed::wait).collect());
+        let mut record = vec![FILLER; record_bytes];
+        let mut due = Instant::now();
+        loop {
+            let timed = Timed { submitted: due, ticket: log.submit(&mut record)? };
+            if sender.send(timed).is_err() || is_over() {
+                break;
+            }
+            due += exponential(&mut seed, gap);
+            sleep_until(due);
+        }
+        drop(sender);
+        waiter.join().expect("the waiter does not panic")
+    })
+}
+
 fn window(log: &Subject, plan: Plan, records: usize) -> Outcome<Vec<Duration>> {
     let end = End::from_now(log, plan);
     let submit = || Timed::submit(log, &mut [FILLER; RECORD_BYTES]);

@@ -19,6 +19,7 @@ pub(super) const FILLER: u8 = 7;
 
 /// After these bytes, ringwal's segments have their full size and are being recycled.
 const WARM_UP_BYTES: usize = 192 << 20;
+pub(super) const FILL_STEP_BYTES: usize = INGEST_WINDOW_BYTES / 2;
 
 pub(super) struct Subject {
     wal: Wal,
@@ -26,7 +27,7 @@ pub(super) struct Subject {
     dir: TempDir,
 }
 
-enum Wal {
+pub(super) enum Wal {
     Ringwal(Log),
     HandWritten(HandWritten),
 }
@@ -71,22 +72,30 @@ impl Subject {
         Subject::new(Wal::HandWritten(HandWritten::open(path, wrap_bytes)?), dir, plan)
     }
 
+    pub(super) fn empty(wal: Wal, dir: TempDir) -> Subject {
+        Subject { wal, records: AtomicU64::new(0), dir }
+    }
+
     fn new(wal: Wal, dir: TempDir, plan: Plan) -> Outcome<Subject> {
-        const STEP_BYTES: usize = INGEST_WINDOW_BYTES / 2;
-        let subject = Subject { wal, records: AtomicU64::new(0), dir };
-        let mut record = vec![FILLER; plan.load.record_bytes()];
+        let subject = Subject::empty(wal, dir);
         // The first append waits until the first segment is prepared.
-        subject.append(&mut record)?;
+        subject.append(&mut vec![FILLER; plan.load.record_bytes()])?;
         if plan.load.is_ingest() {
-            for _ in 0..WARM_UP_BYTES / STEP_BYTES {
-                for _ in 1..STEP_BYTES / record.len() {
-                    subject.submit(&mut record)?;
-                }
-                subject.append(&mut record)?;
+            for _ in 0..WARM_UP_BYTES / FILL_STEP_BYTES {
+                subject.fill_step(plan.load.record_bytes())?;
                 subject.truncate()?;
             }
         }
         Ok(subject)
+    }
+
+    /// Appends [`FILL_STEP_BYTES`], and waits only for the last record.
+    pub(super) fn fill_step(&self, record_bytes: usize) -> Outcome<()> {
+        let mut record = vec![FILLER; record_bytes];
+        for _ in 1..FILL_STEP_BYTES / record_bytes {
+            self.submit(&mut record)?;
+        }
+        self.append(&mut record)
     }
 
     /// The number of records that were submitted.
@@ -124,12 +133,9 @@ impl Subject {
         Ok(())
     }
 
-    /// Checks that the files contain every acknowledged record once, byte for byte, and in order if
-    /// one thread has submitted them. After ingest, the oldest records are gone; the rest must
-    /// reach the last acknowledged one without a gap.
-    pub(super) fn close_and_verify(self, plan: Plan) -> Outcome<Verified> {
-        let acknowledged = self.records();
-        let filler = vec![FILLER; plan.load.record_bytes() - 8];
+    /// Checks the filler of each stored record. Returns their numbers, and the bytes written.
+    pub(super) fn close_and_read(self, record_bytes: usize) -> Outcome<(Vec<u64>, usize)> {
+        let filler = vec![FILLER; record_bytes - 8];
         let mut numbers = Vec::new();
         let mut check = |record: &[u8]| {
             let (number, rest) = record.split_first_chunk().expect("a record has a number");
@@ -147,6 +153,15 @@ impl Subject {
             }
             Wal::HandWritten(log) => log.close_and_read(check)?,
         };
+        Ok((numbers, written_bytes))
+    }
+
+    /// Checks that the files contain every acknowledged record once, byte for byte, and in order if
+    /// one thread has submitted them. After ingest, the oldest records are gone; the rest must
+    /// reach the last acknowledged one without a gap.
+    pub(super) fn close_and_verify(self, plan: Plan) -> Outcome<Verified> {
+        let acknowledged = self.records();
+        let (mut numbers, written_bytes) = self.close_and_read(plan.load.record_bytes())?;
         if let Load::Threads { .. } = plan.load {
             numbers.sort_unstable();
         }

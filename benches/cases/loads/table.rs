@@ -31,6 +31,12 @@ impl Results {
         Samples(self.slices.iter().map(|slice| mean(&slice.latencies)).collect())
     }
 
+    fn median_seconds(&self) -> Samples {
+        let median =
+            |all: &[Duration]| Samples(all.iter().map(Duration::as_secs_f64).collect()).median();
+        Samples(self.slices.iter().map(|slice| median(&slice.latencies)).collect())
+    }
+
     fn p99_seconds(&self) -> f64 {
         let all = self.slices.iter().flat_map(|slice| &slice.latencies);
         Samples(all.map(Duration::as_secs_f64).collect()).quantile(0.99)
@@ -49,10 +55,10 @@ impl Results {
 pub(super) fn print_header(disk: &str, sync: Duration) {
     println!(
         "Disk: {disk}; one sync takes {sync:.2?}. The first two figures are the mean latency\n\
-         relative to the hand-written log; for ingest, they are the relative rate. The others are\n\
-         for io_uring / std / hand-written.\n\n\
-         | load | io_uring | std | mean, in syncs | p99, in syncs | device writes/s |\n\
-         |---|---|---|---|---|---|"
+         relative to a writer thread; for ingest, they are the relative rate. Then comes the\n\
+         relative median latency of both. The others are for io_uring / std / writer thread.\n\n\
+         | load | io_uring | std | median | mean, in syncs | p99, in syncs | device writes/s |\n\
+         |---|---|---|---|---|---|---|"
     );
 }
 
@@ -67,7 +73,15 @@ impl Row {
     /// Both backends relative to the hand-written log, slice by slice.
     pub(super) fn ratios(&self) -> [Samples; 2] {
         let is_rate = self.plan.load.is_ingest();
-        let figure = if is_rate { Results::records_per_second } else { Results::mean_seconds };
+        self.relative(if is_rate { Results::records_per_second } else { Results::mean_seconds })
+    }
+
+    /// The same for the median latency.
+    pub(super) fn median_ratios(&self) -> [Samples; 2] {
+        self.relative(Results::median_seconds)
+    }
+
+    fn relative(&self, figure: fn(&Results) -> Samples) -> [Samples; 2] {
         let [uring, std, hand_written] = self.logs.each_ref().map(figure);
         [uring.over(&hand_written), std.over(&hand_written)]
     }
@@ -97,12 +111,14 @@ impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sync = self.plan.sync.as_secs_f64();
         let [uring, std] = self.ratios().map(|ratio| ratio.median());
+        let median = self.median_ratios().map(|ratio| format!("{:.2}", ratio.median())).join(" / ");
         let mean = self.cell(|log| format!("{:.2}", log.mean_seconds().median() / sync));
         let p99 = self.cell(|log| format!("{:.1}", log.p99_seconds() / sync));
         let writes = self.cell(|log| match log.writes_per_second() {
             Some(rates) => format!("{:.0}", rates.median()),
             None => "-".to_owned(),
         });
-        write!(f, "| {} | {uring:.2} | {std:.2} | {mean} | {p99} | {writes} |", self.plan.load)
+        let load = self.plan.load;
+        write!(f, "| {load} | {uring:.2} | {std:.2} | {median} | {mean} | {p99} | {writes} |")
     }
 }
