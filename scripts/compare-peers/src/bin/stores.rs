@@ -1,0 +1,145 @@
+//! Compares synced and unsynced puts of `ringwal::kv` and fjall, which also sorts its keys.
+//!
+//! Both have their default options, but fjall is built without compression. An unsynced put of
+//! either has reached the kernel when it returns. In each round, the stores get new directories and
+//! alternate to go first. Each is reopened, and every put is read back.
+
+use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use fjall::{Database, Keyspace, KeyspaceCreateOptions, PersistMode};
+use ringwal::Durability;
+use ringwal::kv::DataWal;
+
+const ROUNDS: usize = 7;
+/// The length of one store's run in a round.
+const TIME: Duration = Duration::from_millis(400);
+
+trait Store: Sized + Sync {
+    fn open(dir: &Path) -> Result<Self>;
+    fn put(&self, key: &[u8], value: &[u8], is_synced: bool) -> Result<()>;
+    fn sync(&self) -> Result<()>;
+    fn has(&self, key: &[u8], value: &[u8]) -> Result<bool>;
+}
+
+struct Ringwal(DataWal);
+
+impl Store for Ringwal {
+    fn open(dir: &Path) -> Result<Ringwal> {
+        Ok(Ringwal(DataWal::open(dir)?))
+    }
+
+    fn put(&self, key: &[u8], value: &[u8], is_synced: bool) -> Result<()> {
+        let durability = if is_synced { Durability::Synced } else { Durability::Written };
+        Ok(self.0.at(durability).put(key, value)?)
+    }
+
+    fn sync(&self) -> Result<()> {
+        Ok(self.0.fsync()?)
+    }
+
+    fn has(&self, key: &[u8], value: &[u8]) -> Result<bool> {
+        Ok(self.0.get(key)?.as_deref() == Some(value))
+    }
+}
+
+struct Fjall {
+    keyspace: Keyspace,
+    database: Database,
+}
+
+impl Store for Fjall {
+    fn open(dir: &Path) -> Result<Fjall> {
+        let database = Database::builder(dir).open()?;
+        let keyspace = database.keyspace("puts", KeyspaceCreateOptions::default)?;
+        Ok(Fjall { keyspace, database })
+    }
+
+    fn put(&self, key: &[u8], value: &[u8], is_synced: bool) -> Result<()> {
+        self.keyspace.insert(key, value)?;
+        if is_synced {
+            self.sync()?;
+        }
+        Ok(())
+    }
+
+    fn sync(&self) -> Result<()> {
+        Ok(self.database.persist(PersistMode::SyncData)?)
+    }
+
+    fn has(&self, key: &[u8], value: &[u8]) -> Result<bool> {
+        Ok(self.keyspace.get(key)?.as_deref() == Some(value))
+    }
+}
+
+fn main() -> Result<()> {
+    let dir = PathBuf::from(std::env::args_os().nth(1).context("usage: stores DIR")?);
+    println!("| puts | threads | ringwal | fjall | ringwal's rate, relative to fjall's |");
+    println!("|---|---|---|---|---|");
+    for (is_synced, threads) in [(false, 1), (false, 16), (true, 1), (true, 16)] {
+        let stores = [puts_per_second::<Ringwal>, puts_per_second::<Fjall>];
+        let mut rates = [Vec::new(), Vec::new()];
+        for round in 0..ROUNDS {
+            for at in [round % 2, (round + 1) % 2] {
+                rates[at].push(stores[at](&dir, threads, is_synced)?);
+            }
+        }
+        let ratios = rates[0].iter().zip(&rates[1]).map(|(own, other)| own / other);
+        let [low, median, high] = spread(ratios.collect());
+        let [own, other] = rates.map(|rates| spread(rates)[1]);
+        let puts = if is_synced { "synced" } else { "unsynced" };
+        println!(
+            "| {puts} | {threads} | {own:.0}/s | {other:.0}/s | {median:.2} ({low:.2}–{high:.2}) |"
+        );
+    }
+    Ok(())
+}
+
+/// The lowest value, the median and the highest.
+fn spread(mut values: Vec<f64>) -> [f64; 3] {
+    values.sort_by(f64::total_cmp);
+    [0, values.len() / 2, values.len() - 1].map(|at| values[at])
+}
+
+/// A key and its value. The keys are distinct, and in no order.
+fn entry(thread: u64, nth: u64) -> ([u8; 16], [u8; 100]) {
+    let scattered = nth.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let key = (u128::from(scattered) << 64 | u128::from(thread)).to_be_bytes();
+    let mut value = [7; 100];
+    value[..16].copy_from_slice(&key);
+    (key, value)
+}
+
+/// The time includes a last sync.
+fn puts_per_second<S: Store>(parent: &Path, threads: u64, is_synced: bool) -> Result<f64> {
+    let dir = tempfile::tempdir_in(parent)?;
+    let store = S::open(dir.path())?;
+    let start = Instant::now();
+    let put = |thread| -> Result<u64> {
+        let mut count = 0;
+        while start.elapsed() < TIME {
+            let (key, value) = entry(thread, count);
+            store.put(&key, &value, is_synced)?;
+            count += 1;
+        }
+        Ok(count)
+    };
+    let counts = thread::scope(|scope| -> Result<Vec<u64>> {
+        let writers: Vec<_> = (0..threads).map(|thread| scope.spawn(move || put(thread))).collect();
+        writers.into_iter().map(|writer| writer.join().expect("a writer panicked")).collect()
+    })?;
+    store.sync()?;
+    let time = start.elapsed();
+    drop(store);
+
+    let store = S::open(dir.path())?;
+    for (thread, &count) in (0..).zip(&counts) {
+        for nth in 0..count {
+            let (key, value) = entry(thread, nth);
+            ensure!(store.has(&key, &value)?, "put {nth} of thread {thread} is lost or changed");
+        }
+    }
+    Ok(counts.iter().sum::<u64>() as f64 / time.as_secs_f64())
+}
