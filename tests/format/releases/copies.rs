@@ -1,4 +1,4 @@
-//! Consumers and replicas that releases 3 to 6 wrote continue, with no step by the user.
+//! Consumers and replicas that releases 3 to 7 wrote continue, with no step by the user.
 //!
 //! | in `tests/releases/copies-RELEASE` | state |
 //! |---|---|
@@ -26,7 +26,7 @@ use ringwal::{Builder, Error, Log, Position, ReplicationError, Seq};
 use support::releases::copies;
 
 /// The releases that store a history.
-const WITH_HISTORY: [u8; 3] = [4, 5, 6];
+const WITH_HISTORY: [u8; 4] = [4, 5, 6, 7];
 
 /// The release and the name of each leader.
 fn logs() -> impl Iterator<Item = (u8, &'static str)> {
@@ -169,7 +169,8 @@ fn every_consumer_resumes_after_its_commit() {
 fn a_consumer_of_removed_records_is_told_where_to_continue() {
     // The log was cut after record 12. Without a history, the answer may be lower, which only
     // repeats records.
-    for (release, answers) in [(3, 0..=12), (4, 12..=12), (5, 12..=12), (6, 12..=12)] {
+    for release in [3].into_iter().chain(WITH_HISTORY) {
+        let answers = if WITH_HISTORY.contains(&release) { 12..=12 } else { 0..=12 };
         let root = copies(release, &["cut"]);
         for number in [14, 15] {
             let error = builder(root.path(), "cut").consumer("removed").unwrap_err();
