@@ -18,7 +18,7 @@ use tempfile::TempDir;
 
 use crate::kinds::{Edit, keeps_names};
 use crate::model::{
-    Files, SLOT, Shape, Unit, lay_out, scratch, segment_name, segment_number, slots,
+    Files, SLOT, Shape, Unit, block_bytes, lay_out, scratch, segment_name, segment_number, slots,
 };
 use crate::salvage;
 
@@ -272,7 +272,7 @@ impl<'a> Checker<'a> {
         // and the loss starts after it.
         let name = segment_name(unit.segment);
         let batch = &self.shape.files[&name][unit.start..unit.end];
-        let next_block = (unit.start + 1).next_multiple_of(4096);
+        let next_block = (unit.start + 1).next_multiple_of(block_bytes());
         let there = case.files.get(&name).and_then(|file| file.get(next_block..));
         let has_moved = batch[4] == 5 && there.is_some_and(|bytes| bytes.starts_with(batch));
         if has_moved || matches!(case.edit, Edit::CopyOfSister { .. }) {

@@ -14,8 +14,8 @@ use ringwal::{BackendKind, Batch, Durability, Log, Seq, Strategy};
 use tempfile::TempDir;
 
 use crate::model::{
-    HEAD, HEADER, Shape, SlotWrite, Unit, block_bytes, builder, collect, lay_out, scratch,
-    segment_name, segment_number, slots,
+    HEAD, HEADER, Shape, SlotWrite, Unit, block_bytes, builder, collect, copies_on_write, lay_out,
+    scratch, segment_name, segment_number, slots,
 };
 
 /// A log that is being made, and its model.
@@ -67,8 +67,12 @@ impl Making {
 
     pub(crate) fn open(&mut self) {
         // The model would not know of a watermark that a timer stores.
-        let builder =
+        let mut builder =
             builder(self.dir.path()).note_after(None).sync_after(None).durability(self.level);
+        // On a copy-on-write file system, the batches of a preallocated segment share no blocks.
+        if self.level == Durability::Written && copies_on_write() {
+            builder = builder.preallocate(None);
+        }
         let log = builder.segment_bytes(self.segment_bytes).open().unwrap();
         self.log = Some(log);
         self.note_state();

@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
-use ringwal::{BackendKind, Blocks, Builder, Log, Strategy};
+use ringwal::{Backend, BackendKind, Blocks, Builder, Log, Strategy};
 use tempfile::TempDir;
 
 pub(crate) const SECTOR: usize = 512;
@@ -18,11 +18,17 @@ pub(crate) const SECOND: usize = 64 << 10;
 pub(crate) const HEADER: usize = 64;
 pub(crate) const HEAD: usize = 8;
 
+static BACKEND: LazyLock<Backend> =
+    LazyLock::new(|| support::backend_in(scratch().path(), BackendKind::Std));
+
 /// The unit to which batches are padded in a [`scratch`] directory.
 pub(crate) fn block_bytes() -> usize {
-    static BYTES: LazyLock<u64> =
-        LazyLock::new(|| support::backend_in(scratch().path(), BackendKind::Std).unit_bytes);
-    *BYTES as usize
+    BACKEND.unit_bytes as usize
+}
+
+/// Whether the file system of a [`scratch`] directory copies on write.
+pub(crate) fn copies_on_write() -> bool {
+    BACKEND.copy_on_write
 }
 
 /// The size of a segment, unless a shape chooses another.

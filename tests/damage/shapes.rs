@@ -3,7 +3,7 @@
 use ringwal::Durability;
 
 use crate::making::{Making, event_log};
-use crate::model::{Shape, block_bytes, segment_bytes, segment_name};
+use crate::model::{Shape, block_bytes, copies_on_write, segment_bytes, segment_name};
 
 /// All shapes. Two calls with different tags return logs of the same shapes with other records.
 pub(crate) fn all(tag: u8) -> Vec<Shape> {
@@ -99,7 +99,8 @@ fn recycled(tag: u8) -> Shape {
     shape
 }
 
-/// Logs whose batches share blocks. The last segment of the second is in a recycled file.
+/// Logs whose batches share blocks. The last segment of the second is in a recycled file, except
+/// on a copy-on-write file system.
 fn dense(tag: u8) -> [Shape; 2] {
     let fill = |log: &mut Making, lengths: &[usize]| {
         for &len in lengths {
@@ -123,8 +124,10 @@ fn dense(tag: u8) -> [Shape; 2] {
         fill(&mut crashed, &[200, 50]);
     }
     let crashed = crashed.finish();
-    let last = &crashed.files[&segment_name(32)];
-    assert!(last[2 * block_bytes()..].starts_with(b"RWAL"), "an earlier life");
+    if !copies_on_write() {
+        let last = &crashed.files[&segment_name(32)];
+        assert!(last[2 * block_bytes()..].starts_with(b"RWAL"), "an earlier life");
+    }
     [closed.finish(), crashed]
 }
 
