@@ -101,10 +101,7 @@ fn append(root: &Path, name: &str, number: u64) {
 /// Runs `test` on each log: with the files as they are, and after today's writer has extended it.
 /// The last argument is the number of the next record to append.
 fn each_log(test: impl Fn(&Path, &str, u64)) {
-    // A short run takes only the oldest release and the newest.
-    let skipped = support::short_or_full(&WITH_HISTORY[..WITH_HISTORY.len() - 1], &[]);
-    let logs = logs().filter(|(release, _)| !skipped.contains(release));
-    for ((release, name), is_extended) in logs.flat_map(|log| [(log, false), (log, true)]) {
+    for ((release, name), is_extended) in logs().flat_map(|log| [(log, false), (log, true)]) {
         println!("release {release}, {name}, extended: {is_extended}");
         let root = copies(release, &[name]);
         if is_extended {
