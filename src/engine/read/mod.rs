@@ -4,6 +4,7 @@
 //! - `get`: reads one record by its sequence number.
 //! - `replay`: callbacks during recovery; opening a log read-only.
 //! - `tail/`: follows a log of this process or of another one.
+//! - `paced`: limits how much a tail's reads delay the appends.
 //! - `appended`: reads a record that may not be written yet.
 //! - `position`, `batches`: the identity of a record, and batches outside their log.
 //! - `slot`: a record's location in 20 bytes.
@@ -12,6 +13,7 @@ mod appended;
 pub(crate) mod batches;
 mod get;
 mod missing;
+mod paced;
 pub(crate) mod position;
 pub(crate) mod reader;
 pub(crate) mod replay;

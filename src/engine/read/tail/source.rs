@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::commit::committer::Shared;
+use crate::engine::read::paced::Pacer;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::proof::Proof;
 use crate::engine::read::tail::wakeup::DirWatcher;
@@ -50,7 +51,7 @@ impl Source {
                 let mark = segments.mark();
                 let end = Seq::new(shared.watermarks.durable()).min(segments.left_since(mark));
                 let mut reader = Reader::new(Arc::clone(files), *shard, segments, next, end, mark);
-                reader.follows = true;
+                reader.pacer = Some(Pacer::new(shared, &files.storage));
                 reader
             }
             Source::Files { proof, .. } => proof.reader(next),

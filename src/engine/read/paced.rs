@@ -1,0 +1,262 @@
+//! [`Pacer`] limits how much a tail that reads a backlog delays the appends of its process.
+//!
+//! The kernel's read-ahead keeps megabytes in the disk's queue. On a volume with limited bandwidth,
+//! each write of a commit waits behind them. So while the log takes appends, a tail fetches one
+//! *piece* at a time into the page cache, of a size that takes the disk about two commits.
+//!
+//! 1. The pieces are only hints. The bytes and the errors come from the same read as without them.
+//! 2. Catching up comes first. While the log grows about as fast as the tail reads, the pieces get
+//!    larger, and then the tail is not paced at all.
+//! 3. No piece reaches blocks that are yet to be written, which direct writes would have to evict.
+//!
+//! Threading: one tail uses a pacer and its files.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use crate::engine::commit::committer::Shared;
+use crate::engine::recovery::SegmentInfo;
+use crate::error::Result;
+use crate::io::{FileView, Storage, StorageFile};
+use crate::sync::plain::Mutex;
+use crate::sys;
+
+const PIECE_BYTES_MIN: u64 = 64 << 10;
+const PIECE_BYTES_MAX: u64 = 4 << 20;
+/// A piece may take this long, however fast the disk is.
+const PIECE_TIME_MIN: Duration = Duration::from_millis(2);
+/// A read that returns sooner has not waited for the disk.
+const WAIT_MIN: Duration = Duration::from_micros(50);
+/// A tail gets this many bytes per second even if something else saturates the disk.
+const RATE_MIN: f64 = 16e6;
+/// The tail's progress is compared with the log's each time that it has read this much.
+const ROUND_BYTES: u64 = 2 << 20;
+/// The appends are over if none has completed for this long.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
+
+/// Paces one tail, across its segments.
+pub(super) struct Pacer {
+    shared: Arc<Shared>,
+    storage: Arc<dyn Storage>,
+    pace: Mutex<Pace>,
+}
+
+impl Pacer {
+    pub(super) fn new(shared: &Arc<Shared>, storage: &Arc<dyn Storage>) -> Arc<Pacer> {
+        let pace = Mutex::new(Pace::new());
+        Arc::new(Pacer { shared: Arc::clone(shared), storage: Arc::clone(storage), pace })
+    }
+
+    /// Paces the reads of the batches that `segment` has now.
+    pub(super) fn wrap(
+        self: &Arc<Pacer>,
+        file: Arc<dyn StorageFile>,
+        segment: &SegmentInfo,
+    ) -> Arc<dyn StorageFile> {
+        let end = match self.shared.queue().active() {
+            Some((first_seq, bytes)) if first_seq == segment.first_seq.get() => bytes,
+            _ => segment.bytes,
+        };
+        let name = segment.name.clone();
+        Arc::new(PacedFile { file, name, end, pacer: Arc::clone(self), fetch: Mutex::default() })
+    }
+}
+
+/// Chooses the size of the pieces.
+struct Pace {
+    /// The size that suits the disk, and the size that catching up requires.
+    fitting_bytes: u64,
+    required_bytes: u64,
+    fastest_piece: Duration,
+    /// The metrics round it up, to as much as twice its value.
+    fastest_commit: Duration,
+    /// What the tail has read in this round, and what the log had written before it.
+    read_bytes: u64,
+    written_bytes: u64,
+}
+
+impl Pace {
+    fn new() -> Pace {
+        Pace {
+            fitting_bytes: PIECE_BYTES_MIN,
+            required_bytes: PIECE_BYTES_MIN,
+            fastest_piece: Duration::MAX,
+            fastest_commit: Duration::ZERO,
+            read_bytes: 0,
+            written_bytes: 0,
+        }
+    }
+
+    /// `None` if the tail must not be paced.
+    fn piece_bytes(&self) -> Option<u64> {
+        let bytes = self.fitting_bytes.max(self.required_bytes);
+        if bytes <= PIECE_BYTES_MAX { Some(bytes) } else { None }
+    }
+
+    /// Counts a piece that was there `took` after its request.
+    fn count_piece(&mut self, took: Duration, was_awaited: bool) {
+        let mut target = PIECE_TIME_MIN;
+        if was_awaited {
+            self.fastest_piece = self.fastest_piece.min(took);
+            target = target.max(2 * self.fastest_piece).max(self.fastest_commit);
+        } else if took > target {
+            // That was the time of the tail's owner, not of the disk.
+            return;
+        }
+        // The root damps the effect of a single piece, which may have met a commit or not.
+        let scaled = self.fitting_bytes as f64 * target.div_duration_f64(took).sqrt();
+        let wanted = scaled.max(RATE_MIN * took.as_secs_f64()) as u64;
+        let bytes = wanted.min(2 * self.fitting_bytes);
+        self.fitting_bytes = bytes.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+    }
+
+    /// Invariant 2. The log has now written `written_bytes` since it was opened.
+    fn end_round(&mut self, written_bytes: u64) {
+        // A round counts the same however much it has lost. After an outage of the tail's sink,
+        // which is one round, the backlog is therefore still paced.
+        let is_gaining = written_bytes - self.written_bytes < self.read_bytes / 10 * 9;
+        let bytes = if is_gaining { self.required_bytes / 8 * 7 } else { self.required_bytes * 2 };
+        self.required_bytes = bytes.clamp(PIECE_BYTES_MIN, 2 * PIECE_BYTES_MAX);
+        self.written_bytes = written_bytes;
+        self.read_bytes = 0;
+    }
+}
+
+struct PacedFile {
+    file: Arc<dyn StorageFile>,
+    name: String,
+    /// Invariant 3.
+    end: u64,
+    pacer: Arc<Pacer>,
+    fetch: Mutex<Fetch>,
+}
+
+#[derive(Default)]
+struct Fetch {
+    /// The end of the pieces that have arrived.
+    arrived: u64,
+    /// The end of the piece after them, and the time of its request.
+    requested: Option<(u64, Instant)>,
+}
+
+impl PacedFile {
+    /// Waits for the pieces up to `to`, and requests one more. The disk reads that one while the
+    /// tail verifies the others.
+    fn fetch(&self, from: u64, to: u64) {
+        let Pacer { shared, storage, pace } = &*self.pacer;
+        // A simulated disk has no page cache.
+        let Some(dir) = storage.dir_file() else { return };
+        if shared.proof.written_at().elapsed() >= IDLE_AFTER {
+            return;
+        }
+        let mut pace = pace.lock();
+        pace.read_bytes += to - from;
+        if pace.read_bytes >= ROUND_BYTES {
+            let metrics = shared.metrics();
+            pace.fastest_commit = Duration::from_micros(metrics.commit_micros.quantile(0.0));
+            pace.end_round(metrics.written_bytes);
+        }
+        let mut fetch = self.fetch.lock();
+        if fetch.arrived < from {
+            *fetch = Fetch { arrived: from, requested: None };
+        }
+        while fetch.arrived < to {
+            if let Some((end, requested_at)) = fetch.requested.take() {
+                let waiting_since = Instant::now();
+                let _repeated_by_caller = self.file.read_at(&mut [0], end - 1);
+                pace.count_piece(requested_at.elapsed(), waiting_since.elapsed() >= WAIT_MIN);
+                fetch.arrived = end;
+            }
+            let Some(bytes) = pace.piece_bytes() else { return };
+            let piece = fetch.arrived..self.end.min(fetch.arrived + bytes);
+            let requested = (piece.end, Instant::now());
+            if piece.is_empty() || !sys::prefetch(dir, &self.name, piece) {
+                return;
+            }
+            fetch.requested = Some(requested);
+        }
+    }
+}
+
+impl FileView for PacedFile {
+    fn inner(&self) -> &dyn StorageFile {
+        &*self.file
+    }
+
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        if offset < self.end {
+            self.fetch(offset, self.end.min(offset + buf.len() as u64));
+        }
+        self.file.read_at(buf, offset)
+    }
+}
+
+impl fmt::Debug for PacedFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.file.fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads 1,000 pieces from a disk with `latency` and a bandwidth of `disk_rate`, while the log
+    /// grows at `log_rate`. Returns the tail's rate.
+    fn read(pace: &mut Pace, latency: f64, disk_rate: f64, log_rate: f64) -> f64 {
+        let (mut seconds, mut total) = (0.0, 0);
+        let before = pace.written_bytes;
+        for _ in 0..1000 {
+            let bytes = pace.piece_bytes().unwrap_or(4 * PIECE_BYTES_MAX);
+            let took = latency + bytes as f64 / disk_rate;
+            pace.count_piece(Duration::from_secs_f64(took), true);
+            seconds += took;
+            total += bytes;
+            pace.read_bytes += bytes;
+            if pace.read_bytes >= ROUND_BYTES {
+                pace.end_round(before + (seconds * log_rate) as u64);
+            }
+        }
+        total as f64 / seconds
+    }
+
+    #[test]
+    fn pieces_are_small_on_a_limited_volume_and_large_on_a_fast_disk() {
+        let mut pace = Pace::new();
+        read(&mut pace, 1e-4, 3e9, 6e6);
+        assert_eq!(pace.piece_bytes(), Some(PIECE_BYTES_MAX));
+        read(&mut pace, 1e-3, 125e6, 6e6);
+        assert!(pace.piece_bytes().unwrap() < 256 << 10);
+    }
+
+    #[test]
+    fn a_tail_gains_on_the_log_if_the_disk_allows_it() {
+        for latency in [1e-4, 1e-3, 1e-2] {
+            for log_rate in [1e6, 50e6, 80e6, 90e6] {
+                let rate = read(&mut Pace::new(), latency, 100e6, log_rate);
+                assert!(rate > log_rate, "{latency} s: {rate} against {log_rate}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_tail_is_not_paced_while_it_falls_behind() {
+        let mut pace = Pace::new();
+        read(&mut pace, 1e-3, 100e6, 110e6);
+        assert_eq!(pace.piece_bytes(), None);
+        read(&mut pace, 1e-3, 100e6, 6e6);
+        assert!(pace.piece_bytes().unwrap() < 256 << 10);
+    }
+
+    #[test]
+    fn an_outage_of_the_sink_leaves_the_pieces_small() {
+        for was_awaited in [false, true] {
+            let mut pace = Pace::new();
+            read(&mut pace, 1e-3, 125e6, 6e6);
+            pace.count_piece(Duration::from_secs(3600), was_awaited);
+            pace.end_round(1 << 40);
+            assert!(pace.piece_bytes().unwrap() < 1 << 20);
+        }
+    }
+}
