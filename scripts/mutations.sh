@@ -80,7 +80,7 @@ suites_of() {
             echo lib history::
             echo facades failover::
             echo archive
-            echo simulation shipping::
+            echo simulation shipping:: recycling_replica::
             ;;
         consumers)
             echo simulation consumers::

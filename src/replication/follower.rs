@@ -241,6 +241,8 @@ impl Follower {
         // Also after an error, so that the next session continues after what has arrived.
         let finished = session.retention.finish(session.replica);
         let published = if self.position().is_some() { self.replica.publish() } else { Ok(()) };
+        // Until the next session, nothing would notice that the replica is idle or its disk full.
+        self.replica.release_files();
         // A fault of the replica outranks a lost connection, because connecting again may not help.
         match (result, finished.and(published)) {
             (Ok(_) | Err(Error::Replication(ReplicationError::Connection { .. })), Err(error)) => {

@@ -13,6 +13,7 @@ mod kv;
 mod log;
 #[cfg(feature = "machine")]
 mod machine;
+mod recycling_replica;
 mod seeds;
 mod shipping;
 mod space;

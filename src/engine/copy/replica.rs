@@ -22,6 +22,7 @@
 mod access;
 mod following;
 mod marker;
+mod recycled;
 mod role;
 mod writer;
 
@@ -47,7 +48,7 @@ use crate::format::{self, History, STATE_BYTES, State};
 use crate::io::{Access, LockGuard, StdStorage, Storage, ballast};
 use crate::kind::{Kind, NO_LABEL};
 use crate::segment::name::{
-    EVENTS_DIR, has_log, incomplete_name, lock_name, replica_name, segment_filename, state_name,
+    EVENTS_DIR, has_log, incomplete_name, lock_name, replica_name, state_name,
 };
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -138,7 +139,8 @@ impl Open {
 
 impl Builder {
     /// Opens and locks the replica in the directory. If there is none, nothing is written until
-    /// [`Replica::create`]. Only the options `shard`, `recovery` and `fast_open` apply.
+    /// [`Replica::create`]. Only the options `shard`, `recovery` and `fast_open` apply, except
+    /// that any `segment_bytes` or `recycle_segments` keeps the replica from reusing files.
     ///
     /// The replica of an event log is in the subdirectory `wal`, as the event log is.
     ///
@@ -248,7 +250,7 @@ impl Replica {
         let span =
             |&SegmentInfo { first_seq, last_seq, bytes, .. }| Span { first_seq, last_seq, bytes };
         let segments = found.segments.iter().map(span).collect();
-        let writer = SegmentWriter::new(Arc::clone(&self.storage), shard, segments, last);
+        let writer = SegmentWriter::new(Arc::clone(&self.storage), &self.options, segments, last);
         let is_complete = !storage.list()?.contains(&incomplete_name(shard));
         let retained_from = Seq::NONE;
         let valid_from = Seq::NONE;
@@ -441,8 +443,9 @@ impl Replica {
     }
 
     /// Syncs, and stores the durable watermark, so that tails of the replica see its last batch.
-    /// Also frees the segments that [`retain`](Self::retain) had to keep. Call this when the
-    /// leader is idle; dropping the replica does it too.
+    /// Also frees the segments that [`retain`](Self::retain) had to keep, and the files that an
+    /// idle replica has kept for reuse. Call this regularly while the leader is idle; dropping the
+    /// replica does it too.
     ///
     /// # Errors
     ///
@@ -528,12 +531,11 @@ impl Replica {
     /// Syncs, writes `state` with the durable watermark, and frees what it can: invariants 2 and 3.
     fn store(&mut self, mut state: State) -> Result<()> {
         let consumers = self.consumers();
-        let shard = self.options.shard;
         self.change(|open, storage| {
             open.writer.sync()?;
             // An idle follower must not go on confirming the records of a replica that is gone.
             open.writer.check_files()?;
-            let segments = &mut open.writer.segments;
+            let segments = &open.writer.segments;
             let sealed = &segments[..segments.len().saturating_sub(1)];
             let old = &sealed[..sealed.partition_point(|it| it.last_seq < open.retained_from)];
             let _announced = (!old.is_empty()).then(|| DirLock::for_truncation(storage));
@@ -561,11 +563,8 @@ impl Replica {
             if let Some(stored_at) = &mut open.stored_at {
                 *stored_at = Instant::now();
             }
-            for segment in segments.drain(..freed) {
-                storage.remove(&segment_filename(shard, segment.first_seq.get()))?;
-            }
             if freed > 0 {
-                storage.sync_dir()?;
+                open.writer.free(freed)?;
                 ballast::refill(storage);
             }
             Ok(())

@@ -18,6 +18,15 @@ impl Replica {
         }
     }
 
+    /// Frees the disk space that the replica holds for reuse, also after a failure. Returns whether
+    /// it held any.
+    pub(crate) fn release_files(&mut self) -> bool {
+        match &mut self.open {
+            Some(open) => open.writer.release(),
+            None => false,
+        }
+    }
+
     /// If a change has failed for lack of descriptors, opens the replica again without releasing
     /// its lock. Unsynced batches may be gone, so the caller must continue from the new position.
     pub(crate) fn reopen_after_shortage(&mut self) -> Result<()> {

@@ -239,6 +239,10 @@ impl Replica {
             return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
         }
         let last = self.sync()?;
+        // The history may need their space, which is free only once the removal is durable.
+        if self.release_files() {
+            self.change(|_, storage| storage.sync_dir())?;
+        }
         let marker = replica_name(self.options.shard);
         self.consumers().check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;

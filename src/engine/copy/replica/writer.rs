@@ -14,7 +14,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::engine::copy::replica::recycled::RecycledFiles;
 use crate::engine::housekeeping::file_check::CHECK_INTERVAL;
+use crate::engine::options::LogOptions;
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
@@ -52,11 +54,14 @@ pub(super) struct SegmentWriter {
     last_batch: Option<Sample>,
     samples: SampleCheck,
     buffer: Vec<u8>,
+    recycled: RecycledFiles,
 }
 
 #[derive(Debug)]
 struct Active {
     file: Box<dyn StorageFile>,
+    /// That of a spare, until the segment `is_named`.
+    name: String,
     place: Place,
     salt: u64,
     /// The alignment of its frames; 1 if the segment is packed.
@@ -64,18 +69,22 @@ struct Active {
     bytes: u64,
     /// The end of the zeros that follow the batches, if there are any.
     zeros_end: u64,
+    /// The end of the old content, if the file is recycled.
+    stale_end: u64,
     is_named: bool,
 }
 
 impl SegmentWriter {
     pub(super) fn new(
         storage: Arc<dyn Storage>,
-        shard: ShardId,
+        options: &LogOptions,
         segments: Vec<Span>,
         last: Position,
     ) -> SegmentWriter {
         let filesystem = Filesystem::of(storage.dir_file());
+        let shard = options.shard;
         SegmentWriter {
+            recycled: RecycledFiles::new(Arc::clone(&storage), options, &filesystem),
             storage,
             shard,
             unit: filesystem.cached_unit(),
@@ -150,7 +159,7 @@ impl SegmentWriter {
                     let filled = end.next_multiple_of(self.unit) - active.bytes;
                     self.buffer.resize(filled as usize, dense::FILLER);
                 }
-                active.file.write_at(&self.buffer, active.bytes)?;
+                self.write_buffer(&active)?;
                 if self.buffer.len() >= WRITE_BYTES {
                     // The disk works while the next batches arrive.
                     active.file.start_writeback(active.bytes, self.buffer.len() as u64);
@@ -169,6 +178,17 @@ impl SegmentWriter {
         segment.bytes = active.bytes;
         self.active = Some(active);
         Ok(())
+    }
+
+    fn write_buffer(&mut self, active: &Active) -> Result<()> {
+        let written = active.file.write_at(&self.buffer, active.bytes);
+        // The free space does not show every quota, and is measured only once a second.
+        if written.as_ref().is_err_and(Error::is_disk_full) && self.recycled.clear() {
+            // A file system may reuse the blocks only once the removal is durable.
+            self.storage.sync_dir()?;
+            return active.file.write_at(&self.buffer, active.bytes);
+        }
+        written
     }
 
     fn out_of_memory(&self, bytes: u64) -> Error {
@@ -194,25 +214,64 @@ impl SegmentWriter {
         ballast::require(&*self.storage)?;
         let first_seq = self.written.seq.next();
         let salt = CutHistory::new_salt(state.cuts.count(), random_bytes()?);
-        let name = spare_name(self.shard, first_seq.get());
-        drop(self.storage.open(&name, Access::Create)?);
-        // Tails have the active segment open, so a hard link must not move it to another file.
-        let file = self.storage.open_for_commits(&name)?;
+        self.recycled.count_segment(Instant::now());
+        if unit == 1 {
+            // A packed segment has only one sync, so reuse would gain nothing.
+            self.recycled.clear();
+        }
+        let (stale_end, file, name) = match self.recycled.take() {
+            Some((name, file)) => (file.bytes()?, file, name),
+            None => {
+                let name = spare_name(self.shard, first_seq.get());
+                drop(self.storage.open(&name, Access::Create)?);
+                // Tails have the active segment open, so a hard link must not move it to another
+                // file.
+                (0, self.storage.open_for_commits(&name)?, name)
+            }
+        };
         self.segments.push(Span { first_seq, last_seq: self.written.seq, bytes: 0 });
         let place = Place { log: Some(state.log_tag()), segment: first_seq.get() };
-        Ok(Active { file, place, salt, unit, bytes: 0, zeros_end: 0, is_named: false })
+        Ok(Active {
+            file,
+            name,
+            place,
+            salt,
+            unit,
+            bytes: 0,
+            zeros_end: 0,
+            stale_end,
+            is_named: false,
+        })
     }
 
     fn end_segment(&mut self) -> Result<()> {
-        // A trim is not worth the copy that it would make of a shared file.
-        if let Some(active) = self.active.take()
-            && active.zeros_end > active.bytes
-            && !self.storage.is_shared(&segment_filename(self.shard, active.place.segment))
-        {
-            // No sync: a segment may end in zeros.
-            active.file.set_bytes(active.bytes)?;
+        if let Some(mut active) = self.active.take() {
+            active.trim(&*self.storage, self.unit)?;
         }
         self.kept.take().map_or(Ok(()), |name| self.storage.keep_sealed(&name))
+    }
+
+    /// Durably removes or recycles the oldest `count` segments, which `state` no longer has.
+    pub(super) fn free(&mut self, count: usize) -> Result<()> {
+        for Span { first_seq, bytes, .. } in self.segments.drain(..count) {
+            let name = segment_filename(self.shard, first_seq.get());
+            self.recycled.add(&name, spare_name(self.shard, first_seq.get()), bytes)?;
+        }
+        self.storage.sync_dir()
+    }
+
+    /// Frees the recycled files, and the stale end of the active segment. Returns whether there
+    /// were any.
+    pub(super) fn release(&mut self) -> bool {
+        let had_files = self.recycled.clear();
+        if let Some(active) = &mut self.active
+            && active.stale_bytes() > 0
+        {
+            // The end of the segment tries again, and reports a failure.
+            let _trimmed = active.trim(&*self.storage, self.unit);
+            return true;
+        }
+        had_files
     }
 
     /// Makes every written batch durable.
@@ -225,7 +284,8 @@ impl SegmentWriter {
         active.file.sync()?;
         if !active.is_named {
             let name = segment_filename(self.shard, active.place.segment);
-            self.storage.rename(&spare_name(self.shard, active.place.segment), &name)?;
+            self.storage.rename(&active.name, &name)?;
+            active.name.clone_from(&name);
             active.file.set_name(&name);
             if active.file.replacement()?.is_some() {
                 self.storage.remove(&name)?;
@@ -255,10 +315,14 @@ impl SegmentWriter {
         if self.checked_at.elapsed() >= CHECK_INTERVAL * 3 / 4 {
             self.checked_at = Instant::now();
             self.storage.check_present(usize::MAX)?;
+            let stale_bytes = self.active.as_ref().map_or(0, Active::stale_bytes);
+            if !self.recycled.review(stale_bytes, self.checked_at) {
+                self.release();
+            }
             if let Some(newest) = self.last_batch {
                 let segments = self.segments.iter().rev().take(SAMPLED_SEGMENTS_MAX);
                 let segments = segments.map(|segment| segment.first_seq.get());
-                // A replica recycles no file, and gets a new writer after a cut.
+                // Only this thread recycles files, and a replica gets a new writer after a cut.
                 self.samples.run(&*self.storage, newest, segments, |_| true)?;
             }
         }
@@ -267,12 +331,29 @@ impl SegmentWriter {
 }
 
 impl Active {
+    fn stale_bytes(&self) -> u64 {
+        self.stale_end.saturating_sub(self.bytes)
+    }
+
+    /// Removes the zeros or stale bytes after the last block that has a batch.
+    fn trim(&mut self, storage: &dyn Storage, block_bytes: u64) -> Result<()> {
+        let end = self.bytes.next_multiple_of(block_bytes);
+        // A trim is not worth the copy that it would make of a shared file.
+        if self.zeros_end.max(self.stale_end) > end && !storage.is_shared(&self.name) {
+            // No sync: a segment may end in either.
+            storage.resizing(&self.name, &|| self.file.set_bytes(end))?;
+            self.zeros_end = 0;
+            self.stale_end = 0;
+        }
+        Ok(())
+    }
+
     /// Prepares the blocks for more updates like the last one, which had `update_bytes`.
     fn prepare(&mut self, update_bytes: u64, block_bytes: u64) -> Result<()> {
         let end = self.bytes.next_multiple_of(block_bytes);
         // A sync that extends the file also commits the file system's journal, which takes about as
         // long again. For a large update, writing each block twice would cost more than that.
-        if end < self.zeros_end || update_bytes > ZERO_BYTES / 8 {
+        if end < self.zeros_end.max(self.stale_end) || update_bytes > ZERO_BYTES / 8 {
             return Ok(());
         }
         // The zeros never take more than the batches do, so a quiet replica stays small.
@@ -289,5 +370,6 @@ impl Drop for SegmentWriter {
     fn drop(&mut self) {
         // A rewind may remove the segment, and the storage outlives this writer.
         let _checked = self.end_segment();
+        self.recycled.clear();
     }
 }

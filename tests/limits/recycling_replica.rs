@@ -1,0 +1,89 @@
+//! The files that a replica with default options keeps for reuse, on a small disk.
+
+use ringwal::ConsumerOptions;
+use ringwal::replication::{Feed, Replica};
+
+use super::*;
+
+struct Pair {
+    log: Log,
+    feed: Feed,
+    replica: Replica,
+}
+
+impl Pair {
+    fn new(leader: &Path, dir: &Path) -> Pair {
+        let log = builder(leader, BackendKind::Std).open().unwrap();
+        let feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+        let mut replica = Log::builder(dir).replica().unwrap();
+        replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
+        Pair { log, feed, replica }
+    }
+
+    fn copy(&mut self) {
+        for _ in support::rounds() {
+            let update = self.feed.next(Duration::ZERO).unwrap();
+            if let Some(batches) = &update.batches {
+                self.replica.append(batches).unwrap();
+            }
+            if let Some(point) = &update.point {
+                self.replica.retain(point).unwrap();
+            }
+            if update.batches.is_none() {
+                break;
+            }
+        }
+        self.feed.commit(self.replica.sync().unwrap()).unwrap();
+    }
+
+    /// Writes and frees 3 MB until the replica counts as busy. Returns the files that it has kept.
+    fn recycle(&mut self) -> Vec<PathBuf> {
+        support::poll_until(|| {
+            append(&self.log, 300);
+            self.copy();
+            self.log.truncate_before(self.log.durable_seq()).unwrap();
+            self.copy();
+            self.spares().len() > 2
+        });
+        self.spares()
+    }
+
+    fn spares(&self) -> Vec<PathBuf> {
+        let dir = self.replica.dir();
+        let names = support::files(dir).into_iter().filter(|name| name.starts_with("spare-"));
+        names.map(|name| dir.join(name)).collect()
+    }
+}
+
+#[test]
+fn a_replica_shares_its_disk_and_its_files_with_other_programs() {
+    let test = "a_replica_shares_its_disk_and_its_files_with_other_programs";
+    let Some(parent) = subprocess::own_dir() else {
+        subprocess::run(test, &tempfile::tempdir().unwrap(), Some(EXT4), &[]);
+        return;
+    };
+    let dir = parent.join("log");
+    let leader = tempfile::tempdir().unwrap();
+    let mut pair = Pair::new(leader.path(), &dir);
+    let spares = pair.recycle();
+    let kept_bytes: u64 = spares.iter().map(|it| it.metadata().unwrap().len()).sum();
+    assert!(kept_bytes < 2 << 20, "a tenth of the disk: {kept_bytes}");
+
+    let link = parent.join("link");
+    fs::hard_link(&spares[0], &link).unwrap();
+    let linked = fs::read(&link).unwrap();
+    fs::remove_file(&spares[1]).unwrap();
+    pair.recycle();
+    assert!(fs::read(&link).unwrap() == linked);
+
+    let filler = fill(&dir);
+    append(&pair.log, 30);
+    pair.copy();
+    support::poll_until(|| {
+        pair.replica.publish().unwrap();
+        pair.spares().is_empty()
+    });
+    make_room(&filler);
+    assert_eq!(pair.replica.promote().unwrap(), pair.log.durable_seq());
+    assert!(support::contents(&Log::open(&dir).unwrap()) == support::contents(&pair.log));
+}
