@@ -2,7 +2,7 @@
 //!
 //! The kernel's read-ahead keeps megabytes in the disk's queue. On a volume with limited bandwidth,
 //! each write of a commit waits behind them. So while the log takes appends, a tail fetches one
-//! *piece* at a time into the page cache, of a size that takes the disk about two commits.
+//! *piece* at a time into the page cache, of a size that takes the disk a few commits.
 //!
 //! 1. The pieces are only hints. The bytes and the errors come from the same read as without them.
 //! 2. Catching up comes first. While the log grows about as fast as the tail reads, the pieces get
@@ -25,13 +25,14 @@ use crate::sys;
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 const PIECE_BYTES_MAX: u64 = 4 << 20;
 /// A piece may take this long, however fast the disk is.
-const PIECE_TIME_MIN: Duration = Duration::from_millis(2);
+const PIECE_TIME_MIN: Duration = Duration::from_millis(3);
 /// A read that returns sooner has not waited for the disk.
 const WAIT_MIN: Duration = Duration::from_micros(50);
 /// A tail gets this many bytes per second even if something else saturates the disk.
 const RATE_MIN: f64 = 16e6;
-/// The tail's progress is compared with the log's each time that it has read this much.
-const ROUND_BYTES: u64 = 2 << 20;
+/// The tail's progress is compared with the log's each time that it has read this much. Larger
+/// pieces make the writes come in bursts, so short rounds would be lost by chance, more and more.
+const ROUND_BYTES: u64 = 16 << 20;
 /// The appends are over if none has completed for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
@@ -116,7 +117,7 @@ impl Pace {
         // A round counts the same however much it has lost. After an outage of the tail's sink,
         // which is one round, the backlog is therefore still paced.
         let is_gaining = written_bytes - self.written_bytes < self.read_bytes / 10 * 9;
-        let bytes = if is_gaining { self.required_bytes / 8 * 7 } else { self.required_bytes * 2 };
+        let bytes = if is_gaining { self.required_bytes / 4 * 3 } else { self.required_bytes * 2 };
         self.required_bytes = bytes.clamp(PIECE_BYTES_MIN, 2 * PIECE_BYTES_MAX);
         self.written_bytes = written_bytes;
         self.read_bytes = 0;
@@ -202,12 +203,12 @@ impl fmt::Debug for PacedFile {
 mod tests {
     use super::*;
 
-    /// Reads 1,000 pieces from a disk with `latency` and a bandwidth of `disk_rate`, while the log
+    /// Reads 10,000 pieces from a disk with `latency` and a bandwidth of `disk_rate`, while the log
     /// grows at `log_rate`. Returns the tail's rate.
     fn read(pace: &mut Pace, latency: f64, disk_rate: f64, log_rate: f64) -> f64 {
         let (mut seconds, mut total) = (0.0, 0);
         let before = pace.written_bytes;
-        for _ in 0..1000 {
+        for _ in 0..10_000 {
             let bytes = pace.piece_bytes().unwrap_or(4 * PIECE_BYTES_MAX);
             let took = latency + bytes as f64 / disk_rate;
             pace.count_piece(Duration::from_secs_f64(took), true);
