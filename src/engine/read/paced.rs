@@ -20,7 +20,8 @@ use crate::engine::recovery::SegmentInfo;
 use crate::error::Result;
 use crate::io::{FileView, Storage, StorageFile};
 use crate::sync::plain::Mutex;
-use crate::sys;
+#[cfg(target_os = "linux")]
+use crate::sys::prefetch;
 
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 const PIECE_BYTES_MAX: u64 = 4 << 20;
@@ -172,12 +173,18 @@ impl PacedFile {
             let Some(bytes) = pace.piece_bytes() else { return };
             let piece = fetch.arrived..self.end.min(fetch.arrived + bytes);
             let requested = (piece.end, Instant::now());
-            if piece.is_empty() || !sys::prefetch(dir, &self.name, piece) {
+            if piece.is_empty() || !prefetch(dir, &self.name, piece) {
                 return;
             }
             fetch.requested = Some(requested);
         }
     }
+}
+
+/// Other systems get no hints.
+#[cfg(not(target_os = "linux"))]
+fn prefetch(_dir: &std::fs::File, _name: &str, _range: std::ops::Range<u64>) -> bool {
+    false
 }
 
 impl FileView for PacedFile {
