@@ -1,4 +1,4 @@
-//! The files that a replica with default options keeps for reuse, on a small disk.
+//! The files that a replica with default options keeps for reuse.
 
 use ringwal::ConsumerOptions;
 use ringwal::replication::{Feed, Replica};
@@ -12,8 +12,9 @@ struct Pair {
 }
 
 impl Pair {
-    fn new(leader: &Path, dir: &Path) -> Pair {
-        let log = builder(leader, BackendKind::Std).open().unwrap();
+    fn new(leader: &Path, dir: &Path, segment_bytes: u64) -> Pair {
+        let log = Log::builder(leader).segment_bytes(segment_bytes);
+        let log = log.first_segment_bytes(segment_bytes).open().unwrap();
         let feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
         let mut replica = Log::builder(dir).replica().unwrap();
         replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
@@ -56,6 +57,37 @@ impl Pair {
 }
 
 #[test]
+fn a_slow_reader_finishes_a_segment_that_the_replica_has_freed() {
+    for is_tail in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("copy");
+        let mut pair = Pair::new(&root.path().join("log"), &dir, 16 << 20);
+        // A reader holds 1 MiB in memory.
+        let records = 120;
+        let add_segment = |pair: &mut Pair| {
+            append(&pair.log, records);
+            pair.log.rotate().unwrap();
+            pair.copy();
+        };
+        add_segment(&mut pair);
+        add_segment(&mut pair);
+        let mut reader: Box<dyn Iterator<Item = _>> = if is_tail {
+            Box::new(Log::builder(&dir).tail(Seq::FIRST).unwrap())
+        } else {
+            Box::new(Log::builder(&dir).read_only().unwrap())
+        };
+        reader.next().unwrap().unwrap();
+        pair.log.truncate_before(Seq::new(records + 1)).unwrap();
+        pair.copy();
+        add_segment(&mut pair);
+        assert_eq!(segments(&dir).len(), 2);
+        for seq in 2..=records + 1 {
+            assert!(reader.next().unwrap().unwrap().data() == record(seq));
+        }
+    }
+}
+
+#[test]
 fn a_replica_shares_its_disk_and_its_files_with_other_programs() {
     let test = "a_replica_shares_its_disk_and_its_files_with_other_programs";
     let Some(parent) = subprocess::own_dir() else {
@@ -64,7 +96,7 @@ fn a_replica_shares_its_disk_and_its_files_with_other_programs() {
     };
     let dir = parent.join("log");
     let leader = tempfile::tempdir().unwrap();
-    let mut pair = Pair::new(leader.path(), &dir);
+    let mut pair = Pair::new(leader.path(), &dir, SEGMENT_BYTES);
     let spares = pair.recycle();
     let kept_bytes: u64 = spares.iter().map(|it| it.metadata().unwrap().len()).sum();
     assert!(kept_bytes < 2 << 20, "a tenth of the disk: {kept_bytes}");

@@ -23,6 +23,7 @@ use crate::engine::recovery::{Recovery, SegmentInfo, sealed_damage};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{RECORD_HEAD_SIZE, RecordHead, State};
 use crate::io::{Access, Storage, StorageFile};
+use crate::segment::name::replica_name;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::segment::window::Slice;
 use crate::seq::Seq;
@@ -56,6 +57,7 @@ pub(crate) struct FileCache {
     pub(crate) truncated_before: Seq,
     shard: ShardId,
     keeps_one: bool,
+    is_of_replica: bool,
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
     /// The number of calls to `retain`, to detect a truncation during an open.
     releases: AtomicU64,
@@ -68,6 +70,7 @@ impl FileCache {
     /// An empty cache: it opens segments on demand, and keeps the last [`FILES_MAX`].
     pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId, origin: Origin) -> FileCache {
         FileCache {
+            is_of_replica: storage.real_path(&replica_name(shard)).exists(),
             storage,
             origin,
             unverified_before: Seq::NONE,
@@ -186,6 +189,11 @@ impl FileCache {
         }
         let releases = self.releases.load(Ordering::Acquire);
         let file: Arc<dyn StorageFile> = self.open(&segment.name)?.into();
+        // A slow reader can then finish a segment that the replica frees. A leader's files are not
+        // pinned, because on a full disk it depends on reusing them.
+        if self.is_of_replica {
+            let _verified_regardless = file.pin();
+        }
         // `open` frees descriptors only for this cache. If it took them all, a listing or a cursor
         // would fail instead, at the same segment in each attempt.
         let share = sys::descriptors_max().map_or(u64::MAX, |most| most / DESCRIPTORS_PART);

@@ -84,11 +84,13 @@ impl RecycledFiles {
         if !is_wanted || !self.storage.recycle(name, &spare)? {
             return self.storage.remove(name);
         }
+        let Ok(file) = self.storage.open(&spare, Access::Read) else {
+            return self.storage.remove(&spare);
+        };
         // A removal would have freed this memory too.
-        if let Ok(file) = self.storage.open(&spare, Access::Read) {
-            file.drop_cache();
-        }
-        self.files.push_back((spare, bytes));
+        file.drop_cache();
+        // The file is longer than its batches if a hard link has prevented its trim.
+        self.files.push_back((spare, file.bytes()?));
         Ok(())
     }
 
