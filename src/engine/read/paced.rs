@@ -26,7 +26,7 @@ use crate::sys::prefetch;
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 const PIECE_BYTES_MAX: u64 = 4 << 20;
 /// A piece may take this long, however fast the disk is.
-const PIECE_TIME_MIN: Duration = Duration::from_millis(3);
+const PIECE_TIME_MIN: Duration = Duration::from_millis(1);
 /// A read that returns sooner has not waited for the disk.
 const WAIT_MIN: Duration = Duration::from_micros(50);
 /// A tail gets this many bytes per second even if something else saturates the disk.
@@ -101,7 +101,8 @@ impl Pace {
         let mut target = PIECE_TIME_MIN;
         if was_awaited {
             self.fastest_piece = self.fastest_piece.min(took);
-            target = target.max(2 * self.fastest_piece).max(self.fastest_commit);
+            // The fastest piece is mostly latency. A longer one spends most of its time on bytes.
+            target = target.max(self.fastest_piece * 5 / 2).max(self.fastest_commit);
         } else if took > target {
             // That was the time of the tail's owner, not of the disk.
             return;
@@ -233,9 +234,9 @@ mod tests {
     fn pieces_are_small_on_a_limited_volume_and_large_on_a_fast_disk() {
         let mut pace = Pace::new();
         read(&mut pace, 1e-4, 3e9, 6e6);
-        assert_eq!(pace.piece_bytes(), Some(PIECE_BYTES_MAX));
+        assert!(pace.piece_bytes().unwrap() > 2 << 20);
         read(&mut pace, 1e-3, 125e6, 6e6);
-        assert!(pace.piece_bytes().unwrap() < 256 << 10);
+        assert!(pace.piece_bytes().unwrap() < 512 << 10);
     }
 
     #[test]
@@ -254,7 +255,7 @@ mod tests {
         read(&mut pace, 1e-3, 100e6, 110e6);
         assert_eq!(pace.piece_bytes(), None);
         read(&mut pace, 1e-3, 100e6, 6e6);
-        assert!(pace.piece_bytes().unwrap() < 256 << 10);
+        assert!(pace.piece_bytes().unwrap() < 512 << 10);
     }
 
     #[test]
