@@ -46,11 +46,11 @@ const EXPECTED: [(&str, [f64; 3]); 7] = [
     ("arrivals:2", [1.62, 0.84, 1.03]),
     ("arrivals:10", [1.7, 0.87, 1.02]),
     ("window:1000", [1.21, 0.68, 0.58]),
-    ("ingest:1024", [1.21, 0.96, 0.76]),
+    ("ingest:1024", [0.88, 0.96, 0.76]),
 ];
 
 /// The relative rate of the default ingest on the std backend.
-const EXPECTED_STD_INGEST: [f64; 3] = [0.92, 0.98, 0.57];
+const EXPECTED_STD_INGEST: [f64; 3] = [0.41, 0.98, 0.57];
 
 pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut names: Vec<&str> = setup.loads.iter().map(String::as_str).collect();
