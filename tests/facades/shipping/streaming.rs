@@ -104,7 +104,8 @@ fn records_flow_while_acknowledgements_are_on_their_way() {
         connected(&shipper, &replica, (near.transport(true), far.transport(true)), |seen| {
             let first = confirm(&log, &shipper, "first");
             let held = gate.lock().unwrap();
-            for _ in 0..100 {
+            // The acknowledgements must fit in the pipe, which is small on Windows.
+            for _ in 0..if cfg!(windows) { 20 } else { 100 } {
                 let seq = log.append("next").unwrap();
                 poll_until(|| seen.load(SeqCst) == seq.get());
             }
