@@ -46,6 +46,7 @@ fn files(disk: &SimDisk) -> Vec<Option<Vec<u8>>> {
 }
 
 #[test]
+#[cfg_attr(windows, ignore = "a thread stores the cursors there, even on a simulated disk")]
 fn a_follower_writes_no_more_for_more_followers_and_an_idle_pair_writes_nothing() {
     let writes_with = |others: usize| {
         let leader = SimDisk::new(1);
