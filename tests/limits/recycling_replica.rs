@@ -65,7 +65,10 @@ fn a_slow_reader_finishes_a_segment_that_the_replica_has_freed() {
         // A reader holds 1 MiB in memory.
         let records = 120;
         let add_segment = |pair: &mut Pair| {
-            append(&pair.log, records);
+            // A segment that begins with many small batches would be packed, in a new file.
+            append(&pair.log, 1);
+            pair.copy();
+            append(&pair.log, records - 1);
             pair.log.rotate().unwrap();
             pair.copy();
         };

@@ -91,7 +91,9 @@ impl Pair {
 
     fn add_segment(&mut self, records: u64) -> Result<()> {
         self.log.rotate().unwrap();
-        self.append(records)
+        // A segment that begins with many small batches would be packed, in a new file.
+        self.append(1)?;
+        self.append(records - 1)
     }
 
     fn free(&mut self) -> Result<()> {
