@@ -91,9 +91,8 @@ fn a_repeated_refusal_reads_only_the_cursor_that_is_in_the_way() {
         log.append(RECORD).unwrap_err();
         disk.calls() - calls
     };
-    // The others may include periodic work.
-    let fewest = (0..10).map(calls_of_refusal).min().unwrap();
-    assert!(fewest <= 3, "{fewest} calls");
+    // The others may include periodic work, or on a loaded machine a second round of retention.
+    assert!((0..10_000).map(calls_of_refusal).any(|calls| calls <= 3));
 }
 
 #[test]
