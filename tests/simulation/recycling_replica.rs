@@ -49,7 +49,7 @@ impl Pair {
 
     fn open(log_disk: SimDisk, disk: SimDisk, records: Vec<Vec<u8>>, seed: u64) -> Pair {
         let durability = if seed % 2 == 1 { Durability::Written } else { Durability::Synced };
-        let log = builder().segment_bytes(64 << 10).durability(durability);
+        let log = builder().segment_bytes(128 << 10).durability(durability);
         let log = log.open_sim(&log_disk).unwrap();
         let mut replica = builder().replica_sim(&disk).unwrap();
         let feed =
@@ -220,7 +220,8 @@ fn a_write_that_finds_the_disk_full_takes_the_space_of_the_files() {
     let mut pair = Pair::new(0);
     pair.recycle();
     pair.disk.set_capacity(Some(pair.disk.used_bytes()));
-    pair.append(6).unwrap();
+    // More than the zeros that the replica may have written ahead.
+    pair.append(10).unwrap();
     assert_eq!(spares(&pair.disk), [""; 0]);
     pair.disk.set_capacity(None);
     pair.check(&pair.disk.crash());
