@@ -139,14 +139,16 @@ impl Supply {
             // No spare has been refused since. If one was prepared, it was too small or went to
             // another appender.
             (Some(before), _) if self.refusals.count <= before => {}
-            (Some(_), Some(cause)) => {
+            (Some(_), Some(cause)) if self.refusals.was_on_demand => {
                 if matches!(cause, Error::LogFull { .. }) {
                     // A merged request that can never fit would make the next append fail too.
                     self.wanted = wanted_by_others;
                 }
                 return Err(cause.clone());
             }
-            // The request is new, or its refusal is gone.
+            // The request is new, or its refusal is gone, or the spare was started ahead of need
+            // before this append woke up. Such a refusal is not final: only for a blocked append
+            // does the log seal the active segment to free it, or try a smaller spare.
             _ => request.refusals_before = Some(self.refusals_so_far()),
         }
         Ok(())
