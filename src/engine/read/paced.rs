@@ -37,6 +37,12 @@ const ROUND_BYTES: u64 = 16 << 20;
 /// The appends are over if none has completed for this long.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
+#[cfg(test)]
+thread_local! {
+    /// How many pieces this thread has requested.
+    static PIECES: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
 /// Paces one tail, across its segments.
 pub(super) struct Pacer {
     shared: Arc<Shared>,
@@ -178,6 +184,8 @@ impl PacedFile {
                 return;
             }
             fetch.requested = Some(requested);
+            #[cfg(test)]
+            PIECES.set(PIECES.get() + 1);
         }
     }
 }
@@ -228,6 +236,21 @@ mod tests {
             }
         }
         total as f64 / seconds
+    }
+
+    #[test]
+    #[cfg(all(target_os = "linux", not(ringwal_model)))]
+    fn a_tail_of_the_writer_fetches_a_backlog_in_pieces() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = crate::Log::open(dir.path()).unwrap();
+        log.append(vec![7; 1 << 20]).unwrap();
+        log.rotate().unwrap();
+        // The appends count as running however slow this machine is.
+        log.shared().proof.set_written_at(Instant::now() + Duration::from_secs(3600));
+        PIECES.set(0);
+        let record = log.tail(crate::TailFrom::First).unwrap().next().unwrap().unwrap();
+        assert_eq!(record.seq(), crate::Seq::FIRST);
+        assert!(PIECES.get() > 1);
     }
 
     #[test]
