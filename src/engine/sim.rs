@@ -20,7 +20,7 @@ use crate::engine::read::tail::{Tail, TailFrom};
 use crate::engine::record::RecordRef;
 use crate::engine::recovery::{Recovery, Skip};
 use crate::engine::stepped::Stepped;
-use crate::engine::supply::BusyMode;
+use crate::engine::supply::busy::BusyMode;
 use crate::error::Result;
 use crate::io::{IoQueue, SimDisk, Storage, open_pinned_queue};
 use crate::seq::Seq;
@@ -144,7 +144,7 @@ impl Builder {
         self.salvage_on(Arc::new(disk.clone()))
     }
 
-    /// Sets the usual segment size, and lets the log become busy at any rate. Unstable.
+    /// Sets the segment size, and lets the log become busy at any rate. Unstable.
     #[doc(hidden)]
     pub fn always_busy(mut self, segment_bytes: u64) -> Builder {
         self.options.segment_bytes = segment_bytes;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! A dense frame has version 5 and a unit of 64 bytes, and is otherwise one of version 2. All
-//! frames of a segment are dense, or none is.
+//! frames of a segment are dense, or none is. `layout.rs` places them.
 //!
 //! - G1 No write touches a block with a durable record. So a sync leaves the rest of its block
 //!   unused, as a *gap*: a multiple of 64 bytes, and less than 64 KiB.
@@ -32,7 +32,7 @@ pub(crate) const UNIT_LOG2: u8 = UNIT.ilog2() as u8;
 /// The largest block, and so the most bytes in a gap and the header after it.
 pub const BLOCK_BYTES_MAX: usize = 64 << 10;
 
-/// G4.
+/// The content of a gap, and of the rest of the newest block (G4).
 pub(crate) const FILLER: u8 = b'~';
 
 /// The length of the filler at the start of `bytes`. It shows where a damaged batch begins.

@@ -7,7 +7,7 @@
 //! 1. [`FileWorker::poll`] returns each started job exactly once, unless the worker is dropped
 //!    first. The I/O queue's thread is woken after the outcome is sent.
 //! 2. Each thread runs its jobs in FIFO order. So a seal never overlaps an earlier sync.
-//! 3. A failed prepare leaves no file, except a recycled one that it was asked to keep.
+//! 3. A failed prepare leaves no file.
 //! 4. An install whose new name does not fit on the disk is repeated with the storage's headroom.
 //!    It takes back what is left, and each prepare allocates the rest first.
 //!
@@ -255,15 +255,14 @@ fn execute_once<F>(
     closed: Option<Arc<dyn Shorten>>,
 ) -> Result<Done<F>> {
     match op {
-        FileOp::Prepare { file, name, reuse, keep, bytes, blocks } => {
-            let spare = Spare { name: &name, reuse: reuse.as_deref(), keep, bytes, blocks };
+        FileOp::Prepare { file, name, reuse, bytes, blocks } => {
+            let spare = Spare { name: &name, reuse: reuse.as_deref(), bytes, blocks };
             match prepare(storage, open, stop, spare) {
                 Ok((opened, never_written)) => {
                     Ok(Done::Prepared { file, name, opened, never_written })
                 }
                 Err(NotPrepared { error, made }) => {
-                    let rename_back = |retired: String| storage.rename(&name, &retired).is_ok();
-                    if made && !(keep && error.is_shortage() && reuse.is_some_and(rename_back)) {
+                    if made {
                         // Report the first error. If the removal fails as well, the next open
                         // removes the spare.
                         let _leftover = storage.remove(&name);
@@ -316,14 +315,8 @@ fn execute_once<F>(
             remove_spare(storage, &name)?;
             Ok(Done::Nothing)
         }
-        FileOp::Fill { files, now, next, remove, shorten } => {
+        FileOp::Fill { files, now, next, remove } => {
             remove.iter().try_for_each(|name| remove_spare(storage, name))?;
-            for (name, bytes) in shorten {
-                // The supply counts on the space, and replaces a file that is missing.
-                if shorten_spare(storage, &name, bytes).is_err() {
-                    remove_spare(storage, &name)?;
-                }
-            }
             files.fill(storage, now, next).map(|()| Done::Nothing)
         }
         FileOp::Rename { from, to } => {
@@ -343,17 +336,10 @@ fn remove_spare(storage: &dyn Storage, name: &str) -> Result<()> {
     }
 }
 
-fn shorten_spare(storage: &dyn Storage, name: &str, bytes: u64) -> Result<()> {
-    remove_if_shared(storage, name)?;
-    let file = storage.open(name, Access::Write)?;
-    file.set_bytes(bytes.min(file.bytes()?))
-}
-
 /// The fields of a [`FileOp::Prepare`] that describe the file.
 struct Spare<'a> {
     name: &'a str,
     reuse: Option<&'a str>,
-    keep: bool,
     bytes: u64,
     blocks: Blocks,
 }
@@ -362,7 +348,7 @@ fn prepare<F>(
     storage: &dyn Storage,
     open: Option<&OpenBy<'_, F>>,
     stop: &AtomicBool,
-    Spare { name, reuse, keep, bytes, blocks }: Spare<'_>,
+    Spare { name, reuse, bytes, blocks }: Spare<'_>,
 ) -> std::result::Result<(F, Option<Range<u64>>), NotPrepared> {
     let not_made = |error| NotPrepared { error, made: false };
     let made = |error| NotPrepared { error, made: true };
@@ -373,7 +359,7 @@ fn prepare<F>(
         Some(retired) if retired == name => reopen().map_err(made)?,
         Some(retired) => {
             if let Err(error) = storage.rename(retired, name) {
-                if error.is_shortage() && !keep {
+                if error.is_shortage() {
                     // The committer counts on the file's disk space for the next spare.
                     let _leftover = storage.remove(retired);
                 }

@@ -73,8 +73,6 @@ pub enum FileOp {
         name: String,
         /// A retired file to rename instead of creating a new one.
         reuse: Option<String>,
-        /// Whether a failure leaves that file, under its old name, instead of removing it.
-        keep: bool,
         /// Its length.
         bytes: u64,
         /// How its blocks are allocated.
@@ -117,8 +115,6 @@ pub enum FileOp {
         next: Cover,
         /// Spares to remove first.
         remove: Vec<String>,
-        /// Closed spares to shorten first, with their new lengths.
-        shorten: Vec<(String, u64)>,
     },
     /// Renames a closed file, durably.
     Rename {

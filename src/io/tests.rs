@@ -45,15 +45,8 @@ fn a_retired_file_keeps_its_content_and_gets_the_missing_blocks() {
         for blocks in [Blocks::Written, Blocks::Reserved] {
             case.place.put("old.seg", &[9; 5000]);
             let reuse = Some("old.seg".into());
-            case.run(FileOp::Prepare {
-                file: 7,
-                name: spare(7),
-                reuse,
-                keep: false,
-                bytes: SEGMENT,
-                blocks,
-            })
-            .unwrap();
+            case.run(FileOp::Prepare { file: 7, name: spare(7), reuse, bytes: SEGMENT, blocks })
+                .unwrap();
             let bytes = case.read(&spare(7));
             assert_eq!(bytes.len() as u64, SEGMENT);
             assert!(bytes[..5000].iter().all(|&byte| byte == 9), "{}", case.name);
@@ -72,7 +65,6 @@ fn a_spare_that_cannot_be_prepared_leaves_nothing_and_does_not_end_the_queue() {
             file: 1,
             name: spare(1),
             reuse,
-            keep: false,
             bytes: SEGMENT,
             blocks: Blocks::Written,
         };
@@ -85,7 +77,6 @@ fn a_spare_that_cannot_be_prepared_leaves_nothing_and_does_not_end_the_queue() {
             file: 2,
             name: spare(2),
             reuse: None,
-            keep: false,
             bytes: SEGMENT,
             blocks: Blocks::Written,
         };
@@ -335,7 +326,6 @@ fn dropping_a_queue_with_work_that_no_wait_started_does_not_hang() {
             file: 2,
             name: spare(2),
             reuse: None,
-            keep: false,
             bytes: 1 << 40,
             blocks: Blocks::Written,
         };
@@ -352,7 +342,6 @@ fn an_install_does_not_wait_for_a_spare_that_is_being_filled() {
             file: 2,
             name: spare(2),
             reuse: None,
-            keep: false,
             bytes,
             blocks: Blocks::Written,
         });

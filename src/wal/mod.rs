@@ -97,7 +97,7 @@ pub struct WalConfig {
     pub dir: PathBuf,
     /// The segment size, from 128 bytes to 64 GiB. A segment holds at least one batch, even if the
     /// batch is larger. With the default value, a [busy log](crate::manual::retention#busy-logs)
-    /// gets larger segments.
+    /// recycles more files.
     pub segment_size: u64,
     /// Maximum number of events in a batch, 1 to 1,048,576.
     pub batch_size: usize,

@@ -283,23 +283,3 @@ fn logs_of_one_origin_follow_each_other_at_every_switchover() {
         assert_eq!(standby.follow(&seeded).unwrap(), 11);
     }
 }
-
-#[test]
-fn a_replica_of_a_busy_log_has_its_segments_and_frees_them_with_it() {
-    let [leader, replica] = hosts();
-    let log = builder().always_busy(4096).open_sim(&leader.disk).unwrap();
-    let segments = |host: &Host| {
-        host.disk.names().into_iter().filter(|name| name.ends_with(".seg")).collect::<Vec<_>>()
-    };
-    for _ in 0..3 {
-        log.truncate_before(log.durable_seq()).unwrap();
-        for _ in 0..20 {
-            log.append([7; 3900]).unwrap();
-        }
-        assert_eq!(replica.follow_log(log.consumers()).unwrap().durable_seq, log.durable_seq());
-        assert!(segments(&leader).len() < 10);
-        assert_eq!(segments(&replica), segments(&leader));
-        // A replica that is opened again starts a segment.
-        log.rotate().unwrap();
-    }
-}

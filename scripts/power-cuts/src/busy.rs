@@ -7,7 +7,7 @@ use std::process::Command;
 use ringwal::Builder;
 use support::crash::workload::Pressure;
 
-/// The space that is left for the log to fill: two large segments, and a few usual ones.
+/// The space that is left for the log to fill: about eleven segments.
 const LEFT_BYTES: u64 = 176 << 10;
 
 pub(crate) struct Busy;

@@ -26,8 +26,7 @@ impl SpaceCheck {
         if let Some(free_bytes) = free_bytes {
             queue.supply.set_free_bytes(free_bytes);
         }
-        let has_permits = queue.has_permits();
-        queue.supply.review(now, has_permits);
+        queue.supply.review(now);
         if queue.supply.has_surplus() {
             drop(queue);
             shared.wake_ring();

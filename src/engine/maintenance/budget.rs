@@ -10,7 +10,7 @@ use crate::engine::Log;
 use crate::engine::commit::committer::Committer;
 use crate::engine::options::LogOptions;
 use crate::engine::recovery::SegmentInfo;
-use crate::engine::supply::gate::{Credit, Quota};
+use crate::engine::supply::gate::{Allowance, Quota};
 use crate::error::Result;
 use crate::io::{Access, Backend, Storage};
 use crate::segment::name::is_auxiliary;
@@ -104,7 +104,7 @@ impl Log {
 
     /// The disk space of the next full segment.
     fn full_segment_bytes(&self) -> u64 {
-        padded(self.backend(), self.shared().queue().supply.sizing().segment_bytes)
+        padded(self.backend(), self.options().segment_bytes)
     }
 
     /// Under the committer's lock, each file is either sealed or the committer's.
@@ -148,13 +148,13 @@ impl Log {
         (first_kept, total > budget.for_segments)
     }
 
-    /// Lets new spares use what is left of `budget`: invariants 2 and 3. A log that refuses
+    /// Lets new spares use what is left of `budget` (invariants 2 and 3). A log that refuses
     /// appends when it is full gives the `reason` for that.
     pub(super) fn renew_quota(&self, budget: Budget, reason: Option<String>) {
         let segment_bytes = self.full_segment_bytes();
         let committer = self.shared().committer();
         let Usage { used_bytes, ahead_bytes } = self.usage(&committer);
-        let bytes = match budget.for_segments.checked_sub(used_bytes + segment_bytes) {
+        let credit_bytes = match budget.for_segments.checked_sub(used_bytes + segment_bytes) {
             _ if !self.is_long() => 0,
             Some(free_bytes) => free_bytes,
             // A consumer or the checkpoint keeps the log over its limit, and would most likely do
@@ -162,18 +162,15 @@ impl Log {
             None => ahead_bytes,
         };
         let free_bytes = budget.for_segments.saturating_sub(used_bytes);
-        let supply = &mut self.shared().queue().supply;
-        supply.gate.unused_bytes = Some(free_bytes);
-        supply.limit_recycled();
-        if supply.has_surplus() {
-            self.shared().wake_ring();
-        }
-        let gate = &mut supply.gate;
-        gate.credit = Credit { bytes, segment_bytes };
-        gate.quota = reason.map(|reason| Quota {
+        let quota = reason.map(|reason| Quota {
             free_bytes,
             reason,
             ..budget.quota(self.options(), self.backend(), &[])
         });
+        let supply = &mut self.shared().queue().supply;
+        supply.allow(Allowance { unused_bytes: free_bytes, credit_bytes, segment_bytes, quota });
+        if supply.has_surplus() {
+            self.shared().wake_ring();
+        }
     }
 }

@@ -9,6 +9,7 @@ use crate::engine::Log;
 use crate::engine::maintenance::budget::{Budget, NOT_APPLIED};
 use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::state_file::StateFile;
+use crate::engine::supply::gate::Shortfall;
 use crate::error::Result;
 use crate::format::Cursor;
 use crate::io::Access;
@@ -74,11 +75,17 @@ impl Log {
         self.retain(&mut Findings::default()).map(|retained| retained.freed)
     }
 
+    /// What the supply of segments needs from retention.
+    pub(super) fn shortfall(&self) -> Shortfall {
+        self.shared().queue().supply.gate.shortfall()
+    }
+
     pub(super) fn retain(&self, found: &mut Findings) -> Result<Retained> {
         let mut file = self.inner.state();
-        let unmet_bytes = self.shared().queue().supply.gate.unmet_bytes;
+        let shortfall = self.shortfall();
+        let unmet_bytes = shortfall.unmet_bytes;
         // Read before the round, so that a commit during it counts as a change.
-        let holder = self.holder_if_full(&file);
+        let holder = self.holder_if_full(&file, shortfall);
         // Refused appends ask for round after round, and one cursor is enough to answer them.
         if let (Some((before, freed)), Some(budget)) = (&found.held, found.budget)
             && holder.as_ref() == Some(before)
@@ -106,12 +113,10 @@ impl Log {
 
     /// The last known holder, if the log is refusing appends. No limit of its own can release its
     /// records then.
-    fn holder_if_full(&self, file: &StateFile) -> Option<Holder> {
-        let queue = self.shared().queue();
-        if queue.supply.gate.unmet_bytes.is_none() && !queue.supply.gate.is_disk_full {
+    fn holder_if_full(&self, file: &StateFile, shortfall: Shortfall) -> Option<Holder> {
+        if shortfall.unmet_bytes.is_none() && !shortfall.is_disk_full {
             return None;
         }
-        drop(queue);
         let (name, cursor) = self.consumers().last_holder()?;
         Some(Holder { name, cursor, cuts: file.current().cuts.count() })
     }
@@ -149,7 +154,7 @@ impl Log {
         }
         let (by_bytes, is_over) =
             budget.map_or((Seq::NONE, false), |it| self.excess_before(it, unmet_bytes));
-        let is_disk_full = self.shared().queue().supply.gate.is_disk_full;
+        let is_disk_full = self.shortfall().is_disk_full;
         let by_disk = if is_disk_full { self.one_segment_later() } else { Seq::NONE };
         let seq = by_age.max(by_bytes).max(by_disk).min(max).min(self.durable_seq().next());
         let freed = self.truncate_before_in(file, seq)?;

@@ -45,7 +45,7 @@ impl Log {
         let thread = thread.spawn(move || upkeep.run(pause, &theirs));
         let thread = thread.map_err(|error| Error::io("start a thread for", self.dir(), error))?;
         if retention.bytes.is_some() {
-            self.shared().queue().supply.gate.keeper = Some(thread.thread().clone());
+            self.shared().queue().supply.gate.set_keeper(thread.thread().clone());
         }
         let mut running = self.inner.running.lock();
         let lock = running.lock.take();
@@ -91,8 +91,7 @@ impl Upkeep {
     }
 
     fn is_awaited(&self) -> bool {
-        self.log.options().retention.bytes.is_some()
-            && self.log.shared().queue().supply.gate.is_closed
+        self.log.options().retention.bytes.is_some() && self.log.shortfall().is_closed
     }
 
     /// Returns the time until the next round.
@@ -117,7 +116,7 @@ impl Upkeep {
         let (is_closed, is_busy) = {
             let committer = shared.committer();
             let queue = shared.queue();
-            (queue.supply.gate.is_closed, committer.is_busy() || !queue.is_empty())
+            (queue.supply.gate.shortfall().is_closed, committer.is_busy() || !queue.is_empty())
         };
         // Appends wait for a closed gate, and the open waits for the first round.
         self.found.is_routine &= !is_closed;
@@ -127,8 +126,8 @@ impl Upkeep {
         let needs_seal = retained.as_ref().is_ok_and(|it| it.needs_seal);
         if is_closed && !(needs_seal && is_busy) {
             let mut committer = shared.committer();
-            if let (Err(error), Some(quota)) = (&retained, &mut shared.queue().supply.gate.quota) {
-                quota.reason = format!("retention cannot free space: {error}");
+            if let Err(error) = &retained {
+                shared.queue().supply.gate.round_failed(error);
             }
             committer.run_supply(shared, Supply::open_gate);
             drop(committer);
@@ -235,7 +234,9 @@ mod tests {
             let is_held_back = || {
                 let committer = log.shared().committer();
                 let queue = log.shared().queue();
-                queue.supply.gate.is_closed && !committer.is_busy() && !queue.wait_list.is_empty()
+                queue.supply.gate.shortfall().is_closed
+                    && !committer.is_busy()
+                    && !queue.wait_list.is_empty()
             };
             spin_until!(is_held_back() || writer.is_finished());
             let appended = log.appended_seq().get();

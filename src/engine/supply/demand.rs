@@ -1,6 +1,6 @@
 //! The side of appends: taking a spare, requesting one, and learning of its refusal.
 
-use crate::engine::supply::{Purpose, Recycled, Spare, State, Supply};
+use crate::engine::supply::{Attempt, Purpose, Spare, State, Supply};
 use crate::error::{Error, Result};
 use crate::io::FileId;
 
@@ -26,7 +26,7 @@ impl Supply {
     /// Whether the active segment accepts this write class (E2).
     #[inline(always)]
     pub(crate) fn accepts(&self, purpose: Purpose) -> bool {
-        purpose >= self.active_class
+        purpose >= self.active.class
     }
 
     /// The number of ready spares of at least `bytes`, without emergency segments.
@@ -40,7 +40,7 @@ impl Supply {
         // A normal spare comes first, even for a write that may use an emergency segment (E1).
         let Some(at) = find(Purpose::Keep).or_else(|| find(purpose)) else {
             self.want(need);
-            let smallest = &mut self.needs[purpose as usize];
+            let smallest = &mut self.demand.needs[purpose as usize];
             *smallest = Some(smallest.map_or(need, |smallest| smallest.min(need)));
             if purpose > self.refusals.offered_class {
                 // That refusal does not say whether this write can have an emergency segment.
@@ -49,10 +49,9 @@ impl Supply {
             return None;
         };
         let spare = self.ready.remove(at);
-        self.active_bytes = spare.bytes;
-        self.active_class = spare.class;
+        self.active = spare;
         // The other writes that wait may fit in this segment. If not, they state their need again.
-        self.needs = [None; 3];
+        self.demand.needs = [None; 3];
         Some(spare)
     }
 
@@ -63,29 +62,29 @@ impl Supply {
 
     /// Makes a spare surplus, if it is still ready. The caller must wake the ring thread.
     pub(crate) fn give_up(&mut self, file: FileId) {
-        self.busy.surplus_spares.extend(self.ready.extract_if(.., |it| it.file == file));
+        self.pool.surplus_spares.extend(self.ready.extract_if(.., |it| it.file == file));
     }
 
     /// Takes all spares, for removal at close.
     pub(crate) fn take_all(&mut self) -> Vec<Spare> {
-        self.ready.drain(..).chain(self.busy.surplus_spares.drain(..)).collect()
+        self.ready.drain(..).chain(self.pool.surplus_spares.drain(..)).collect()
     }
 
     /// Requests a spare of at least `bytes`. The caller must wake the ring thread.
     pub(crate) fn want(&mut self, bytes: u64) {
-        self.last_need = bytes;
-        self.wanted = self.wanted.max(Some(bytes));
+        self.demand.last_need = bytes;
+        self.demand.wanted = self.demand.wanted.max(Some(bytes));
     }
 
     /// The merged request that no spare has been started for.
     pub(crate) fn wanted(&self) -> Option<u64> {
-        self.wanted
+        self.demand.wanted
     }
 
     /// Requests the first segment before any append. A log with emergency segments skips this: they
     /// would be prepared first, which is slow, and the log may only be read.
     pub(crate) fn request_first_segment(&mut self) {
-        self.wanted = if self.has_emergency_segments() { None } else { Some(0) };
+        self.demand.wanted = if self.has_emergency_segments() { None } else { Some(0) };
     }
 
     /// Requests the missing emergency segments, although no append is blocked (E3).
@@ -95,7 +94,7 @@ impl Supply {
 
     /// Whether a spare is requested or in preparation.
     pub(crate) fn is_pending(&self) -> bool {
-        self.state != State::Idle || self.wanted.is_some()
+        self.state != State::Idle || self.demand.wanted.is_some()
     }
 
     /// The number of refusals that do not concern an append that arrives now. That includes the
@@ -112,9 +111,11 @@ impl Supply {
     /// Whether the refusal of another append's spare also answers the latest request (S2).
     fn shares_refusal(&self, request: &Request) -> bool {
         let refusals = &self.refusals;
+        let Attempt { bytes, is_on_demand, is_oversize } = refusals.attempt;
         request.refusals_before_queued.is_some_and(|before| before < refusals.count)
-            && refusals.was_on_demand
-            && refusals.need_min <= self.last_need
+            && is_on_demand
+            // A disk that refuses 100 MiB for a large record may still have 32 for a small one.
+            && (!is_oversize || bytes <= self.demand.last_need)
             // An emergency segment that was too small for one write may fit another.
             && refusals.offered_class == Purpose::Keep
     }
@@ -129,20 +130,20 @@ impl Supply {
         if let Some(cause) = &self.refusals.cause
             && self.shares_refusal(request)
         {
-            self.wanted = wanted_by_others;
+            self.demand.wanted = wanted_by_others;
             return Err(cause.clone());
         }
-        if self.wanted != wanted_by_others {
-            request.raised_to = self.wanted;
+        if self.demand.wanted != wanted_by_others {
+            request.raised_to = self.demand.wanted;
         }
         match (request.refusals_before, &self.refusals.cause) {
             // No spare has been refused since. If one was prepared, it was too small or went to
             // another appender.
             (Some(before), _) if self.refusals.count <= before => {}
-            (Some(_), Some(cause)) if self.refusals.was_on_demand => {
+            (Some(_), Some(cause)) if self.refusals.attempt.is_on_demand => {
                 if matches!(cause, Error::LogFull { .. }) {
                     // A merged request that can never fit would make the next append fail too.
-                    self.wanted = wanted_by_others;
+                    self.demand.wanted = wanted_by_others;
                 }
                 return Err(cause.clone());
             }
@@ -154,13 +155,14 @@ impl Supply {
         Ok(())
     }
 
-    /// Makes the `refusal` of the append that has just found no segment say so if no retry helps.
-    /// Permits have reserved `reserved_bytes`.
+    /// Rewords the `refusal` of the append that has just found no segment, if it can never fit in
+    /// the spool. The usual message advises a retry, which would go on for ever. Permits have
+    /// reserved `reserved_bytes`.
     pub(crate) fn explain(&self, mut refusal: Error, reserved_bytes: u64) -> Error {
         // The refused spare may have been for a larger append, so its size does not decide. Nor do
         // the permits, for which a request includes up to twice their bytes.
-        let bytes = self.last_need.saturating_sub(2 * reserved_bytes);
-        if let (Error::LogFull { reason, .. }, Some(quota)) = (&mut refusal, &self.gate.quota)
+        let bytes = self.demand.last_need.saturating_sub(2 * reserved_bytes);
+        if let (Error::LogFull { reason, .. }, Some(quota)) = (&mut refusal, self.gate.quota())
             && bytes.next_multiple_of(quota.block_bytes) > quota.spare_bytes_max
         {
             *reason = format!(
@@ -174,10 +176,10 @@ impl Supply {
 
     /// Withdraws the request of an append that has stopped waiting.
     pub(crate) fn withdraw(&mut self, request: &Request) {
-        if request.raised_to.is_some() && self.wanted == request.raised_to {
+        if request.raised_to.is_some() && self.demand.wanted == request.raised_to {
             // A merged request that can never fit would make the next append fail. An ordinary
             // spare wakes the other waiters, and they ask for what they need.
-            self.wanted = Some(0);
+            self.demand.wanted = Some(0);
         }
     }
 
@@ -185,27 +187,6 @@ impl Supply {
     /// need is dropped, because disk space may have been freed since.
     pub(crate) fn take_refusal(&mut self) -> Option<Error> {
         let cause = self.refusals.cause.take();
-        if self.refusals.was_on_demand { cause } else { None }
-    }
-
-    /// Segments were freed, and the files in `recycled` were kept. A failed allocation may now
-    /// succeed. Little disk space may be free, so segment sizes start small again.
-    pub(crate) fn space_freed(&mut self, recycled: Vec<Recycled>) {
-        // Until the next round of retention, the files would count twice against a byte limit.
-        let bytes = recycled.iter().map(|it| it.bytes).sum();
-        self.gate.unused_bytes = self.gate.unused_bytes.map(|unused| unused.saturating_add(bytes));
-        self.recycled.extend(recycled);
-        self.limit_recycled();
-        let was_disk_full = std::mem::take(&mut self.gate.is_disk_full)
-            || self.refusals.is_full && self.refusals.was_by_disk;
-        if self.has_emergency_segments() && self.refusals.cause.is_some() {
-            self.refusals.cause = None;
-            self.grown_bytes = 0;
-        }
-        // Without emergency segments, a blocked append does not try a smaller spare by itself. The
-        // active segment cannot be freed, so a spare of the refused size may never fit.
-        if !self.has_emergency_segments() && was_disk_full {
-            self.grown_bytes = 0;
-        }
+        if self.refusals.attempt.is_on_demand { cause } else { None }
     }
 }

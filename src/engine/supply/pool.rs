@@ -1,166 +1,118 @@
-//! The recycled files of a log that may become [busy](super::busy): which it keeps, at what size,
-//! and which becomes the next spare.
+//! The pool: which files of freed segments a log keeps for its next spares.
 //!
-//! If another program fills the disk, space that the log gives up never comes back. The log can
-//! then continue only in the files that it has.
+//! If another program fills the disk, space that the log gives up never comes back, and the log can
+//! continue only in the files that it has. So the pool never shrinks below `recycle_segments`,
+//! however full the disk is. Only the extra files of a [busy](super::busy) log come and go.
 //!
-//! - R1 It gives up only the *excess*: what its spares and recycled files have beyond the bytes
-//!   that its options would keep. A large segment is freed later than usual ones in its place, so
-//!   the difference in size is not excess either. Only a byte limit overrides this.
-//! - R2 A file that is too large for the sizing, but that R1 keeps, is reused only if there is no
-//!   space for a new one. So the segments return to the usual size on a disk that allows it.
+//! A file that the log may no longer keep becomes *surplus*. The ring thread removes it.
 
-use crate::engine::supply::busy::Sizing;
-use crate::engine::supply::{Recycled, State, Supply};
+use std::time::Instant;
+
+use crate::engine::supply::busy::RECYCLED_MAX;
+use crate::engine::supply::gate::Allowance;
+use crate::engine::supply::{Recycled, Supply};
 
 impl Supply {
-    /// Notes that the log has a segment or a spare of `bytes`.
-    pub(super) fn count_segment(&mut self, bytes: u64) {
-        if bytes > self.config.segment_bytes && bytes <= self.segment_bytes_max() {
-            self.busy.large_bytes = self.busy.large_bytes.max(bytes);
-            self.busy.was_large = true;
+    pub(crate) fn may_become_busy(&self) -> bool {
+        self.busy.is_possible()
+    }
+
+    /// A segment of `bytes` has been sealed.
+    pub(crate) fn sealed(&mut self, bytes: u64, now: Instant) {
+        // A short segment, as after `Log::rotate`, says nothing about the rate.
+        if bytes > self.config.segment_bytes / 2 {
+            self.busy.filled(now);
         }
     }
 
-    /// Takes the sizes of the sealed segments that a truncation has left.
-    pub(crate) fn recount_segments(&mut self, sealed: impl Iterator<Item = u64>) {
-        self.busy.large_bytes = 0;
-        let spares: Vec<u64> = self.spare_sizes().collect();
-        for bytes in sealed.chain(spares).chain([self.active_bytes]) {
-            self.count_segment(bytes);
+    /// Takes a measurement of the free disk space.
+    pub(crate) fn set_free_bytes(&mut self, free_bytes: u64) {
+        let extra_files = self.pool.recycled.len().saturating_sub(self.config.recycled);
+        let extra_bytes = extra_files as u64 * self.config.segment_bytes;
+        self.busy.set_space_bytes(free_bytes.saturating_add(extra_bytes));
+    }
+
+    /// Gives up the extra files if the log has become idle, or the disk has filled.
+    pub(crate) fn review(&mut self, now: Instant) {
+        if self.busy.is_idle(now) {
+            self.busy.end();
         }
+        self.limit_pool(0);
     }
 
-    fn spare_sizes(&self) -> impl Iterator<Item = u64> {
-        let started = match self.state {
-            // An optional spare may come to nothing.
-            _ if self.is_optional => self.reused.as_ref().map(|file| file.bytes),
-            State::Preparing { spare, .. } => Some(spare.bytes),
-            _ => None,
-        };
-        self.ready.iter().map(|it| it.bytes).chain(started)
+    /// Takes the result of a round of retention.
+    pub(crate) fn allow(&mut self, allowance: Allowance) {
+        self.gate.renew(allowance);
+        self.limit_pool(0);
     }
 
-    fn largest_bytes(&self) -> u64 {
-        self.busy.large_bytes.max(self.config.segment_bytes)
+    /// How many files the log may keep, apart from its byte limit.
+    pub(crate) fn files_max(&self) -> usize {
+        let extra_files = self.busy.extra_bytes_max() / self.config.segment_bytes;
+        let files = extra_files.saturating_add(self.config.recycled as u64).min(RECYCLED_MAX);
+        self.config.recycled.max(files as usize)
     }
 
-    /// The bytes of recycled files and spares that are not excess (R1).
-    fn kept_bytes(&self) -> u64 {
-        let usual_bytes = self.config.segment_bytes;
-        let files = (self.config.spares + self.config.recycled) as u64;
-        files * usual_bytes + self.largest_bytes() - usual_bytes
-    }
-
-    /// The bytes of recycled files and spares. As in the options, a short file counts as full.
-    fn pool_bytes(&self) -> u64 {
-        let sizes = self.recycled.iter().map(|it| it.bytes).chain(self.spare_sizes());
-        sizes.map(|bytes| bytes.max(self.config.segment_bytes)).sum()
-    }
-
-    pub(super) fn excess_bytes(&self) -> u64 {
-        self.pool_bytes().saturating_sub(self.kept_bytes())
-    }
-
-    /// How many more files a truncation may recycle.
-    pub(crate) fn free_slots(&self) -> usize {
-        // A log that may be over its byte limit must be within it when the truncation returns.
-        let may_be_over = self.gate.unused_bytes == Some(0) && self.gate.quota.is_none();
-        let files = if may_be_over { self.config.recycled } else { self.sizing().recycled };
-        let slots = files.saturating_sub(self.recycled.len());
-        if !self.busy.was_large {
-            return slots;
+    /// Whether to recycle a freed segment of `bytes`, after a truncation has recycled `others`.
+    pub(crate) fn wants_file(&self, bytes: u64, others: usize) -> bool {
+        let files = self.pool.recycled.len() + others;
+        // A large record gets a larger segment, and earlier releases made some of 128 MiB. The
+        // bounds count each file as one segment, so it is kept only where no bound applies.
+        let is_large = bytes > self.config.segment_bytes;
+        if is_large && self.gate.unused_bytes().is_some() {
+            return false;
         }
-        let missing_bytes = self.kept_bytes().saturating_sub(self.pool_bytes());
-        slots.max(missing_bytes.div_ceil(self.config.segment_bytes) as usize)
+        // A truncation that brings a log back within its byte limit must not leave extra files for
+        // the ring thread to remove later.
+        if is_large || self.gate.may_be_over_limit() {
+            return files < self.config.recycled;
+        }
+        files < self.files_max()
     }
 
-    /// Makes surplus what the recycled files have beyond the sizing or the byte limit.
-    pub(crate) fn limit_recycled(&mut self) {
-        if !self.may_become_busy() {
-            return;
-        }
-        let Sizing { segment_bytes, recycled } = self.sizing();
-        let usual_bytes = self.config.segment_bytes;
-        // Shortening comes before removal, so that the bytes that stay are in files of usual size.
-        for at in (0..self.recycled.len()).rev() {
-            let needed_bytes = self.recycled[at].bytes.saturating_sub(self.excess_bytes());
-            // Otherwise the file would become the largest segment, and so need its excess (R1).
-            if needed_bytes <= self.largest_bytes() {
-                self.shorten(at, needed_bytes.next_multiple_of(usual_bytes).max(segment_bytes));
+    /// Segments were freed, and the files in `recycled` were kept.
+    pub(crate) fn space_freed(&mut self, recycled: Vec<Recycled>) {
+        let was_disk_full = self.gate.is_disk_full();
+        self.gate.freed(recycled.iter().map(|it| it.bytes).sum());
+        self.pool.recycled.extend(recycled);
+        self.limit_pool(0);
+        // Little disk space may be free, so segment sizes start small again. A spare of the refused
+        // size might never fit, because the active segment cannot be freed.
+        if self.has_emergency_segments() {
+            if self.refusals.cause.take().is_some() {
+                self.grown_bytes = 0;
             }
-        }
-        for at in (recycled..self.recycled.len()).rev() {
-            if self.recycled[at].bytes.max(usual_bytes) <= self.excess_bytes() {
-                self.busy.surplus_files.push(self.recycled.remove(at).name);
-            }
-        }
-        self.fit_byte_limit(self.config.recycled);
-    }
-
-    /// B2. Retention itself frees the space for the first `covered` files.
-    pub(super) fn fit_byte_limit(&mut self, covered: usize) {
-        let Some(mut unused_bytes) = self.gate.unused_bytes else { return };
-        let segment_bytes = self.sizing().segment_bytes;
-        for at in 0..self.recycled.len() {
-            // Each file grows to the full size when it is reused.
-            let bytes = self.recycled[at].bytes.max(segment_bytes);
-            if bytes > unused_bytes {
-                if at >= covered {
-                    self.busy.surplus_files.extend(self.recycled.drain(at..).map(|it| it.name));
-                    return;
-                }
-                self.shorten(at, segment_bytes);
-            }
-            unused_bytes = unused_bytes.saturating_sub(bytes);
+        } else if was_disk_full || self.refusals.is_full && self.refusals.was_by_disk {
+            self.grown_bytes = 0;
         }
     }
 
-    fn shorten(&mut self, at: usize, bytes: u64) {
-        let file = &mut self.recycled[at];
-        if bytes < file.bytes {
-            file.bytes = bytes;
-            self.busy.surplus_ends.push((file.name.clone(), bytes));
+    /// Makes the files surplus that the log may no longer keep (B1, B2). The gate has already
+    /// counted `counted_files` of them, which are about to become spares.
+    pub(super) fn limit_pool(&mut self, counted_files: usize) {
+        let mut files_max = self.files_max() as u64;
+        if let Some(unused_bytes) = self.gate.unused_bytes() {
+            // A short file counts as a whole segment, because it grows when it is reused.
+            let fitting = counted_files as u64 + unused_bytes / self.config.segment_bytes;
+            files_max = files_max.min(fitting).max(self.config.recycled as u64);
+        }
+        let recycled = &mut self.pool.recycled;
+        while recycled.len() as u64 > files_max {
+            // The shortest goes, because on a full disk it could not grow into a spare.
+            let shortest = (0..recycled.len()).min_by_key(|&at| recycled[at].bytes);
+            let file = recycled.remove(shortest.expect("the pool is not empty"));
+            self.pool.surplus_files.push(file.name);
         }
     }
 
-    /// Chooses the file for a spare for which `needed_bytes` would do, and returns its size.
-    pub(super) fn choose_file(&mut self, needed_bytes: u64) -> u64 {
-        self.limit_recycled();
-        let bytes = self.enlarged(needed_bytes);
-        self.is_optional = bytes > needed_bytes;
-        let full_bytes = bytes.max(self.config.segment_bytes);
-        if let Some(at) = self.recycled.iter().position(|it| it.bytes <= full_bytes) {
-            self.reused = Some(self.recycled.remove(at));
-            return bytes;
-        }
-        let Some(&Recycled { bytes: large_bytes, .. }) = self.recycled.first() else {
-            return bytes;
-        };
-        // R2. Only an attempt shows whether the disk has space, because of quotas.
-        let recycled_bytes: u64 = self.recycled.iter().map(|it| it.bytes).sum();
-        if !self.busy.is_short && self.gate.has_unused(recycled_bytes + full_bytes) {
-            self.is_optional = true;
-            return bytes;
-        }
-        self.reused = Some(self.recycled.remove(0));
-        // The seal has trimmed the padding of the last batch, but not freed its block.
-        let large_bytes =
-            large_bytes.next_multiple_of(self.config.unit).min(self.segment_bytes_max());
-        if self.gate.has_unused(large_bytes) { large_bytes } else { bytes }
-    }
-
-    /// Takes back the file of a spare that has failed. It may have grown part of the way.
-    pub(super) fn take_back(&mut self, file: Option<Recycled>) {
-        if let Some(file) = file {
-            self.busy.surplus_ends.push((file.name.clone(), file.bytes));
-            self.recycled.insert(0, file);
-        }
+    /// Whether the ring thread has files to remove.
+    pub(crate) fn has_surplus(&self) -> bool {
+        !self.pool.surplus_files.is_empty() || !self.pool.surplus_spares.is_empty()
     }
 
     /// Takes the names of all freed files, for removal.
     pub(crate) fn take_recycled(&mut self) -> Vec<String> {
-        let recycled = self.recycled.drain(..).chain(self.reused.take()).map(|file| file.name);
-        recycled.chain(self.busy.surplus_files.drain(..)).collect()
+        let recycled = self.pool.recycled.drain(..).map(|file| file.name);
+        recycled.chain(self.pool.surplus_files.drain(..)).collect()
     }
 }

@@ -1,4 +1,4 @@
-//! The larger segments and further recycled files of a busy log.
+//! The extra recycled files of a busy log.
 
 use std::time::{Duration, Instant};
 
@@ -8,14 +8,13 @@ use crate::io::{Access, SimDisk, SimFault, Storage};
 use crate::wal::{WalConfig, WalHandle};
 use crate::{Builder, Error, Log, Result, Retention, Seq};
 
-const USUAL: u64 = 4096;
-const LARGE: u64 = 4 * USUAL;
+const SEGMENT_BYTES: u64 = 4096;
 
 fn builder() -> Builder {
-    Log::builder("sim").always_busy(USUAL).batch_bytes(4096).queue_bytes(16_384)
+    Log::builder("sim").always_busy(SEGMENT_BYTES).batch_bytes(4096).queue_bytes(16_384)
 }
 
-/// Four of these fill a large segment.
+/// One of these fills a segment.
 pub(super) fn record(seq: Seq) -> [u8; 3900] {
     [seq.get() as u8; 3900]
 }
@@ -46,15 +45,14 @@ pub(super) fn fill(disk: &SimDisk) {
     disk.set_capacity(Some(sizes(disk, "").iter().map(|it| it.next_multiple_of(512)).sum()));
 }
 
-/// A log with a large spare and eight large recycled files.
+/// A log with a spare and 32 recycled files.
 fn busy_log(disk: &SimDisk) -> Log {
     let log = builder().open_sim(disk).unwrap();
     for _ in 0..2 {
         append(&log, 44).unwrap();
         log.truncate_before(log.durable_seq()).unwrap();
     }
-    let spares = sizes(disk, "spare");
-    assert!(spares.len() == 9 && spares.iter().all(|&it| it > 3 * USUAL), "{spares:?}");
+    assert_eq!(sizes(disk, "spare").len(), 1 + 32);
     log
 }
 
@@ -64,8 +62,8 @@ pub(super) fn check_space(log: &Log, disk: &SimDisk, now: Instant) {
 }
 
 #[test]
-fn a_log_with_default_options_keeps_more_files_while_it_fills_them_and_larger_ones_if_fast() {
-    let sizing_after = |log: &Log, millis_of_segments: &[u64]| {
+fn a_log_with_default_options_keeps_more_files_while_it_fills_them() {
+    let files_after = |log: &Log, millis_of_segments: &[u64]| {
         let supply = &mut log.shared().queue().supply;
         let mut now = Instant::now();
         supply.set_free_bytes(1 << 40);
@@ -74,33 +72,25 @@ fn a_log_with_default_options_keeps_more_files_while_it_fills_them_and_larger_on
             now += Duration::from_millis(millis);
             supply.sealed(32 << 20, now);
         }
-        (supply.sizing().segment_bytes >> 20, supply.sizing().recycled)
+        supply.files_max()
     };
-    let sizing_at = |log: &Log, millis_per_segment| sizing_after(log, &[millis_per_segment; 8]);
     let open = |builder: Builder| builder.open_sim(&SimDisk::new(1)).unwrap();
     let default = || Log::builder("sim");
-    let limited = |bytes| open(default().retention(Retention::new().bytes(bytes)));
-    assert_eq!(sizing_at(&open(default()), 500), (128, 8));
-    assert_eq!(sizing_at(&open(default()), 501), (32, 32));
-    assert_eq!(sizing_after(&open(default()), &[9999]), (32, 32));
-    assert_eq!(sizing_at(&open(default()), 10_000), (32, 2));
-    for (pause, expected) in [(9999, (128, 8)), (10_000, (32, 32))] {
-        let millis = [[1; 8].as_slice(), &[pause, 1]].concat();
-        assert_eq!(sizing_after(&open(default()), &millis), expected);
-    }
-    let short_bursts = [[1; 7].as_slice(), &[501], &[1; 7]].concat();
-    assert_eq!(sizing_after(&open(default()), &short_bursts), (32, 32));
-    assert_eq!(sizing_at(&open(default().segment_bytes(32 << 20)), 1), (32, 2));
-    assert_eq!(sizing_at(&open(default().recycle_segments(2)), 1), (32, 2));
-    assert_eq!(sizing_at(&open(default().kind(Some(crate::Kind::Machine))), 1), (32, 2));
-    assert_eq!(sizing_at(&limited(1 << 30), 1), (64, 16));
-    assert_eq!(sizing_at(&limited(256 << 20), 1), (16, 32));
+    assert_eq!(files_after(&open(default()), &[]), 2);
+    assert_eq!(files_after(&open(default()), &[9999]), 32);
+    assert_eq!(files_after(&open(default()), &[1, 10_000]), 2);
+    assert_eq!(files_after(&open(default()), &[1, 10_000, 1]), 32);
+    assert_eq!(files_after(&open(default().segment_bytes(32 << 20)), &[1]), 2);
+    assert_eq!(files_after(&open(default().recycle_segments(2)), &[1]), 2);
+    assert_eq!(files_after(&open(default().recycle_segments(64)), &[1]), 64);
+    assert_eq!(files_after(&open(default().kind(Some(crate::Kind::Machine))), &[1]), 2);
+    assert_eq!(files_after(&open(default().retention(Retention::new().bytes(1 << 30))), &[1]), 32);
 
-    for (segment_size, expected) in [(32 << 20, (128, 8)), (16 << 20, (16, 2))] {
+    for (segment_size, expected) in [(32 << 20, 32), (16 << 20, 2)] {
         let config = WalConfig { dir: "sim".into(), segment_size, ..WalConfig::default() };
         let opened = WalHandle::builder(config).open_by(|engine, _| {
             let log = open(engine);
-            assert_eq!(sizing_at(&log, 1), expected);
+            assert_eq!(files_after(&log, &[1]), expected);
             Ok(log)
         });
         opened.unwrap();
@@ -119,51 +109,25 @@ fn churn(log: &Log, kept: u64, after_each_step: impl Fn()) {
 }
 
 #[test]
-fn an_idle_log_shortens_the_files_that_its_options_keep_and_frees_the_others() {
-    let disk = SimDisk::new(1);
-    let log = busy_log(&disk);
-    check_space(&log, &disk, Instant::now() + IDLE_AFTER);
-    assert_eq!(sizes(&disk, "spare"), [LARGE, USUAL, USUAL]);
-}
-
-#[test]
-fn an_idle_log_frees_further_large_spares_unless_a_permit_is_held() {
-    let disk = SimDisk::new(1);
-    let log = builder().spare_segments(3).open_sim(&disk).unwrap();
-    append(&log, 20).unwrap();
-    let permit = support::executor::block_on(log.reserve(100)).unwrap();
-    check_space(&log, &disk, Instant::now() + IDLE_AFTER);
-    assert_eq!(sizes(&disk, "spare"), [LARGE; 3]);
-    drop(permit);
-    check_space(&log, &disk, Instant::now() + IDLE_AFTER);
-    assert_eq!(sizes(&disk, "spare"), [LARGE, LARGE, USUAL]);
-}
-
-#[test]
 fn a_log_that_was_busy_continues_in_its_files_while_another_program_takes_all_space() {
     for kept in [0, 12] {
         let disk = SimDisk::new(1);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = busy_log(&disk);
         churn(&log, kept, || ());
-        assert!(sizes(&disk, "wal").contains(&LARGE));
-        log.shared().queue().supply.set_free_bytes(0);
-        churn(&log, kept, || fill(&disk));
-
-        disk.set_capacity(None);
-        churn(&log, kept, || ());
-        let files = [sizes(&disk, "wal"), sizes(&disk, "spare")].concat();
-        assert!(files.iter().all(|&bytes| bytes <= USUAL), "{files:?}");
+        churn(&log, kept, || {
+            fill(&disk);
+            log.shared().queue().supply.set_free_bytes(0);
+        });
         assert!(sizes(&disk, "spare").len() <= 3);
     }
 }
 
 #[test]
-fn a_steady_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
+fn a_busy_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
     for is_idle in [false, true] {
         let disk = SimDisk::new(1);
         let start = Instant::now();
         let log = builder().open_sim(&disk).unwrap();
-        log.shared().queue().supply.never_enlarge();
         for records in [40, 30] {
             append(&log, records).unwrap();
             log.truncate_before(log.durable_seq()).unwrap();
@@ -182,23 +146,24 @@ fn a_steady_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
 }
 
 #[test]
-fn a_recycled_file_that_cannot_be_enlarged_is_reused_at_its_size() {
+fn the_segment_of_a_large_record_is_recycled_but_never_as_an_extra_file() {
     let disk = SimDisk::new(1);
     let log = builder().open_sim(&disk).unwrap();
-    log.shared().queue().supply.set_free_bytes(0);
-    append(&log, 4).unwrap();
-    log.truncate_before(log.durable_seq()).unwrap();
-    // As at a quota, the file system reports space that it does not grant.
-    log.shared().queue().supply.set_free_bytes(1 << 30);
-    fill(&disk);
+    for _ in 0..6 {
+        log.append([7; 3 * SEGMENT_BYTES as usize]).unwrap();
+    }
     append(&log, 1).unwrap();
-    assert_eq!(sizes(&disk, "spare").len(), 2);
-    assert_eq!(log.metrics().spares_recycled, 1);
+    log.truncate_before(log.durable_seq()).unwrap();
+    let is_large = |bytes: &&u64| **bytes > SEGMENT_BYTES;
+    assert_eq!(sizes(&disk, "spare").iter().filter(is_large).count(), 2);
+    append(&log, 3).unwrap();
+    assert_eq!(log.metrics().spares_recycled, 2);
+    assert_eq!(sizes(&disk, "spare").iter().filter(is_large).count(), 0);
 }
 
 #[test]
 fn the_extra_files_take_at_most_a_tenth_of_the_free_space() {
-    for (free_bytes, files) in [(2 << 20, 9), (1 << 20, 6), (200_000, 3)] {
+    for (free_bytes, files) in [(2 << 20, 33), (1 << 20, 29), (200_000, 10)] {
         let disk = SimDisk::new(1);
         let start = Instant::now();
         let log = busy_log(&disk);
@@ -206,25 +171,25 @@ fn the_extra_files_take_at_most_a_tenth_of_the_free_space() {
         log.shared().queue().supply.set_free_bytes(free_bytes);
         check_space(&log, &disk, start);
         let spares = sizes(&disk, "spare");
-        let extra_bytes = LARGE + spares.iter().sum::<u64>() - 4 * USUAL;
+        let extra_bytes = spares.iter().sum::<u64>() - 3 * SEGMENT_BYTES;
         assert!(extra_bytes <= (capacity - used_bytes(&disk)) / 10, "{spares:?}");
         assert_eq!(spares.len(), files);
     }
 }
 
 #[test]
-fn a_full_disk_refuses_no_append_while_a_usual_segment_fits() {
-    for free_bytes in (0..LARGE).step_by(3000) {
+fn a_full_disk_refuses_no_append_while_a_segment_fits() {
+    for free_bytes in (0..4 * SEGMENT_BYTES).step_by(3000) {
         let disk = SimDisk::new(free_bytes);
         let log = busy_log(&disk);
         let capacity = used_bytes(&disk) + free_bytes;
         disk.set_capacity(Some(capacity));
         assert!((0..100).any(|_| append(&log, 1).is_ok() && log.metrics().spares_refused > 0));
-        assert!(capacity - used_bytes(&disk) < USUAL + 512, "a large spare raises no alert");
+        assert!(capacity - used_bytes(&disk) < SEGMENT_BYTES + 512);
         assert!(matches!(append(&log, 100), Err(Error::NoSpace { .. })));
         settle(&log);
         assert_eq!(sizes(&disk, "spare"), [0; 0]);
-        assert!(capacity - used_bytes(&disk) < USUAL);
+        assert!(capacity - used_bytes(&disk) < SEGMENT_BYTES);
         log.truncate_before(log.durable_seq()).unwrap();
         append(&log, 30).unwrap();
     }
@@ -240,9 +205,8 @@ fn a_busy_spool_stays_within_its_limit_and_can_use_all_of_it() {
     for record_bytes in [3900, 40_000, 3900] {
         let fill = |_| log.apply_retention().and_then(|_| log.append(vec![7; record_bytes])).err();
         assert!(matches!((0..300).find_map(fill), Some(Error::LogFull { .. })));
-        assert!(limit - used_bytes(&disk) < 2 * record_bytes as u64 + LARGE);
+        assert!(limit - used_bytes(&disk) < 2 * record_bytes as u64 + SEGMENT_BYTES);
         assert!(!log.shared().queue().supply.gate.allows(record_bytes as u64));
-        assert!(log.segments().iter().any(|it| it.bytes > 3 * USUAL));
         log.truncate_before(log.durable_seq()).unwrap();
     }
     assert!(sizes(&disk, "spare").len() >= 8);
@@ -265,7 +229,7 @@ fn a_busy_log_on_a_real_disk_keeps_its_byte_limit_and_can_be_backed_up() {
         assert!(support::disk_bytes(&dir) <= 2 << 20);
     }
     log.flush().unwrap();
-    assert!(log.segments().iter().any(|it| it.bytes > 64 << 10));
+    assert!(log.metrics().spares_recycled > 0);
     let copy = root.path().join("copy");
     Log::builder(&dir).backup_to(&copy).unwrap();
     assert_eq!(Log::builder(copy).verify().unwrap().last_seq, Seq::new(90));
@@ -276,16 +240,16 @@ fn a_power_cut_at_any_call_on_a_disk_that_fills_loses_no_acknowledged_record() {
     for cut_at in 0..5000 {
         let disk = SimDisk::new(cut_at);
         let log = builder().open_sim(&disk).unwrap();
-        disk.set_capacity(Some(used_bytes(&disk) + 4 * LARGE + 2 * USUAL));
+        disk.set_capacity(Some(used_bytes(&disk) + 18 * SEGMENT_BYTES));
         disk.fail_at(cut_at, SimFault::PowerCut);
         let mut kept_from = Seq::FIRST;
         for _ in 0..2 {
             let refused = append(&log, 100);
             assert!(disk.is_off() || matches!(refused, Err(Error::NoSpace { .. })));
-            assert!(disk.is_off() || log.segments().iter().any(|it| it.bytes > 3 * USUAL));
             if !disk.is_off() {
                 kept_from = log.durable_seq();
                 assert!(log.truncate_before(kept_from).is_ok() || disk.is_off());
+                assert!(disk.is_off() || sizes(&disk, "spare").len() > 3);
             }
             assert!(append(&log, 6).is_ok() || disk.is_off());
         }

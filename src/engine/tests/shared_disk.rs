@@ -21,18 +21,13 @@ enum FreedBy {
     Spool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Pace {
-    NeverBusy,
-    Steady,
-    Fast,
-}
-
 /// Returns the number of the first record that is refused, or `u64::MAX`.
-fn first_refused(seed: u64, freed_by: FreedBy, pace: Pace) -> u64 {
+fn first_refused(seed: u64, freed_by: FreedBy, is_busy: bool) -> u64 {
     let mut rng = Rng::new(seed);
     let start = Instant::now();
     let segment_records = rng.between(2, 4);
+    // An early rotation leaves a short file, which must grow when it is reused.
+    let rotations_percent = rng.pick(&[0, 0, 5]);
     let lag = rng.pick(&[0, 1, 2, 3, 5, 9]) * segment_records;
     let round_records = rng.between(1, 3 * segment_records);
     // The file system does not report that a quota is used up.
@@ -45,7 +40,7 @@ fn first_refused(seed: u64, freed_by: FreedBy, pace: Pace) -> u64 {
 
     let mut builder = Log::builder("sim").batch_bytes(4096).queue_bytes(16_384);
     builder = builder.always_busy(segment_records * RECORD_BYTES);
-    if pace == Pace::NeverBusy {
+    if !is_busy {
         builder = builder.recycle_segments(2);
     }
     if freed_by != FreedBy::Truncation {
@@ -54,9 +49,6 @@ fn first_refused(seed: u64, freed_by: FreedBy, pace: Pace) -> u64 {
     }
     let disk = SimDisk::new(seed);
     let log = builder.open_sim(&disk).unwrap();
-    if pace == Pace::Steady {
-        log.shared().queue().supply.never_enlarge();
-    }
     let mut sink = log.consumer("sink").unwrap();
     let mut committed = 0;
 
@@ -86,7 +78,10 @@ fn first_refused(seed: u64, freed_by: FreedBy, pace: Pace) -> u64 {
         match appended {
             Ok(()) => others_act(seq),
             Err(Error::NoSpace { .. } | Error::LogFull { .. }) if seq >= full_from => return seq,
-            Err(error) => panic!("seed {seed}, {pace:?}, record {seq}: {error}"),
+            Err(error) => panic!("seed {seed}, busy: {is_busy}, record {seq}: {error}"),
+        }
+        if seq < full_from && rng.percent(rotations_percent) {
+            log.rotate().unwrap();
         }
         let is_stalled = rng.percent(10);
         if seq % round_records == 0 && seq > committed + lag && !is_stalled {
@@ -107,11 +102,9 @@ fn first_refused(seed: u64, freed_by: FreedBy, pace: Pace) -> u64 {
 fn compare(freed_by: FreedBy, seeds: u64) {
     let mut survivors = 0;
     for seed in 0..support::short_or_full(seeds, 10 * seeds) {
-        let usual = first_refused(seed, freed_by, Pace::NeverBusy);
-        for pace in [Pace::Steady, Pace::Fast] {
-            let busy = first_refused(seed, freed_by, pace);
-            assert!(busy >= usual, "seed {seed}, {pace:?}: record {busy} was refused");
-        }
+        let usual = first_refused(seed, freed_by, false);
+        let busy = first_refused(seed, freed_by, true);
+        assert!(busy >= usual, "seed {seed}: record {busy} was refused");
         survivors += u64::from(usual == u64::MAX);
     }
     assert!(survivors > 0, "every history was too hard");

@@ -107,7 +107,7 @@ fn run(panics: bool, jobs: Vec<FileOp>) -> (Vec<Outcome<()>>, Vec<String>) {
 
 fn prepare(name: &str, reuse: Option<&str>, blocks: Blocks) -> FileOp {
     let (name, reuse) = (name.to_owned(), reuse.map(str::to_owned));
-    FileOp::Prepare { file: 1, name, reuse, keep: false, bytes: 1 << 20, blocks }
+    FileOp::Prepare { file: 1, name, reuse, bytes: 1 << 20, blocks }
 }
 
 #[test]

@@ -273,7 +273,6 @@ mod tests {
                 file: 1,
                 name,
                 reuse: None,
-                keep: false,
                 bytes: 8192,
                 blocks: Blocks::Written,
             }),

@@ -134,15 +134,8 @@ fn a_write_by_itself_covers_no_other_and_a_full_disk_takes_no_more() {
         let (name, reuse) = ("a".to_owned(), Some("a".to_owned()));
         run(
             &mut queue,
-            FileOp::Prepare {
-                file: 1,
-                name,
-                reuse,
-                keep: false,
-                bytes: 1024,
-                blocks: Blocks::AsTheyCome,
-            }
-            .into(),
+            FileOp::Prepare { file: 1, name, reuse, bytes: 1024, blocks: Blocks::AsTheyCome }
+                .into(),
         )
         .unwrap();
         let write = |offset, sync| {
@@ -168,14 +161,7 @@ fn queue_of(disk: &SimDisk, strategy: Strategy) -> SimQueue {
     let (name, reuse) = ("a".to_owned(), Some("a".to_owned()));
     run(
         &mut queue,
-        FileOp::Prepare {
-            file: 1,
-            name,
-            reuse,
-            keep: false,
-            bytes: 1024,
-            blocks: Blocks::AsTheyCome,
-        },
+        FileOp::Prepare { file: 1, name, reuse, bytes: 1024, blocks: Blocks::AsTheyCome },
     )
     .0
     .unwrap();

@@ -30,7 +30,7 @@ pub(crate) struct EngineArgs {
     /// Maximum number of writes in flight; unless it is given, batches may share one [default: 4].
     #[arg(long, value_name = "N")]
     depth: Option<usize>,
-    /// Segment size; unless it is given, a busy log raises it up to 128MiB [default: 32MiB].
+    /// Segment size [default: 32MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
     segment_bytes: Option<u64>,
     /// Size of the first segment after the log is opened [default: 256KiB].
@@ -39,8 +39,8 @@ pub(crate) struct EngineArgs {
     /// Number of segments to prepare ahead of the active one [default: 1].
     #[arg(long, value_name = "N")]
     spare_segments: Option<usize>,
-    /// Maximum number of truncated segments to keep for reuse; unless it is given, a busy log
-    /// raises it up to 8 [default: 2].
+    /// Maximum number of truncated segments to keep for reuse; unless it or --segment-bytes is
+    /// given, a busy log raises it up to 32 [default: 2].
     #[arg(long, value_name = "N")]
     recycle_segments: Option<usize>,
     /// Maximum batch size [default: 1MiB].

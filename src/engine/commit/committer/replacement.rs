@@ -21,7 +21,6 @@ use crate::engine::commit::committer::in_flight::{
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::error::Result;
-use crate::format::dense;
 use crate::io::{FailureKind, FileId, FileOp, IoQueue, Op};
 use crate::segment::name::spare_name;
 
@@ -40,10 +39,10 @@ impl Committer {
         if self.pipeline.is_installed(file) {
             return Some(buf);
         }
-        // A sync may yet make the rest of the block a gap, which needs its filler (G4).
-        let len =
-            ((offset + stats.written_bytes).next_multiple_of(self.config.unit) - offset) as usize;
-        buf[stats.written_bytes as usize..len].fill(dense::FILLER);
+        // In the new file this may be the first write to its last block, which needs filler (G4).
+        let parts = self.files[&file].layout.whole_write(offset..offset + stats.written_bytes);
+        parts.fill(&mut buf);
+        let len = parts.len();
         if len.next_multiple_of(BUF_ALIGN) <= buf.len() / 2 {
             let mut copy = AlignedBuf::mapped(len);
             copy[..len].copy_from_slice(&buf[..len]);
@@ -85,8 +84,7 @@ impl Committer {
             }
             ReplacementStep::Prepare => {
                 let SegmentFile { bytes, blocks, .. } = *segment;
-                let prepare =
-                    FileOp::Prepare { file, name, reuse: None, keep: false, bytes, blocks };
+                let prepare = FileOp::Prepare { file, name, reuse: None, bytes, blocks };
                 self.submit(InFlightOp::Replace, prepare);
                 Some(ReplacementStep::Rewrite)
             }

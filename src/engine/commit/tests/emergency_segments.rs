@@ -5,6 +5,7 @@ use std::time::Instant;
 use super::{give_back, limits, of_a_task, take};
 use crate::engine::commit::queue::batch::{Arrival, Blocked};
 use crate::engine::commit::queue::{Placed, WriteQueue};
+use crate::engine::supply::gate::Gate;
 use crate::engine::supply::tests::{config, emergency_files};
 use crate::engine::supply::{Purpose, Supply, SupplyConfig};
 
@@ -25,7 +26,7 @@ fn is_blocked(queue: &mut WriteQueue, purpose: Purpose) -> bool {
 fn with_emergency_files(files: usize, segment_bytes: u64) -> WriteQueue {
     let emergency = emergency_files(files);
     let config = SupplyConfig { emergency, segment_bytes, first_segment_bytes: 16_384, ..config() };
-    let mut queue = WriteQueue::new(limits(), Supply::new(config), 1);
+    let mut queue = WriteQueue::new(limits(), Supply::new(config, Gate::default()), 1);
     assert!(is_blocked(&mut queue, Purpose::Keep));
     queue.supply.prepare_due();
     push_for(&mut queue, Purpose::Keep, 8).unwrap();

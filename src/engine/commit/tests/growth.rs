@@ -17,7 +17,7 @@ fn begin_next(queue: &mut WriteQueue) {
 #[test]
 fn the_first_segment_is_short_and_the_next_ones_grow_until_they_are_full() {
     let config = SupplyConfig { first_segment_bytes: 8192, ..segments_of(1 << 20) };
-    let mut queue = WriteQueue::new(limits(), Supply::new(config), 1);
+    let mut queue = WriteQueue::new(limits(), Supply::new(config, Gate::default()), 1);
     assert!(matches!(push(&mut queue, 8), Err(Blocked::Segment)));
     assert_eq!(queue.supply.prepare_due(), 8192);
     push(&mut queue, 8).unwrap();
@@ -31,7 +31,7 @@ fn the_first_segment_is_short_and_the_next_ones_grow_until_they_are_full() {
 #[test]
 fn a_first_record_that_is_longer_gets_its_segment() {
     let config = SupplyConfig { first_segment_bytes: 128, ..segments_of(1 << 20) };
-    let mut queue = WriteQueue::new(limits(), Supply::new(config), 1);
+    let mut queue = WriteQueue::new(limits(), Supply::new(config, Gate::default()), 1);
     assert!(matches!(push(&mut queue, 5000), Err(Blocked::Segment)));
     assert_eq!(queue.supply.prepare_due(), 5000 + HEADER_SIZE as u64);
 }
@@ -39,7 +39,7 @@ fn a_first_record_that_is_longer_gets_its_segment() {
 #[test]
 fn segments_start_small_again_only_if_a_truncation_follows_a_full_disk() {
     let config = SupplyConfig { first_segment_bytes: 8192, ..segments_of(1 << 20) };
-    let mut queue = WriteQueue::new(limits(), Supply::new(config), 1);
+    let mut queue = WriteQueue::new(limits(), Supply::new(config, Gate::default()), 1);
     assert!(matches!(push(&mut queue, 8), Err(Blocked::Segment)));
     queue.supply.prepare_due();
     push(&mut queue, 8).unwrap();

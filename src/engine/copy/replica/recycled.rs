@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use crate::engine::options::LogOptions;
-use crate::engine::supply::BusyMode;
-use crate::engine::supply::busy::{FREE_PER_EXTRA, IDLE_AFTER, RECYCLED_MAX};
+use crate::engine::supply::busy::{BusyMode, FREE_PER_EXTRA, IDLE_AFTER, RECYCLED_MAX};
 use crate::error::Result;
 use crate::filesystem::Filesystem;
 use crate::io::{Access, Storage, StorageFile};

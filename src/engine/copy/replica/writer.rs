@@ -22,9 +22,8 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::Span;
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
-use crate::format::{
-    BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, dense, seal,
-};
+use crate::format::layout::Layout;
+use crate::format::{BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
 use crate::io::{Access, Storage, StorageFile, ballast};
 use crate::random::random_bytes;
 use crate::segment::name::{segment_filename, spare_name};
@@ -64,9 +63,8 @@ struct Active {
     name: String,
     place: Place,
     salt: u64,
-    /// The alignment of its frames; 1 if the segment is packed.
-    unit: u64,
-    bytes: u64,
+    /// Its frames, including those in the buffer. A packed segment has blocks of one byte.
+    layout: Layout,
     /// The end of the zeros that follow the batches, if there are any.
     zeros_end: u64,
     /// The end of the old content, if the file is recycled.
@@ -106,29 +104,28 @@ impl SegmentWriter {
         assert_eq!(batches.first_seq(), self.written.seq.next(), "a replica has no gaps");
         assert!(self.buffer.is_empty(), "a writer is not used after a failed write");
         assert!(!state.cutting, "a cut is finished before the next batch is written");
-        let unit = if batches.is_dense() && state.is_dense() {
-            dense::UNIT
+        let layout = if batches.is_dense() && state.is_dense() {
+            Layout::new(self.unit, true)
         } else if self.should_pack(batches) {
-            1
+            Layout::new(1, false)
         } else {
-            self.unit
+            Layout::new(self.unit, false)
         };
-        if batches.starts_segment() || self.active.as_ref().is_some_and(|it| it.unit > unit) {
+        let pads_more = |active: &Active| active.layout.unit() > layout.unit();
+        if batches.starts_segment() || self.active.as_ref().is_some_and(pads_more) {
             self.sync()?;
             self.end_segment()?;
         }
         let mut active = match self.active.take() {
             Some(active) => active,
-            None => self.begin_segment(state, unit)?,
+            None => self.begin_segment(state, layout)?,
         };
-        // Invariant 2.
-        assert!(active.bytes.is_multiple_of(active.unit), "a frame is aligned to its unit");
-        assert!(active.unit > 1 || !active.is_named, "a packed segment ends at its first sync");
+        assert!(!active.is_packed() || !active.is_named, "a packed segment ends at its first sync");
         let mut frames = batches.as_bytes();
         let mut heads = Vec::new();
         for batch in batches.iter() {
             let header = BatchHeader {
-                unit_log2: active.unit.ilog2() as u8,
+                unit_log2: active.layout.unit().ilog2() as u8,
                 shard: self.shard.get(),
                 salt: active.salt,
                 durable_seq: self.durable.seq.get(),
@@ -142,7 +139,8 @@ impl SegmentWriter {
             }
             let at = self.buffer.len();
             let segment = active.place.segment;
-            let offset = active.bytes + at as u64;
+            let offset = active.layout.next_offset();
+            active.layout.place(offset, header.end_bytes());
             self.last_batch = Some(Sample { segment, offset, first_seq: header.first_seq });
             if header.frame_bytes() >= WRITE_BYTES as u64 {
                 let reserved =
@@ -154,41 +152,42 @@ impl SegmentWriter {
             self.buffer.resize(at + header.frame_bytes() as usize, 0);
             seal(&mut self.buffer[at..], Some(&active.place), &header, &heads);
             if self.buffer.len() >= WRITE_BYTES || frames.is_empty() {
-                let end = active.bytes + self.buffer.len() as u64;
-                if active.unit == dense::UNIT {
-                    let filled = end.next_multiple_of(self.unit) - active.bytes;
-                    self.buffer.resize(filled as usize, dense::FILLER);
-                }
                 self.write_buffer(&active)?;
-                if self.buffer.len() >= WRITE_BYTES {
-                    // The disk works while the next batches arrive.
-                    active.file.start_writeback(active.bytes, self.buffer.len() as u64);
-                }
-                active.bytes = end;
-                self.buffer.clear();
             }
         }
         self.buffer.shrink_to(4 * WRITE_BYTES);
         if active.is_named && self.overwrites_in_place {
-            active.prepare(batches.as_bytes().len() as u64, self.unit)?;
+            active.prepare(batches.as_bytes().len() as u64)?;
         }
         self.written = batches.last();
         let segment = self.segments.last_mut().expect("the active segment is never freed");
         segment.last_seq = self.written.seq;
-        segment.bytes = active.bytes;
+        segment.bytes = active.layout.next_offset();
         self.active = Some(active);
         Ok(())
     }
 
+    /// Writes the buffer, which has the newest frames of `active`, and empties it.
     fn write_buffer(&mut self, active: &Active) -> Result<()> {
-        let written = active.file.write_at(&self.buffer, active.bytes);
+        let end = active.layout.next_offset();
+        let offset = end - self.buffer.len() as u64;
+        let parts = active.layout.whole_write(offset..end);
+        self.buffer.resize(parts.len(), 0);
+        parts.fill(&mut self.buffer);
+        let mut written = active.file.write_at(&self.buffer, offset);
         // The free space does not show every quota, and is measured only once a second.
         if written.as_ref().is_err_and(Error::is_disk_full) && self.recycled.clear() {
             // A file system may reuse the blocks only once the removal is durable.
             self.storage.sync_dir()?;
-            return active.file.write_at(&self.buffer, active.bytes);
+            written = active.file.write_at(&self.buffer, offset);
         }
-        written
+        written?;
+        if self.buffer.len() >= WRITE_BYTES {
+            // The disk works while the next batches arrive.
+            active.file.start_writeback(offset, self.buffer.len() as u64);
+        }
+        self.buffer.clear();
+        Ok(())
     }
 
     fn out_of_memory(&self, bytes: u64) -> Error {
@@ -209,13 +208,13 @@ impl SegmentWriter {
         padding > bytes / 8 && (is_backlog || batches.starts_segment() && padding >= 64 << 10)
     }
 
-    fn begin_segment(&mut self, state: &State, unit: u64) -> Result<Active> {
+    fn begin_segment(&mut self, state: &State, layout: Layout) -> Result<Active> {
         assert_eq!(self.written, self.durable, "a segment begins after the durable records");
         ballast::require(&*self.storage)?;
         let first_seq = self.written.seq.next();
         let salt = CutHistory::new_salt(state.cuts.count(), random_bytes()?);
         self.recycled.count_segment(Instant::now());
-        if unit == 1 {
+        if layout.unit() == 1 {
             // A packed segment has only one sync, so reuse would gain nothing.
             self.recycled.clear();
         }
@@ -231,22 +230,12 @@ impl SegmentWriter {
         };
         self.segments.push(Span { first_seq, last_seq: self.written.seq, bytes: 0 });
         let place = Place { log: Some(state.log_tag()), segment: first_seq.get() };
-        Ok(Active {
-            file,
-            name,
-            place,
-            salt,
-            unit,
-            bytes: 0,
-            zeros_end: 0,
-            stale_end,
-            is_named: false,
-        })
+        Ok(Active { file, name, place, salt, layout, zeros_end: 0, stale_end, is_named: false })
     }
 
     fn end_segment(&mut self) -> Result<()> {
         if let Some(mut active) = self.active.take() {
-            active.trim(&*self.storage, self.unit)?;
+            active.trim(&*self.storage)?;
         }
         self.kept.take().map_or(Ok(()), |name| self.storage.keep_sealed(&name))
     }
@@ -268,7 +257,7 @@ impl SegmentWriter {
             && active.stale_bytes() > 0
         {
             // The end of the segment tries again, and reports a failure.
-            let _trimmed = active.trim(&*self.storage, self.unit);
+            let _trimmed = active.trim(&*self.storage);
             return true;
         }
         had_files
@@ -298,17 +287,15 @@ impl SegmentWriter {
             self.storage.must_keep(self.kept.insert(name))?;
             self.storage.sync_dir()?;
         }
-        if active.unit == dense::UNIT {
-            // Invariant 2.
-            active.bytes = active.bytes.next_multiple_of(self.unit);
-        }
-        let is_packed = active.unit == 1;
+        // The next write must not touch the block that is now durable (invariant 2).
+        active.layout.end_block();
+        let is_packed = active.is_packed();
         self.check_files()?;
         self.durable = self.written;
         if is_packed { self.end_segment() } else { Ok(()) }
     }
 
-    /// Invariant 5.
+    /// Fails if another program has removed or changed the files (invariant 5).
     pub(super) fn check_files(&mut self) -> Result<()> {
         self.storage.check_place()?;
         // An idle follower calls about once per interval, and must not miss every other check.
@@ -331,13 +318,17 @@ impl SegmentWriter {
 }
 
 impl Active {
+    fn is_packed(&self) -> bool {
+        self.layout.unit() == 1
+    }
+
     fn stale_bytes(&self) -> u64 {
-        self.stale_end.saturating_sub(self.bytes)
+        self.stale_end.saturating_sub(self.layout.next_offset())
     }
 
     /// Removes the zeros or stale bytes after the last block that has a batch.
-    fn trim(&mut self, storage: &dyn Storage, block_bytes: u64) -> Result<()> {
-        let end = self.bytes.next_multiple_of(block_bytes);
+    fn trim(&mut self, storage: &dyn Storage) -> Result<()> {
+        let end = self.layout.end();
         // A trim is not worth the copy that it would make of a shared file.
         if self.zeros_end.max(self.stale_end) > end && !storage.is_shared(&self.name) {
             // No sync: a segment may end in either.
@@ -349,8 +340,8 @@ impl Active {
     }
 
     /// Prepares the blocks for more updates like the last one, which had `update_bytes`.
-    fn prepare(&mut self, update_bytes: u64, block_bytes: u64) -> Result<()> {
-        let end = self.bytes.next_multiple_of(block_bytes);
+    fn prepare(&mut self, update_bytes: u64) -> Result<()> {
+        let end = self.layout.end();
         // A sync that extends the file also commits the file system's journal, which takes about as
         // long again. For a large update, writing each block twice would cost more than that.
         if end < self.zeros_end.max(self.stale_end) || update_bytes > ZERO_BYTES / 8 {

@@ -85,14 +85,7 @@ impl Ring {
         let file_bytes = bytes_min.max((2 * depth * block) as u64);
         let grows = blocks == Blocks::AsTheyCome;
         let mut ring = Ring { queue, strategy, unit_bytes, file_bytes, next: 0, grows };
-        let prepare = FileOp::Prepare {
-            file: FILE,
-            name,
-            reuse: None,
-            keep: false,
-            bytes: file_bytes,
-            blocks,
-        };
+        let prepare = FileOp::Prepare { file: FILE, name, reuse: None, bytes: file_bytes, blocks };
         ring.queue.submit(0, prepare.into());
         let mut done = Vec::new();
         while done.is_empty() {
