@@ -93,7 +93,7 @@ if [ "$mode" = platforms ]; then
 fi
 
 # These files are older than the linters.
-exempt=(':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts,sanitize}.sh)
+exempt=(':!scripts/'{datawal-suite,file-systems,old-kernels,other-targets,power-cuts/run,sanitize}.sh)
 lint shellcheck '*.sh' .ci/run "${exempt[@]}"
 if [ "$(uname)" = Linux ]; then
     lint 'cc -fsyntax-only -Wall -Wextra -Wpedantic -Wshadow -Werror' 'scripts/*.c'
@@ -103,7 +103,7 @@ lint 'mypy --strict --cache-dir target/mypy' '*.py' ':!tests' ':!*/test_*.py'
 lint actionlint '.github/workflows/*.yml'
 
 say "each mutation matches the source exactly once"
-scripts/mutate.py check
+scripts/mutations/mutate.py check
 [ "$mode" != scripts ] || exit 0
 
 say "format"
@@ -123,7 +123,7 @@ for features in "" "--no-default-features" "--features=machine"; do
 done
 
 say "the public API"
-scripts/interface.sh
+scripts/interface/run.sh
 
 lint_platforms
 

@@ -11,7 +11,7 @@ say "clippy and documentation"
 cargo clippy "${members[@]}" --all-targets -- -D warnings
 RUSTDOCFLAGS="-D warnings" cargo doc --locked --no-deps -p ringwal-openraft
 say "the public API"
-scripts/interface.sh --openraft
+scripts/interface/run.sh --openraft
 say "tests"
 # Optimizing openraft would take longer than these tests do.
 cargo test --profile dev "${members[@]}"

@@ -33,7 +33,8 @@ use load::{Load, Plan, SLICES};
 use subject::Subject;
 use table::{Results, Row, Slice};
 
-/// The disks with published figures: a fast local one, and two profiles of `scripts/slow-disk.sh`.
+/// The disks with published figures: a fast local one, and two profiles of
+/// `scripts/slow-disk/run.sh`.
 const DISKS: [&str; 3] = ["local", "gp3", "4ms"];
 
 /// The default loads, and the figure of io_uring on each disk: the mean latency relative to the

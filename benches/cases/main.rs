@@ -12,7 +12,7 @@
 //! `contention`, `store-pauses` (4 GiB) and `streams-pauses` are in `/dev/shm`, or in
 //! `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs that are read, copied and
 //! opened; the default is 256. `replay` takes four times that, and `backlog` half.
-//! `RINGWAL_BENCH_DISK`, which `scripts/slow-disk.sh` sets, selects the bounds for that disk.
+//! `RINGWAL_BENCH_DISK`, which `scripts/slow-disk/run.sh` sets, selects the bounds for that disk.
 //!
 //! An argument such as `threads:200:1` replaces the default loads of the case `loads`, and
 //! `RINGWAL_BENCH_SECONDS` sets the time for each load.

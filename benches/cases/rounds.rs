@@ -12,7 +12,7 @@ pub(crate) const ROUNDS: usize = 9;
 pub(crate) struct Setup {
     /// Each case makes its temporary directories here.
     pub(crate) dir: PathBuf,
-    /// The disk of `dir`: `local`, or a profile of `scripts/slow-disk.sh`.
+    /// The disk of `dir`: `local`, or a profile of `scripts/slow-disk/run.sh`.
     pub(crate) disk: String,
     /// A directory in memory.
     pub(crate) tmpfs: PathBuf,

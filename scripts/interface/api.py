@@ -1,4 +1,4 @@
-"""Maintains the snapshots of the public API. scripts/interface.sh runs it.
+"""Maintains the snapshots of the public API. scripts/interface/run.sh runs it.
 
     api.py facts < LISTING      reduces the output of cargo-public-api to self-contained lines
     api.py program SNAPSHOT...  prints a Rust program that uses every line

@@ -1,6 +1,6 @@
 //! `copies DIR ARCHIVER` writes small logs with their consumers, replicas and archive into `DIR`.
 //!
-//! `scripts/releases.sh` compiles this file with `--cfg release_N` against release N, from the
+//! `scripts/releases/run.sh` compiles this file with `--cfg release_N` against release N, from the
 //! third on. `ARCHIVER` is its `ringwal-archive`. `tests/format/releases/copies.rs` describes the
 //! result.
 

@@ -1,7 +1,7 @@
 //! Writes one small log of every kind into the directory that its argument names.
 //!
-//! `scripts/releases.sh` compiles this file as part of each release, with `--cfg format_2` for the
-//! second one. `NAME.txt` lists what that release reads from the log `NAME`.
+//! `scripts/releases/run.sh` compiles this file as part of each release, with `--cfg format_2` for
+//! the second one. `NAME.txt` lists what that release reads from the log `NAME`.
 
 #![allow(clippy::unwrap_used, unexpected_cfgs)]
 

@@ -1,7 +1,7 @@
 //! Compares the command and the exported metrics with the snapshots in `tests/interface`.
 //!
 //! A snapshot has one fact per line. A test fails if a recorded fact no longer holds. New facts are
-//! allowed, except by `scripts/interface.sh --complete`. Its `--record` adds them.
+//! allowed, except by `scripts/interface/run.sh --complete`. Its `--record` adds them.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -33,7 +33,7 @@ fn assert_snapshot(name: &str, found: &Facts, unknown: &Facts) {
     }
     if std::env::var_os("RINGWAL_COMPLETE_INTERFACE").is_some() {
         let new: Vec<_> = found.difference(&recorded).collect();
-        assert!(new.is_empty(), "{name} lacks {new:#?}; run scripts/interface.sh --record");
+        assert!(new.is_empty(), "{name} lacks {new:#?}; run scripts/interface/run.sh --record");
     }
 }
 

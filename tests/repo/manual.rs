@@ -76,8 +76,12 @@ fn marks(text: &str) -> Vec<usize> {
 fn every_promise_has_a_test_and_every_mark_a_promise() {
     let mut paths = MARKED_DIRS.map(|dir| support::tree(&root().join(dir))).concat();
     let scripts = root().join("scripts");
-    paths.extend(support::files(&scripts).iter().map(|name| scripts.join(name)));
+    for name in support::files(&scripts) {
+        let path = scripts.join(name);
+        paths.push(if path.is_dir() { path.join("run.sh") } else { path });
+    }
     paths.retain(|path| path.extension().is_some_and(|end| end == "rs" || end == "sh"));
+    paths.retain(|path| path.is_file());
     let marked: BTreeSet<usize> =
         paths.iter().flat_map(|path| marks(&fs::read_to_string(path).unwrap())).collect();
     let promises = promises();

@@ -17,7 +17,7 @@
 //! One recording gives many moments: half of them right at an acknowledgement, the others anywhere.
 //! Some of the states go on: a writer recovers the log there, appends, and the power is cut again.
 //!
-//! Root only: it mounts. `../power-cuts.sh` cleans up whatever happens.
+//! Root only: it mounts. `run.sh` cleans up whatever happens.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

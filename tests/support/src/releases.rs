@@ -1,5 +1,5 @@
-//! The golden directories in `tests/releases`, which `scripts/releases.sh` wrote with the earlier
-//! releases.
+//! The golden directories in `tests/releases`, which `scripts/releases/run.sh` wrote with the
+//! earlier releases.
 
 use std::fs;
 use std::io::Write;

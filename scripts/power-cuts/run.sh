@@ -2,15 +2,15 @@
 # Power cuts under real file systems, and under one that keeps no more than POSIX requires. Checks
 # after each that every acknowledged record is there. Needs root, FUSE and loop devices.
 #
-#   scripts/power-cuts.sh [KIND...]     files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy;
-#                                       without KIND, all that are available
-#   scripts/power-cuts.sh --prove       deliberate bugs: fails unless each one is found
+#   scripts/power-cuts/run.sh [KIND...]     files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy;
+#                                           without KIND, all that are available
+#   scripts/power-cuts/run.sh --prove       deliberate bugs: fails unless each one is found
 #
 # POINTS=n tries n moments per kind (1000), SEED=n chooses others. Findings stay in SCRATCH.
 #
 # Checks promises 1, 5 and 8.
 set -uo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 points=${POINTS:-1000}
 seed=${SEED:-$RANDOM}
 scratch=${SCRATCH:-/dev/shm/ringwal-power-cuts.$$}
@@ -46,7 +46,7 @@ build() {
     local dir=$target/${1:-} source=.
     if [ -n "${1:-}" ]; then
         source=$dir/source
-        scripts/mutate.py copy "$source" >/dev/null || exit 2
+        scripts/mutations/mutate.py copy "$source" >/dev/null || exit 2
     fi
     CARGO_TARGET_DIR=$dir cargo build --quiet --release --locked \
         --manifest-path "$source/scripts/power-cuts/Cargo.toml" || exit 2

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs a command with an imitated slow disk, and removes the disk afterwards.
 #
-#   scripts/slow-disk.sh PROFILE COMMAND...
-#   scripts/slow-disk.sh gp3 cargo bench --features cli --bench cases -- loads
+#   scripts/slow-disk/run.sh PROFILE COMMAND...
+#   scripts/slow-disk/run.sh gp3 cargo bench --features cli --bench cases -- loads
 #
 # PROFILE  gp3   a cloud volume: no cache, 3,000 IOPS and 125 MB/s; requests take 1 ms, and overlap
 #          Nms   a volatile cache whose flush takes N ms and blocks the disk, such as 4ms
@@ -67,7 +67,7 @@ loop='' is_served='' is_attached='' is_mounted=''
 trap clean_up EXIT
 trap 'exit 130' INT TERM HUP
 for program in loop server; do
-    cc -O2 -o "$dir/$program" "$(dirname "$0")/slow-disk/$program.c"
+    cc -O2 -o "$dir/$program" "$(dirname "$0")/$program.c"
 done
 
 as_root "$dir/server" "$dir/served" "$flush" "$io" "$iops" "$mbps"

@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Checks and records the snapshots in tests/interface.
 #
-#   scripts/interface.sh             compiles a program that uses every recorded item of the API
-#   scripts/interface.sh --openraft  does the same for the openraft integration
-#   scripts/interface.sh --complete  also fails if --record would add anything
-#   scripts/interface.sh --record    adds what is new in the API, the command and the metrics
+#   scripts/interface/run.sh             compiles a program that uses every recorded item of the API
+#   scripts/interface/run.sh --openraft  does the same for the openraft integration
+#   scripts/interface/run.sh --complete  also fails if --record would add anything
+#   scripts/interface/run.sh --record    adds what is new in the API, the command and the metrics
 #
 # Recording never removes a line. The last two forms build cargo-public-api once, unless it is on
 # the PATH. tests/cli/interface.rs checks the snapshots of the command and the metrics.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 export LC_ALL=C
 mode=${1:-}
 case $mode in
@@ -95,7 +95,7 @@ if [ "$mode" = --record ]; then
     RINGWAL_RECORD_INTERFACE=1 cargo test --locked --all-features --test cli interface::
     git diff --stat -- $snapshots
 elif sort -u "$work"/api*.txt | comm -23 - <(sort -u $snapshots/api*.txt) | grep .; then
-    echo "These items are not recorded; run scripts/interface.sh --record"
+    echo "These items are not recorded; run scripts/interface/run.sh --record"
     exit 1
 else
     RINGWAL_COMPLETE_INTERFACE=1 ci/test.sh --test cli interface::

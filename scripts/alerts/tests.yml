@@ -1,5 +1,5 @@
-# Unit tests of the alert rules, for `promtool test rules`. scripts/alerts.sh runs them.
-rule_files: [../examples/prometheus-alerts.yml]
+# Unit tests of the alert rules, for `promtool test rules`. scripts/alerts/run.sh runs them.
+rule_files: [../../examples/prometheus-alerts.yml]
 evaluation_interval: 1m
 
 tests:

@@ -14,7 +14,7 @@ import sys
 import tomllib
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 SWITCH = """
 pub(crate) fn mutated(name: &str) -> bool {
     static NAME: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
@@ -74,13 +74,13 @@ def main(arguments: list[str]) -> int:
     if (arguments[:1], len(arguments)) not in ((["check"], 1), (["copy"], 2)):
         print(__doc__, file=sys.stderr)
         return 2
-    table = tomllib.loads((ROOT / "scripts/mutations.toml").read_text())
+    table = tomllib.loads((ROOT / "scripts/mutations/mutations.toml").read_text())
     mutated: dict[str, str] = {}
     for name, mutations in table.items():
         try:
             mutated[name] = mutate((ROOT / name).read_text(), mutations)
         except (OSError, ValueError) as error:
-            print(f"{name}: {error}; update scripts/mutations.toml", file=sys.stderr)
+            print(f"{name}: {error}; update scripts/mutations/mutations.toml", file=sys.stderr)
     if len(mutated) < len(table):
         return 1
     if arguments[0] == "copy":

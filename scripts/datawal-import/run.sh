@@ -3,10 +3,10 @@
 # compactions, torn tails and flipped bits, and the corpus of that crate's tests. Every record, key
 # and value is compared with what that crate reads, and a directory that it refuses must be refused.
 #
-#   scripts/datawal-import.sh             300 directories
-#   ROUNDS=n SEED=n scripts/datawal-import.sh
+#   scripts/datawal-import/run.sh             300 directories
+#   ROUNDS=n SEED=n scripts/datawal-import/run.sh
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 manifest=scripts/datawal-import/Cargo.toml
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}/datawal-import")
 # Not in memory: the files that are kept after a failure may be large.

@@ -2,7 +2,7 @@
 # Checks examples/prometheus-alerts.yml with promtool, and runs the rules' unit tests. If promtool
 # is not on the PATH, unpacks Debian's package, or else installs conda-forge's.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 [ $# -eq 0 ] || { echo "usage: $0" >&2 && exit 2; }
 rules=examples/prometheus-alerts.yml
 conda=$PWD/target/linters/prometheus
@@ -24,4 +24,4 @@ if ! command -v promtool >/dev/null; then
     fi
 fi
 promtool check rules $rules
-promtool test rules scripts/alerts-test.yml
+promtool test rules scripts/alerts/tests.yml

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Builds the earlier releases from their commits, and uses them. Needs the git history.
 #
-#   scripts/releases.sh golden           writes the golden directories that tests/releases lacks
-#   scripts/releases.sh check [PART...]  runs these parts, or all of them:
+#   scripts/releases/run.sh golden           writes the golden directories that tests/releases lacks
+#   scripts/releases/run.sh check [PART...]  runs these parts, or all of them:
 #       1 to 7    kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
 #       mixed-N   runs release N, from 3 on, together with the current commands: followers,
@@ -17,14 +17,14 @@
 #
 # Checks promise 26.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # The commit of each release. The first writes format 1, and the others format 2.
 commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6)
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
-    echo "releases.sh: $*" >&2
+    echo "$0: $*" >&2
     exit 1
 }
 

@@ -2,18 +2,19 @@
 # Mutation testing: switches on one deliberate bug at a time, and fails unless a test catches it.
 # Prints the first test that catches each bug; with ALL=1 it counts all of them.
 #
-#   scripts/mutations.sh [NAME...]     without NAME, all mutations
+#   scripts/mutations/run.sh [NAME...]     without NAME, all mutations
 #
-# The bugs are listed in scripts/mutations.toml. All of them go into one copy of the source, each
-# with a switch, so one build serves every mutation. The prefix of a name (kv_, streams_, datawal_,
-# machine_, handover_, openraft_, consumer_, retention_, replica_, archive_) selects the suites to run.
+# The bugs are listed in scripts/mutations/mutations.toml. All of them go into one copy of the
+# source, each with a switch, so one build serves every mutation. The prefix of a name (kv_,
+# streams_, datawal_, machine_, handover_, openraft_, consumer_, retention_, replica_, archive_)
+# selects the suites to run.
 #
-# Whole suites take minutes, so the test that scripts/mutation-catchers.txt names runs first.
+# Whole suites take minutes, so the test that scripts/mutations/catchers.txt names runs first.
 #
 # Checks promise 15.
 set -euo pipefail
 shopt -s inherit_errexit
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}/mutations")
 export CARGO_TARGET_DIR CARGO_INCREMENTAL=0
 export RUST_BACKTRACE=0 RUST_TEST_THREADS=${RUST_TEST_THREADS:-6}
@@ -30,7 +31,7 @@ chmod 755 "$scratch" # some tests switch to another user
 running=""
 trap '[ -z "$running" ] || kill "$running" 2>/dev/null; rm -rf "$scratch"' EXIT
 
-known=$(scripts/mutate.py copy "$CARGO_TARGET_DIR/source")
+known=$(scripts/mutations/mutate.py copy "$CARGO_TARGET_DIR/source")
 cd "$CARGO_TARGET_DIR/source"
 
 mutations=("$@")
@@ -149,7 +150,7 @@ prepare() {
 # try_catcher MUTATION: runs the test that caught it last, if there is one.
 try_catcher() {
     local line target test
-    line=$(grep "^$1 " scripts/mutation-catchers.txt) || return 0
+    line=$(grep "^$1 " scripts/mutations/catchers.txt) || return 0
     read -r _ target test <<<"$line"
     prepare "$target" --exact "$test"
     run_suite "$1" "$target" --exact "$test"
@@ -186,6 +187,6 @@ for mutation in "${mutations[@]}"; do
     [ ${#caught[@]} -lt 2 ] || by="$by, and $((${#caught[@]} - 1)) more"
     printf '%-34s %7d  %s\n' "$mutation" $((SECONDS - started)) "$by"
 done
-[ ${#outdated[@]} -eq 0 ] || echo "update scripts/mutation-catchers.txt for: ${outdated[*]}"
+[ ${#outdated[@]} -eq 0 ] || echo "update scripts/mutations/catchers.txt for: ${outdated[*]}"
 echo "${#mutations[@]} mutations, $survived survived"
 [ "$survived" -eq 0 ]

@@ -2,7 +2,7 @@
 # Runs state machines with the types and the futures of popular crates, and lints those tests.
 # VALUES=n sets the number of generated values of each type, and SEED=n the first seed.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 [ $# -eq 0 ] || { echo "usage: $0" >&2 && exit 2; }
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-target}/machine-crates
 package=(--manifest-path scripts/machine-crates/Cargo.toml)
