@@ -46,48 +46,10 @@
 // The standard streams belong to the application.
 #![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
 
-/// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.
+// A macro is visible only in the modules that are declared after it.
+#[macro_use]
 #[cfg(test)]
-macro_rules! skipped {
-    ($($reason:tt)*) => {{
-        let line = format!("SKIPPED {}\n", format_args!($($reason)*));
-        std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()).unwrap();
-    }};
-}
-
-/// Waits for a condition that nothing signals. Only a hang reaches the deadline.
-#[cfg(test)]
-macro_rules! spin_until {
-    ($condition:expr) => {{
-        let started = std::time::Instant::now();
-        while !$condition {
-            assert!(started.elapsed().as_secs() < 600, "the event did not happen");
-            std::thread::yield_now();
-        }
-    }};
-}
-
-/// Counts from 0, for a loop that the code under test must end. Panics if that does not happen.
-#[cfg(test)]
-macro_rules! rounds {
-    () => {
-        (0_u64..).inspect(|&round| assert!(round < 100_000, "the loop does not end"))
-    };
-}
-
-/// The length of a test: `full` if `RINGWAL_FULL_TESTS` is set, as it is at night.
-#[cfg(test)]
-fn short_or_full<T>(short: T, full: T) -> T {
-    if std::env::var_os("RINGWAL_FULL_TESTS").is_some() { full } else { short }
-}
-
-/// Evaluates an expression until it is false, within the bound of `rounds!`.
-#[cfg(test)]
-macro_rules! repeat_while {
-    ($step:expr) => {{
-        rounds!().find(|_| !$step);
-    }};
-}
+mod test_macros;
 
 #[cfg(feature = "cli-support")]
 #[doc(hidden)]
@@ -133,10 +95,8 @@ mod wakers;
 pub use compat::Ready;
 pub use engine::Log;
 pub use engine::append::At;
-pub(crate) use engine::append::admission::{Admission, Admitted, Attempted, Purpose, Queued};
 pub use engine::append::batch::Batch;
 pub use engine::append::permit::Permit;
-pub(crate) use engine::append::records::Payload;
 pub use engine::append::records::{Pieces, Records};
 pub use engine::append::ticket::Commit;
 pub use engine::consumer::handle::Consumer;
@@ -145,30 +105,19 @@ pub use engine::consumer::registry::{ConsumerInfo, Consumers};
 pub use engine::copy::backup::BackupReport;
 pub use engine::copy::rebuild::Rebuild;
 pub use engine::copy::salvage::{BadBlock, Island, LostRecords, Salvage};
-#[cfg(feature = "datawal")]
-pub(crate) use engine::dir::log_dir::create_all;
 #[cfg(feature = "internals")]
 #[doc(hidden)]
 pub use engine::dir::partial_dir::remove_unfinished;
-pub(crate) use engine::dir::partial_dir::{PartialDir, with_temporary_name};
-pub(crate) use engine::dir::target_dir;
 pub use engine::maintenance::stats::{LogStats, SegmentStats};
 pub use engine::maintenance::truncate::{Segment, Truncated};
 pub use engine::manifest::checkpoint::Checkpoint;
-#[cfg(all(feature = "metrics", feature = "machine"))]
-pub(crate) use engine::metrics::export::snapshot_gauge;
 pub use engine::metrics::stall::Stall;
-#[cfg(feature = "machine")]
-pub(crate) use engine::metrics::trace::trace_snapshot_failure;
 pub use engine::metrics::{Histogram, Metrics, SlowCommit};
-pub(crate) use engine::options::between;
 pub use engine::options::retention::Retention;
-pub(crate) use engine::options::setters::engine_setters;
 pub use engine::options::{Builder, Durability};
 pub use engine::read::position::Position;
 pub use engine::read::reader::Reader;
 pub use engine::read::replay::{Replayed, Restore};
-pub(crate) use engine::read::slot::Slot;
 pub use engine::read::tail::{Tail, TailFrom, TailStopper};
 pub use engine::record::{Record, RecordRef};
 pub use engine::recovery::{Loss, Recovery, RecoveryPolicy, Verdict};
@@ -176,14 +125,29 @@ pub use error::{
     ConsumerError, Corruption, CorruptionKind, Error, MachineError, ReplicationError, Result,
     Witness,
 };
-#[cfg(feature = "datawal")]
-pub(crate) use io::FileLock;
 pub use io::{Backend, BackendKind, Blocks, Refusal, Strategy};
 #[cfg(any(test, feature = "sim"))]
 pub use io::{SimDisk, SimFault};
 pub use kind::{Kind, LABEL_BYTES};
-pub(crate) use segment::name::EVENTS_DIR;
 pub use seq::Seq;
+
+// Private items for the facades, which may not import the engine's modules directly.
+pub(crate) use engine::append::admission::{Admission, Admitted, Attempted, Purpose, Queued};
+pub(crate) use engine::append::records::Payload;
+#[cfg(feature = "datawal")]
+pub(crate) use engine::dir::log_dir::create_all;
+pub(crate) use engine::dir::partial_dir::{PartialDir, with_temporary_name};
+pub(crate) use engine::dir::target_dir;
+#[cfg(all(feature = "metrics", feature = "machine"))]
+pub(crate) use engine::metrics::export::snapshot_gauge;
+#[cfg(feature = "machine")]
+pub(crate) use engine::metrics::trace::trace_snapshot_failure;
+pub(crate) use engine::options::between;
+pub(crate) use engine::options::setters::engine_setters;
+pub(crate) use engine::read::slot::Slot;
+#[cfg(feature = "datawal")]
+pub(crate) use io::FileLock;
+pub(crate) use segment::name::EVENTS_DIR;
 pub(crate) use sys::open_file;
 
 /// The README's examples, run as doctests.
