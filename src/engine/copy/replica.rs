@@ -10,11 +10,14 @@
 //!
 //! The module `marker` describes the file's content.
 //!
-//! 1. The marker is durable before `state` exists.
-//! 2. Records are durable before `state` refers to them.
-//! 3. The segment of the last record is never freed, so the replica can always be compared with
-//!    its leader.
-//! 4. After a failed write or sync, the replica accepts nothing until it is reopened.
+//! 1. The marker is durable before `state` exists. Otherwise a crash could leave an ordinary log,
+//!    to which a program could append records that the leader never had.
+//! 2. Records are durable before `state` refers to them. Otherwise recovery would report an
+//!    unsynced record that a power cut has lost as corruption.
+//! 3. The segment of the last record is never freed. The leader compares that record with its own
+//!    to see whether the replica has diverged.
+//! 4. After a failed write or sync, the replica accepts nothing until it is reopened. A second sync
+//!    could succeed although the kernel has dropped the data.
 //!
 //! Threading: one owner.
 
@@ -384,7 +387,7 @@ impl Replica {
         }
     }
 
-    /// Runs a change of the files: invariant 4.
+    /// Runs a change of the files. If it fails, the replica refuses all later ones (invariant 4).
     fn guarded<T>(&mut self, change: impl FnOnce(&mut Replica) -> Result<T>) -> Result<T> {
         let path: PathBuf = self.dir().to_path_buf();
         let changed = change(self).map_err(|error| error.or_no_space(path, STATE_BYTES as u64));
@@ -493,7 +496,7 @@ impl Replica {
             });
         }
         if let Some(open) = &mut self.open {
-            // The point says nothing about a log that begins where this replica does.
+            // The point is about records that this replica does not have, so it frees nothing here.
             open.retained_from = if begins_later { Seq::NONE } else { point.first_seq };
             open.valid_from = point.valid_from;
         }
@@ -522,13 +525,15 @@ impl Replica {
     /// Takes a kind or a label that the leader has adopted since the replica was created.
     pub(crate) fn adopt(&mut self, leader: LogIdentity) -> Result<()> {
         let mut state = self.opened()?.state.current().clone();
-        // If the file is lost, `state` must stop naming it, or the leader's would pass for stored.
+        // If `history` is lost, `state` must stop naming it. Otherwise `has_stored` would be true
+        // for the leader's history, and the follower would not store it again.
         state.set_epoch(self.consumers().history()?.id());
         let label = if state.label == NO_LABEL { leader.label } else { state.label };
         self.store(State { kind: state.kind.or(leader.kind), label, ..state })
     }
 
-    /// Syncs, writes `state` with the durable watermark, and frees what it can: invariants 2 and 3.
+    /// Syncs first, so that `state` names only durable records. Then writes it, and frees the
+    /// sealed segments that the leader has freed and no consumer holds (invariants 2 and 3).
     fn store(&mut self, mut state: State) -> Result<()> {
         let consumers = self.consumers();
         self.change(|open, storage| {
@@ -540,8 +545,9 @@ impl Replica {
             let old = &sealed[..sealed.partition_point(|it| it.last_seq < open.retained_from)];
             let _announced = (!old.is_empty()).then(|| DirLock::for_truncation(storage));
             let mut freed = consumers.released(old, Intent::Free)?.segments;
-            // The leader has freed only what its consumers had passed. But an archive brings no
-            // cursors, and a promotion would continue the consumers from those that are here.
+            // A follower gets current cursors, and the leader frees only what those have passed. An
+            // archive brings none, so the cursors here may be old. A promotion continues the
+            // consumers from them, and would find their records freed.
             if !open.gets_cursors {
                 freed = consumers.released_by_leader(&old[..freed])?;
             }
@@ -554,7 +560,7 @@ impl Replica {
                 state.set_whole_from(open.valid_from.get());
             }
             state.last_seq = open.writer.durable.seq.get();
-            // A demoted log was closed at an earlier record.
+            // A demoted log keeps the mark of its clean close only until it gets more records.
             state.clean &= state.last_seq == open.state.current().last_seq;
             if state != *open.state.current() {
                 storage.check_kept()?;
@@ -576,7 +582,7 @@ impl Drop for Replica {
     fn drop(&mut self) {
         // Nothing that was reported as durable depends on this.
         let _published = self.publish();
-        // After a failed write, the replica lacks records that it has received.
+        // A failed write has lost received records, so a promotion must warn of those too.
         if let Some(position) = self.position() {
             self.store_leader_end(position.seq);
         }

@@ -5,11 +5,13 @@
 //!                   written       in flight
 //! ```
 //!
-//! 1. A batch is added when the committer takes it. Its payload is copied in one piece, so there is
-//!    no per-record overhead.
+//! 1. A batch is added when the committer takes it from the queue, so a reader finds each record in
+//!    one of the two until it is written. The payload is copied in one piece, at no cost per
+//!    record.
 //! 2. The oldest batches are evicted first. An unwritten batch is never evicted, because it cannot
 //!    be read from the disk.
-//! 3. Logs with a cache never truncate their tail, so a sequence number keeps its position.
+//! 3. A log with a cache is never cut. Otherwise a reused sequence number would find the old
+//!    record.
 
 use std::collections::VecDeque;
 

@@ -1,8 +1,12 @@
 //! [`Proof`]: how far the log's files prove that its records are durable.
 //!
-//! Recovery, and a tail in another process, trust a record only if something that was written later
-//! says that it was durable: the header of a batch, or `state`. The committer records here what its
-//! batches prove, and the housekeeping thread writes `state` for the rest.
+//! A valid batch in a file may still be unsynced, so a tail in another process returns a record
+//! only if something that was written later says that it was durable: the header of a batch, or
+//! `state`. Recovery needs the same proof to tell damage from a torn write.
+//!
+//! If the newest batch has records 8 and 9 and states the watermark 7, nothing proves those two
+//! until another batch follows. The committer notes here what its batches state, so that the
+//! housekeeping thread writes `state` for the rest.
 //!
 //! Threading: any thread. There is no lock, so neither of the two waits for the other.
 
@@ -43,8 +47,9 @@ impl Proof {
     /// Asks for proof of the appended record `seq`, as soon as it is durable.
     pub(crate) fn request(&self, seq: u64, durable_seq: u64) {
         if seq > self.wanted_seq() {
-            // One proof covers every durable record, so the other appenders of the batch find
-            // their request already made.
+            // Ask for all durable records, since one write of `state` proves them all. The other
+            // appenders of the batch then find their request made, and do not wake the thread
+            // again.
             self.wanted_seq.fetch_max(seq.max(durable_seq), Ordering::SeqCst);
             self.writer.get().inspect(|writer| writer.unpark());
         }
@@ -66,7 +71,8 @@ impl Proof {
         self.stored_seq.load(Ordering::Acquire)
     }
 
-    /// The caller holds the `state` lock, which excludes a [`cut`](Self::cut).
+    /// The caller holds the `state` lock. Otherwise it could undo a concurrent [`cut`](Self::cut),
+    /// and new records would count as proven.
     pub(crate) fn set_stored_seq(&self, seq: u64) {
         self.stored_seq.store(seq, Ordering::Release);
     }

@@ -8,13 +8,15 @@
 //!
 //! 1. Recovery adds entries for the batches that it scans, and the committer for those that it
 //!    writes. Only `get` adds details, so a log that never calls it has none.
-//! 2. Both are only hints. The batch at an entry is verified like any other, and must have the
-//!    entry's sequence number and the segment's salt. A detail has its own checksums (`runs`).
-//! 3. A tail truncation removes its entries and details before the next record is numbered.
+//! 2. A file may be damaged or recycled after it was indexed, so both are only hints. The batch at
+//!    an entry is verified like any other, and must have the entry's sequence number and the
+//!    segment's salt. A detail has its own checksums (`runs`).
+//! 3. A cut removes its entries and details before the next record is numbered. Otherwise a reused
+//!    number would lead to the place of the old record.
 //! 4. Memory is bounded: when a level is full, every other item is dropped and its step doubles.
 //!
 //! Threading: any thread. Each level has its own lock, so that the committer never waits while the
-//! details are thinned. Only the lock of the list of cuts is taken under one.
+//! details are thinned. The only lock that is taken under either is that of `Truncations`.
 
 mod details;
 mod runs;
@@ -114,8 +116,9 @@ impl SparseIndex {
     /// Adds a detail, unless a cut has removed one of its records. `left` returns the last record
     /// that survives the cuts since before the batch was read.
     pub(crate) fn add(&self, detail: Detail, left: impl FnOnce() -> u64) {
-        // A cut is counted before it calls `forget_after`. So under the lock, either `left` knows
-        // of the cut, or `forget_after` is still to come.
+        // A detail that is added after `forget_after` would outlive its records. A cut is counted
+        // before it makes that call. So under this lock, either `left` knows of the cut, or the
+        // call is still to come.
         let mut details = self.details.write();
         if detail.last_seq <= left() {
             details.insert(detail);
@@ -157,7 +160,8 @@ impl Sampler {
             // The start of a segment needs no entry.
             *self = Sampler { segment: entry.segment, next: sparse_index.step(), batches: 0 };
         }
-        // A scan's time depends on its batches, and a step of a dense segment can have thousands.
+        // A lookup verifies every batch from the entry to its record. A step of 256 KiB holds 64
+        // padded batches, but up to 2,048 dense ones, so their number is limited too.
         self.batches += 1;
         let batches_max = sparse_index.step().max(STEP_BYTES_MAX) / PADDED_BATCH_BYTES;
         if entry.offset >= self.next || self.batches > batches_max {

@@ -1,9 +1,14 @@
 //! Tail truncations (*cuts*) of an open log, as concurrent readers see them.
 //!
-//! 1. A cut is counted before it changes anything. A reader that sees the same count before and
-//!    after a read has not read a record that replaced a removed one.
-//! 2. A reader that starts during a cut stops at that cut.
-//! 3. Memory is bounded: the oldest cuts are merged into one, at their lowest position.
+//! A cut after record 5 lets a new record take the number 6. A reader that began before the cut
+//! must fail there, or it would return a mix of old and new records.
+//!
+//! 1. A cut is counted before it changes anything. So a reader that sees the same count before and
+//!    after a read has not read a replacement.
+//! 2. A reader that starts during a cut already has the new count, but may still find the old
+//!    records. So its mark also holds the position of that cut, and it stops there.
+//! 3. Only 64 cuts are kept. Older ones are merged at their lowest position, so a very old reader
+//!    may stop too early, but never too late.
 //!
 //! Threading: any thread. The lock is a leaf.
 

@@ -1,13 +1,15 @@
 //! [`Pacer`] limits how much a tail that reads a backlog delays the appends of its process.
 //!
-//! The kernel's read-ahead keeps megabytes in the disk's queue. On a volume with limited bandwidth,
-//! each write of a commit waits behind them. So while the log takes appends, a tail fetches one
-//! *piece* at a time into the page cache, of a size that takes the disk a few commits.
+//! The kernel's read-ahead keeps megabytes in the disk's queue, and each write of a commit waits
+//! behind them: at 125 MB/s, 4 MiB take 34 ms. So while the log takes appends, a tail fetches one
+//! *piece* at a time into the page cache. Behind a piece of 256 KiB, that commit waits 2 ms.
 //!
-//! 1. The pieces are only hints. The bytes and the errors come from the same read as without them.
-//! 2. Catching up comes first. While the log grows about as fast as the tail reads, the pieces get
-//!    larger, and then the tail is not paced at all.
-//! 3. No piece reaches blocks that are yet to be written, which direct writes would have to evict.
+//! 1. A piece is only a hint to the kernel, so pacing cannot change what the tail returns. The
+//!    bytes and the errors come from the same read as without it.
+//! 2. A tail that is paced below the log's rate would never catch up. So while the log grows about
+//!    as fast as the tail reads, the pieces double, and above 4 MiB the tail is not paced at all.
+//! 3. No piece passes the segment's last batch. Later blocks are yet to be written, and each direct
+//!    write would first have to evict them from the page cache.
 //!
 //! Threading: one tail uses a pacer and its files.
 
@@ -25,16 +27,19 @@ use crate::sys::prefetch;
 
 const PIECE_BYTES_MIN: u64 = 64 << 10;
 const PIECE_BYTES_MAX: u64 = 4 << 20;
-/// A piece may take this long, however fast the disk is.
+/// A piece may take this long, however fast the disk is. Shorter ones would slow the tail down to
+/// save each commit less than a millisecond.
 const PIECE_TIME_MIN: Duration = Duration::from_millis(1);
 /// A read that returns sooner has not waited for the disk.
 const WAIT_MIN: Duration = Duration::from_micros(50);
-/// A tail gets this many bytes per second even if something else saturates the disk.
+/// The bytes per second that a tail aims for even if another program saturates the disk. Every
+/// piece is slow then, and the smallest size would starve the tail: 64 KiB in 20 ms is 3 MB/s.
 const RATE_MIN: f64 = 16e6;
-/// The tail's progress is compared with the log's each time that it has read this much. Larger
-/// pieces make the writes come in bursts, so short rounds would be lost by chance, more and more.
+/// Each time that the tail has read this much, a *round* ends, and its progress is compared with
+/// the log's. Rounds must be long because large pieces make the commits complete in bursts. In a
+/// short round, one burst would look like a tail that falls behind, and enlarge the pieces again.
 const ROUND_BYTES: u64 = 16 << 20;
-/// The appends are over if none has completed for this long.
+/// Pacing ends if no batch has been written for this long, because it then protects no append.
 const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
@@ -73,11 +78,12 @@ impl Pacer {
 
 /// Chooses the size of the pieces.
 struct Pace {
-    /// The size that suits the disk, and the size that catching up requires.
+    /// The size that delays commits little, and the size that the tail needs to catch up. The
+    /// larger one is used.
     fitting_bytes: u64,
     required_bytes: u64,
     fastest_piece: Duration,
-    /// The metrics round it up, to as much as twice its value.
+    /// It comes from a histogram, so it may be up to twice the real time.
     fastest_commit: Duration,
     /// What the tail has read in this round, and what the log had written before it.
     read_bytes: u64,
@@ -102,28 +108,36 @@ impl Pace {
         if bytes <= PIECE_BYTES_MAX { Some(bytes) } else { None }
     }
 
-    /// Counts a piece that was there `took` after its request.
+    /// Adapts the size to a piece that was found in the cache `took` after its request.
+    /// `was_awaited` says that the tail had to wait for it.
     fn count_piece(&mut self, took: Duration, was_awaited: bool) {
         let mut target = PIECE_TIME_MIN;
         if was_awaited {
             self.fastest_piece = self.fastest_piece.min(took);
-            // The fastest piece is mostly latency. A longer one spends most of its time on bytes.
+            // A small piece is mostly latency: at 1 ms per request, pieces of 64 KiB cannot exceed
+            // 65 MB/s. A piece that takes 2.5 times as long as the fastest one spends most of its
+            // time on bytes. Where commits are slower still, a piece may take as long as one of
+            // them.
             target = target.max(self.fastest_piece * 5 / 2).max(self.fastest_commit);
         } else if took > target {
-            // That was the time of the tail's owner, not of the disk.
+            // The piece arrived while the tail's owner did something else, perhaps for an hour.
+            // That time says nothing about the disk.
             return;
         }
-        // The root damps the effect of a single piece, which may have met a commit or not.
+        // One piece may be slow only because it met a commit. With the square root, a piece that
+        // takes four times the target halves the size instead of quartering it.
         let scaled = self.fitting_bytes as f64 * target.div_duration_f64(took).sqrt();
         let wanted = scaled.max(RATE_MIN * took.as_secs_f64()) as u64;
         let bytes = wanted.min(2 * self.fitting_bytes);
         self.fitting_bytes = bytes.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
     }
 
-    /// Invariant 2. The log has now written `written_bytes` since it was opened.
+    /// Enlarges the pieces unless the tail has gained on the log in this round (invariant 2). The
+    /// log has now written `written_bytes` since it was opened.
     fn end_round(&mut self, written_bytes: u64) {
-        // A round counts the same however much it has lost. After an outage of the tail's sink,
-        // which is one round, the backlog is therefore still paced.
+        // The size only doubles, however far the tail has fallen behind. If its sink is down for an
+        // hour, the log may write gigabytes in one round. A step in proportion to that would end
+        // the pacing just when the tail starts on its largest backlog.
         let is_gaining = written_bytes - self.written_bytes < self.read_bytes / 10 * 9;
         let bytes = if is_gaining { self.required_bytes / 4 * 3 } else { self.required_bytes * 2 };
         self.required_bytes = bytes.clamp(PIECE_BYTES_MIN, 2 * PIECE_BYTES_MAX);
@@ -135,7 +149,7 @@ impl Pace {
 struct PacedFile {
     file: Arc<dyn StorageFile>,
     name: String,
-    /// Invariant 3.
+    /// The end of the segment's batches, which no piece may pass (invariant 3).
     end: u64,
     pacer: Arc<Pacer>,
     fetch: Mutex<Fetch>,
@@ -173,6 +187,7 @@ impl PacedFile {
         while fetch.arrived < to {
             if let Some((end, requested_at)) = fetch.requested.take() {
                 let waiting_since = Instant::now();
+                // Reading the piece's last byte waits for it. The caller's read reports any error.
                 let _repeated_by_caller = self.file.read_at(&mut [0], end - 1);
                 pace.count_piece(requested_at.elapsed(), waiting_since.elapsed() >= WAIT_MIN);
                 fetch.arrived = end;

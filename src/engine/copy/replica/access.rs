@@ -18,9 +18,10 @@ pub(super) fn make_private(dir: &Path, is_new: bool) -> Result<()> {
         let mode = found.mode() & 0o7777;
         let revoked = match mode {
             _ if is_new => 0o077,
-            // The operator has chosen who may read it. Or it is shared, and others depend on it.
+            // Others have no access, so the operator has already chosen who may read it. Or all may
+            // write, as in `/tmp`, and closing it would lock other programs out.
             _ if mode & 0o007 == 0 || mode & 0o002 != 0 => return Ok(()),
-            // The service may own it through the group.
+            // The group may write, so the service may have its access only through the group.
             _ if mode & 0o020 != 0 => 0o007,
             _ => 0o077,
         };
@@ -31,7 +32,8 @@ pub(super) fn make_private(dir: &Path, is_new: bool) -> Result<()> {
 /// If root has made the empty subdirectory `inner`, gives it the owner of the directory above,
 /// unless that is shared. Its files then get that owner as well.
 pub(super) fn inherit_owner(inner: &Path) -> Result<()> {
-    // The owner of the directory above could replace `inner` with a link to any other.
+    // Follow no link. The owner of the directory above could replace `inner` with one, and so make
+    // root change the owner of another directory.
     change(inner, libc::O_NOFOLLOW, |file, found| {
         let above = inner.join("..").metadata()?;
         let shared = if above.gid() == found.gid() { 0o022 } else { 0o002 };
@@ -54,7 +56,8 @@ fn change(
     match opened.and_then(|file| apply(&file, file.metadata()?).map(|()| file)) {
         Ok(file) => file.sync_all().map_err(|error| Error::io("sync directory", dir, error)),
         Err(error) => {
-            // A shortage passes, and must not leave a private log open to everybody.
+            // Without a free descriptor, the change was not tried. Skipping it would leave a
+            // private log open to everybody, whereas a later attempt can succeed.
             let error = Error::io("open", dir, error);
             if error.lacks_descriptors() { Err(error) } else { Ok(()) }
         }

@@ -35,7 +35,8 @@ impl Replica {
             return Ok(());
         }
         self.guarded(|replica| {
-            // The shortage may have stopped its creation, which then starts over.
+            // If the shortage has stopped `create`, there is nothing to load, and the caller
+            // creates the replica again.
             if replica.open.is_some() || replica.exists()? {
                 replica.lock()?;
                 replica.load(replica.options.skip)?;

@@ -11,11 +11,19 @@
 //! Either part may be missing, and counts as missing if it is not valid. Earlier releases read and
 //! write only the name.
 //!
-//! 1. The leader's end only serves a warning. It is never synced, and an error in writing it is
-//!    ignored. It has a block of its own, so that a torn write cannot damage the name.
-//! 2. It is valid only in its epoch. A cut or a promotion voids it, whichever release makes them.
-//!    A history that adds only opens carries it over, and a source that lags never lowers it.
-//! 3. A follower that keeps up writes it once, and again only for a new epoch.
+//! The *leader's end* lets `ringwal promote` warn of a loss: if the leader had reported record 900
+//! and the replica ends at 850, a promotion gives up at least 50 records.
+//!
+//! 1. A warning must not slow down or stop a follower, so the end is never synced, and an error in
+//!    writing it is ignored. It has a block of its own, so that a torn write cannot damage the
+//!    name.
+//! 2. After a cut or a promotion, record 900 may no longer exist, and the warning would be false.
+//!    The checksum covers the epoch, so a new epoch voids the end, even if an earlier release adds
+//!    it. The end is carried over only those epochs that record a restart of the leader.
+//! 3. Within an epoch, the end never decreases. A source that lags, such as an archive, would
+//!    otherwise hide what the leader had.
+//! 4. An end that the replica has reached causes no warning, and need not be current. So a follower
+//!    that keeps up writes the end once in each epoch, not once for each update.
 
 use super::{LeaderEnd, Replica};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Result};
@@ -75,7 +83,8 @@ impl Replica {
         if end.encode() == stored { Some(end.seq) } else { None }
     }
 
-    /// The leader's end, if it is after `last_seq` and stays valid under `history`: invariant 2.
+    /// The leader's end, if it is after `last_seq` and each new epoch of `history` is only a
+    /// restart (invariant 2).
     pub(super) fn end_to_carry(&self, history: &History, last_seq: Seq) -> Option<Seq> {
         let end = self.leader_end()?;
         if end <= last_seq {
@@ -104,7 +113,8 @@ impl Replica {
         self.store_leader_end(received);
     }
 
-    /// Writes the reported end, unless it makes no difference to a replica that ends at `last_seq`.
+    /// Writes the reported end, unless the stored one gives the same warning for a replica that
+    /// ends at `last_seq`.
     pub(super) fn store_leader_end(&mut self, last_seq: Seq) {
         let Some(end) = self.reported_end else { return };
         // The first end is always written. That allocates the block before the disk is full.

@@ -1,12 +1,15 @@
 //! The files of freed segments, which a busy replica overwrites with its next ones.
 //!
 //! A sync that extends a file also commits the file system's journal, which takes up to three times
-//! as long. A replica is *busy* while it keeps beginning segments, and has the bounds of a
-//! [busy log](crate::engine::supply::busy).
+//! as long. So a replica keeps freed files while it is *busy*: its last two segments began less
+//! than 10 seconds apart, and the last one less than 10 seconds ago. As in a [busy
+//! log](crate::engine::supply::busy), they take at most a tenth of the space that they leave free:
+//! 100 MB if 1 GB remains.
 //!
-//! 1. The old batches of a file never pass for new ones: their digests are bound to a freed
-//!    segment, and they lack the new segment's salt.
-//! 2. The files have the names of spares, so every release removes them when it opens the replica.
+//! 1. Recovery cannot mistake the old batches of a file for new ones: their digests are bound to a
+//!    freed segment, and they lack the new segment's salt.
+//! 2. The files have the names of spares, which every release removes when it opens the replica. So
+//!    neither a crash nor a downgrade leaks their space.
 //!
 //! Threading: one owner.
 
@@ -40,8 +43,9 @@ impl RecycledFiles {
         options: &LogOptions,
         filesystem: &Filesystem,
     ) -> RecycledFiles {
-        // Copy-on-write gains nothing. A file server may report a full disk only at a sync, which
-        // cannot be repeated once the files are released.
+        // With copy-on-write, an overwrite allocates new blocks too, so reuse gains nothing. And on
+        // a full disk, the writer must be able to remove these files and repeat its write. A file
+        // server may report that only at the sync, which cannot be repeated.
         let is_suitable = storage.ballast_lock().is_none() && !filesystem.is_remote;
         RecycledFiles {
             storage,
@@ -58,7 +62,8 @@ impl RecycledFiles {
         self.began_at = Some(now);
     }
 
-    /// The limit on the extra bytes, of which the replica has `extra_bytes` now.
+    /// The most bytes that the replica may hold for reuse. It holds `extra_bytes` now, which count
+    /// as free space, or else keeping a file would lower the limit.
     fn allowed_bytes(&self, extra_bytes: u64, now: Instant) -> u64 {
         if self.mode == BusyMode::Forced {
             return self.bytes_max;
@@ -76,7 +81,8 @@ impl RecycledFiles {
     }
 
     /// Keeps a freed segment of `bytes` under the name `spare`, or removes it. The caller must sync
-    /// the directory before it takes a file.
+    /// the directory before it takes a file. Otherwise a power cut could bring back the segment's
+    /// name, on a file with other batches.
     pub(super) fn add(&mut self, name: &str, spare: String, bytes: u64) -> Result<()> {
         let extra_bytes = self.bytes() + bytes;
         let is_wanted = (self.files.len() as u64) < RECYCLED_MAX
@@ -87,14 +93,15 @@ impl RecycledFiles {
         let Ok(file) = self.storage.open(&spare, Access::Read) else {
             return self.storage.remove(&spare);
         };
-        // A removal would have freed this memory too.
+        // Nobody reads the old batches again, so they must not occupy the page cache.
         file.drop_cache();
         // The file is longer than its batches if a hard link has prevented its trim.
         self.files.push_back((spare, file.bytes()?));
         Ok(())
     }
 
-    /// Opens the oldest file, unless another program has removed it or given it a hard link.
+    /// Opens the oldest file, unless another program has removed it or given it a hard link. The
+    /// link may belong to a backup, which the new batches would overwrite.
     pub(super) fn take(&mut self) -> Option<(String, Box<dyn StorageFile>)> {
         let (name, _) = self.files.pop_front()?;
         if !self.storage.is_shared(&name)

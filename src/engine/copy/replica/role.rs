@@ -1,10 +1,13 @@
 //! Changes what a replica is a copy of: its history, a rewind, promotion and demotion.
 //!
-//! 1. The replica's history is its leader's, and contains every record of the replica. Batches that
-//!    arrive without a history therefore clear it.
-//! 2. A rewind and the history that explains it take effect in one write of `state`, so that the
-//!    replica's own followers never see records vanish without a reason.
-//! 3. The replica ends inside a batch only where its leader's `truncate_after` did.
+//! 1. The replica has its leader's history, which must cover every record of the replica. Batches
+//!    that arrive without a history therefore clear it. Otherwise a new writer's records would
+//!    count as the old one's, and a comparison could miss that two logs have diverged.
+//! 2. A rewind and the history that explains it take effect in one write of `state`. After a crash
+//!    between two writes, the replica's own followers would find records gone without a cut, and
+//!    would stop as diverged.
+//! 3. The replica ends inside a batch only where its leader's `truncate_after` did. Any other cut
+//!    there could keep half of an atomic `Batch`.
 
 use std::sync::Arc;
 
@@ -41,7 +44,8 @@ impl Builder {
     }
 }
 
-/// The earliest record at which a replica that ends at `last_seq` is known to be whole.
+/// The earliest record to which a replica that ends at `last_seq` can be rewound. Before it, live
+/// data may be missing, because compaction has copied it forward and freed the originals.
 fn lowest_end(state: &State, last_seq: Seq) -> Seq {
     state.whole_from().map_or(last_seq, |_| RetentionPoint::of(state).valid_from.min(last_seq))
 }
@@ -58,7 +62,7 @@ impl Replica {
             return Err(Error::NotALog { path: replica.dir().to_path_buf(), reason });
         }
         replica.lock()?;
-        // Before the marker, so that a log that does not open stays what it was.
+        // Recover before the marker is created, so that a corrupt log does not become a replica.
         replica.recover(replica.options.skip)?;
         ballast::release_if_needed(&*replica.storage)?;
         if !replica.is_marked(&replica.storage.list()?) {
@@ -68,8 +72,9 @@ impl Replica {
                 storage.sync_dir()
             })?;
         }
-        // The marker goes first, because a log frees what no cursor holds. It is empty until the
-        // replica has a name, so a repeated call finishes the work.
+        // Give up the cursors only once the marker is durable. After a crash in the other order,
+        // the log could be opened, and would free the records that its consumers still need. The
+        // marker is empty until the replica has a name, so a repeated call finishes the work.
         if replica.marker(Access::Read)?.bytes()? == 0 {
             replica.consumers().give_up_cursors()?;
             replica.restore_name()?;
@@ -105,8 +110,9 @@ impl Replica {
         let max = self.sync()?.seq;
         let mut state = self.opened()?.state.current().clone();
         let min = match state.kind {
-            // The record from which these logs are whole is often only an upper bound, and a writer
-            // that cuts them knows better: a state machine removes nothing but abandoned chunks.
+            // For a state machine or a log of unknown kind, `lowest_end` is often later than
+            // necessary, and would refuse a cut that the leader has really made. The writer knows
+            // better: a state machine cuts nothing but abandoned chunks.
             None | Some(Kind::Machine) => covered_seq(&state).min(max),
             Some(_) => lowest_end(&state, max),
         };
@@ -125,7 +131,8 @@ impl Replica {
                 open.state.write(state)?;
             }
             open.state.settle()?;
-            // No age depends on a step of the leader's clock, so a full disk may lose it.
+            // This stores the steps of the leader's clock. No age depends on them, so a full disk
+            // need not stop the replica here.
             let _stored = history_file::adopt_time(storage, open.state.current(), history);
             ballast::refill(storage);
             Ok(())
@@ -182,8 +189,8 @@ impl Replica {
         Ok(Some(seq))
     }
 
-    /// The last record up to `seq` after which a batch begins: invariant 3. A batch does not show
-    /// which of its records were appended together.
+    /// The last record up to `seq` that ends a batch. A batch does not show which of its records
+    /// were appended atomically, so a rewind keeps or removes all of it (invariant 3).
     fn batch_end(&self, seq: Seq) -> Result<Seq> {
         let open = self.opened()?;
         let shard = self.options.shard;
@@ -213,7 +220,7 @@ impl Replica {
         Ok(end)
     }
 
-    /// Makes the next append clear the history, unless one is adopted first: invariant 1.
+    /// Makes the next append clear the history, unless one is adopted first (invariant 1).
     pub(crate) fn expect_history(&mut self) {
         self.open.iter_mut().for_each(|open| open.has_history = false);
     }
@@ -239,7 +246,8 @@ impl Replica {
             return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
         }
         let last = self.sync()?;
-        // The history may need their space, which is free only once the removal is durable.
+        // The history may need the space of the recycled files, which is free only once their
+        // removal is durable.
         if self.release_files() {
             self.change(|_, storage| storage.sync_dir())?;
         }
@@ -250,7 +258,8 @@ impl Replica {
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs
         // disk space, so it goes first.
         self.change(|open, storage| history_file::require(storage, &mut open.state, epoch))?;
-        // The marker goes last: once the log can be opened, it can free what no cursor holds.
+        // Take over the cursors before the marker is renamed. After a crash in the other order, the
+        // log could be opened without them, and would free the records that they hold.
         self.consumers().take_over_cursors()?;
         let former = promoted_name(self.shard());
         self.change(|_, storage| {
