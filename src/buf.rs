@@ -130,7 +130,7 @@ impl Drop for Allocation {
         let layout = self.layout;
         match self.is_mapped {
             #[cfg(target_os = "linux")]
-            // SAFETY: invariant 1, and nothing can use the memory after the last buffer is gone.
+            // SAFETY: this is a mapping of that size, and its last buffer is gone (invariant 1).
             true => _ = unsafe { libc::munmap(start.cast(), layout.size()) },
             // SAFETY: as above.
             _ => unsafe { dealloc(start, layout) },
@@ -204,14 +204,15 @@ impl Deref for AlignedBuf {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: invariant 3; the borrow of `self` keeps writers out.
+        // SAFETY: the bytes are initialized (invariant 3), and the borrow keeps writers out.
         unsafe { std::slice::from_raw_parts(self.ptr.as_ptr(), self.len) }
     }
 }
 
 impl DerefMut for AlignedBuf {
     fn deref_mut(&mut self) -> &mut [u8] {
-        // SAFETY: invariants 2 and 3; the exclusive borrow of `self` keeps everyone else out.
+        // SAFETY: the bytes are initialized and belong to no other buffer (invariants 2 and 3). The
+        // exclusive borrow of `self` keeps everyone else out.
         unsafe { std::slice::from_raw_parts_mut(self.ptr.as_ptr(), self.len) }
     }
 }
@@ -274,7 +275,7 @@ impl PlannedBuf {
             bytes @ OVERSIZED_HUGE_BYTES_MIN.. => AlignedBuf::zeroed_huge(bytes),
             bytes => AlignedBuf::mapped(bytes),
         });
-        // Invariant 2: the buffer is alone in its allocation, which has at least `len` bytes.
+        // The buffer is alone in its allocation, which has at least `len` bytes (invariant 2).
         buf.len = self.len;
         buf
     }

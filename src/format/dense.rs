@@ -32,7 +32,7 @@ pub(crate) const UNIT_LOG2: u8 = UNIT.ilog2() as u8;
 /// The largest block, and so the most bytes in a gap and the header after it.
 pub const BLOCK_BYTES_MAX: usize = 64 << 10;
 
-/// G4.
+/// Fills the part of a block that has no frame yet (G4).
 pub(crate) const FILLER: u8 = b'~';
 
 /// The length of the filler at the start of `bytes`. It shows where a damaged batch begins.

@@ -9,7 +9,7 @@
 //!    file is unlocked last, so the other directory's writer cannot change it too early.
 //! 3. If there is no space for the copy, the change fails as on a full disk, and has no effect.
 //! 4. On SMB, no copy is made, and the change fails in the same way. The client replaces an open
-//!    file by deleting it first, which breaks invariant 1.
+//!    file by deleting it first, so a crash could leave no file under the name.
 //!
 //! Threading: any thread may call any method. Only one handle at a time may change a file.
 
@@ -36,7 +36,7 @@ pub(super) trait LinkedDir: Send + Sync + Debug {
 
     fn has_other_link(&self, file: &Self::File) -> Result<bool>;
 
-    /// Fails with `kind` if invariant 4 applies to the file.
+    /// Fails with `kind` if the file is on SMB, where no copy can replace it (invariant 4).
     fn refuse_uncopyable(&self, name: &str, file: &Self::File, kind: ErrorKind) -> Result<()>;
 
     /// Creates the empty file `temp` with the owner and the mode of `old`.

@@ -325,7 +325,7 @@ impl Store {
         }
     }
 
-    /// Step 1, for one group.
+    /// Appends the live records of one group again (step 1).
     fn copy(&self, copies: &mut Copies) -> Result<()> {
         let mut records = std::mem::take(&mut copies.candidates);
         let Some(commit) = self.log.copying(|| self.submit_live(&mut records))? else {
@@ -346,7 +346,7 @@ impl Store {
         if copies.bytes >= COPIES_BYTES { self.relocate(copies) } else { Ok(()) }
     }
 
-    /// Step 2.
+    /// Waits for the copies, and points the index to them (step 2).
     fn relocate(&self, copies: &mut Copies) -> Result<()> {
         let Some(last) = copies.last.take() else { return Ok(()) };
         self.log.wait_for(&last)?;

@@ -87,7 +87,8 @@ impl Confirmer {
             self.confirmed_seq.store(u64::MAX, Ordering::Release);
         }
         let Some(replaced) = replaced else { return };
-        // Marked under the lock for invariant 2, and woken after it, because wakers are user code.
+        // Marked under the lock, so that its confirmations never count for the next follower
+        // (invariant 2). Woken after it, because wakers are user code.
         replaced.is_replaced.store(true, Ordering::Release);
         drop(setting);
         self.shipper.wake_waits(&replaced.follower.name);

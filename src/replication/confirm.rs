@@ -93,8 +93,9 @@ impl Confirmations {
         self.state.lock().table.first_awaited(name)
     }
 
-    /// Invariant 3. A record that is not appended yet is left to a later poll, because a request
-    /// cannot be withdrawn.
+    /// Asks the log to prove the awaited records to a copy that is not connected (invariant 3). A
+    /// record that is not appended yet is left to a later poll, because a request cannot be
+    /// withdrawn.
     fn request_proof(&self, log: &Consumers, name: &str) {
         log.request_proof(|appended| {
             let table = &self.state.lock().table;

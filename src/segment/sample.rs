@@ -85,7 +85,7 @@ impl SampleCheck {
         Ok(())
     }
 
-    /// Invariant 2.
+    /// False while the writer is idle and its segment keeps its length and time (invariant 2).
     fn may_have_changed(&mut self, storage: &dyn Storage, newest: Sample) -> bool {
         // No other program can change a simulated disk.
         if storage.dir_file().is_none() {

@@ -154,7 +154,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Steps 1 and 2. Returns the records that are damaged and still live.
+    /// Copies and relocates the live records (steps 1 and 2). Returns those that are damaged.
     fn copy_all(
         &self,
         records: impl Iterator<Item = Found>,
@@ -204,7 +204,7 @@ impl Shared {
         }
     }
 
-    /// Step 3. No live record is in these segments or in earlier ones.
+    /// Syncs, and retires these segments (step 3). No live record is in them or in earlier ones.
     fn retire(&self, run: &[Segment], pace: Pace<'_>, done: &mut Compacted) -> Result<()> {
         // The run is empty if its first segment has a damaged record.
         let Some(last) = run.last() else { return Ok(()) };
@@ -265,7 +265,7 @@ impl Shared {
         }
     }
 
-    /// Step 1, for one group.
+    /// Appends the live records of one group again (step 1).
     fn copy(
         &self,
         mut group: Vec<(Found, Record)>,
@@ -293,7 +293,7 @@ impl Shared {
         if copies.bytes >= COPIES_BYTES { self.relocate(copies) } else { Ok(()) }
     }
 
-    /// Step 2.
+    /// Waits for the copies, and points the streams to them (step 2).
     fn relocate(&self, copies: &mut Copies) -> Result<()> {
         let Some(last) = copies.last.take() else { return Ok(()) };
         self.log.wait_for(&last)?;

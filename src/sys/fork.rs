@@ -56,7 +56,8 @@ extern "C" fn in_the_child() {
     for (index, word) in (0..).zip(OWNED.iter().take(words)) {
         let bits = word.swap(0, Ordering::SeqCst);
         for bit in (0..u32::BITS).filter(|bit| bits & (1 << bit) != 0) {
-            // SAFETY: invariant 1. With the new count, the owner neither uses nor closes it.
+            // SAFETY: a `ProcessFile` has the descriptor open (invariant 1). With the new count,
+            // that owner neither uses nor closes it.
             unsafe { libc::close((index * u32::BITS + bit).cast_signed()) };
         }
     }

@@ -13,14 +13,14 @@
 //!
 //! | row | the archiver finds | it does |
 //! |---|---|---|
-//! | B1 | an empty archive | starts timeline 1 |
-//! | B2 | a fence, or [another log](is_same_log) | fails |
-//! | B3 | a backup or a restore that only the log or only the archive knows | fails |
-//! | B4 | a promotion that the log lacks | fails |
-//! | B5 | `Prefix`, and the log has the next record | resumes |
-//! | B6 | `Diverged`; or `Unknown`, unless the log has freed all archived records and no history contradicts them | fails |
-//! | B7 | that the log has freed the record after the last common one | starts an empty timeline, and records the gap |
-//! | B8 | `Cut` | starts a timeline at the last common record |
+//! | A1 | an empty archive | starts timeline 1 |
+//! | A2 | a fence, or [another log](is_same_log) | fails |
+//! | A3 | a backup or a restore that only the log or only the archive knows | fails |
+//! | A4 | a promotion that the log lacks | fails |
+//! | A5 | `Prefix`, and the log has the next record | resumes |
+//! | A6 | `Diverged`; or `Unknown`, unless the log has freed all archived records and no history contradicts them | fails |
+//! | A7 | that the log has freed the record after the last common one | starts an empty timeline, and records the gap |
+//! | A8 | `Cut` | starts a timeline at the last common record |
 
 use std::time::SystemTime;
 
@@ -73,8 +73,8 @@ fn has_other_handover(one: &History, other: &History, last_seq: Seq) -> bool {
     })
 }
 
-/// Row B3. An original and its backup or restore may both be in use, so only an operator can say
-/// which of them the archive follows.
+/// Refuses a backup or a restore that only one side knows (A3). The original and its copy may both
+/// be in use, so only an operator can say which of them the archive follows.
 pub(crate) fn refusal_of_handover(
     own: &History,
     archived: &History,
@@ -165,7 +165,7 @@ impl Source {
         }
     }
 
-    /// Rows B2 to B5.
+    /// Begins in an archive that has entries: refuses the log, or resumes its timeline (A2 to A5).
     async fn begin_after(
         &self,
         archive: &Archive,
@@ -183,7 +183,7 @@ impl Source {
         if head.identity.shard != identity.shard || kinds.is_some_and(|(old, new)| old != new) {
             return Err(Error::OtherLog { is_related: false });
         } else if !is_owner && !take_over {
-            // B2
+            // The archive is fenced, or belongs to another log (A2).
             return Err(if is_same_log {
                 Error::Fenced
             } else {
@@ -193,7 +193,7 @@ impl Source {
         let handover = refusal_of_handover(&own, &archived, last_seq);
         let is_owner = is_owner && handover.is_none();
         if let Some(refusal) = handover.filter(|_| !take_over) {
-            // B3. If the log lacks archived records, B6 has the more useful error.
+            // If the log also lacks archived records, `Diverged` is the more useful error (A3, A6).
             let comparison = self.consumers.compare(&archived, head.last)?;
             if !matches!(comparison, Comparison::Diverged(_)) {
                 return Err(refusal);
@@ -201,7 +201,7 @@ impl Source {
         }
         let can_extend = can_extend(head, &self.consumers)?;
         let comparison = match self.feed(Some(head.last), &archived) {
-            // B5
+            // The log continues the archive (A5).
             Ok(feed) if can_extend => {
                 let reason = if is_owner { Reason::Resume } else { Reason::TakeOver };
                 let header =
@@ -212,7 +212,7 @@ impl Source {
             Err(ringwal::Error::Replication(ReplicationError::Rewound { seq })) => {
                 Comparison::Cut(seq)
             }
-            // B4
+            // The archive has seen a promotion that this log lacks (A4).
             Err(ringwal::Error::Replication(ReplicationError::Superseded { .. })) if !take_over => {
                 return Err(Error::Superseded);
             }
@@ -227,7 +227,8 @@ impl Source {
         self.begin_timeline(archive, head, found, take_over).await
     }
 
-    /// Rows B6 to B8, for a log that does not simply continue the archive.
+    /// Begins a timeline for a log that does not simply continue the archive, or refuses the log
+    /// (A6 to A8).
     async fn begin_timeline(
         &self,
         archive: &Archive,
@@ -256,7 +257,7 @@ impl Source {
             }
         };
         match reason {
-            // B6. A plain restore would no longer return the records that only the archive has.
+            // A plain restore would no longer return the records that only the archive has (A6).
             Reason::TakeOver if !take_over => {
                 return Err(Error::Diverged { seq: last_seq, last_common });
             }
@@ -266,7 +267,8 @@ impl Source {
             _ => {}
         }
         let reason = if found.is_owner { reason } else { Reason::TakeOver };
-        // Invariant 3.
+        // Records are inherited only together with the previous retention point, or a concurrent
+        // prune could delete their entries (invariant 3).
         let is_inherited = |&seq: &Seq| {
             seq.next() >= first_seq && head.point.iter().all(|point| point.valid_from <= seq)
         };
@@ -274,12 +276,12 @@ impl Source {
         if let Some(seq) = inherited.filter(|_| can_extend(head, &self.consumers).unwrap_or(false))
             && let Some(common) = entries.position(seq).await?
         {
-            // B8
+            // The new timeline continues after the last common record (A8).
             let feed = self.feed(Some(common), &found.own)?;
             let header = new_timeline(successor(head, Some(reason)), &feed);
             return Ok((feed, Header { identity: self.consumers.identity()?, ..header }));
         }
-        // B7
+        // Nothing can be inherited, so the timeline starts empty and records the gap (A7).
         let missing_from = last_common.unwrap_or(last_seq).next().max(head.start_seq);
         self.begin_empty(Some(head), reason, Some(missing_from))
     }

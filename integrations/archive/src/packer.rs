@@ -26,7 +26,7 @@ use crate::request::{Archive, DELETE};
 use crate::store::{LARGE, LOG, PACK, SWEPT};
 use crate::{memory, pack};
 
-/// The hour of invariant 3.
+/// An original is deleted only if it is this much older than the newest entry (invariant 3).
 const SWEEP_AFTER_NANOS: u64 = 3600 * 1_000_000_000;
 /// How long packing retries a request, and how long it pauses after a failure.
 const PACK_PAUSE: Duration = Duration::from_mins(10);

@@ -89,7 +89,8 @@ impl Source {
         if self.role()? == role { Err(error) } else { Ok(Next::Start) }
     }
 
-    /// Invariant 3. A consumer that is open serves another archive, and stays.
+    /// Removes the consumer of a waiting archiver, which would hold records for nothing (invariant
+    /// 3). A consumer that is open serves another archive, and stays.
     fn remove_consumer(&self) -> Result<()> {
         use ConsumerError::{InUse, NotFound};
         match self.consumers.remove(&self.name) {

@@ -22,7 +22,8 @@ use crate::error::{Error, Result};
 use crate::memory;
 use crate::store::{Archive, LOG};
 
-/// The silence of invariant 4.
+/// After this long without a write, the writer checks that its next number was not used and deleted
+/// (invariant 4).
 const SILENCE: Duration = Duration::from_mins(10);
 /// An upload first checks that the archive still exists, unless one did so within this time.
 /// In a directory, where that is cheap, every upload checks before and after.
@@ -106,7 +107,8 @@ impl Writer {
             {
                 return Err(Error::Fenced);
             }
-            // Invariant 2: opening the feed moves the consumer to the head.
+            // Opening the feed commits the consumer at the head, so that entry must be durable
+            // first (invariant 2).
             archive.sync_entry(last).await?;
             let heard = (Instant::now(), SystemTime::now());
             let (feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
@@ -299,7 +301,7 @@ impl Writer {
             header = begin;
             self.measure_backlog()?;
         } else if let Some(update) = self.held.take_if(|_| is_drained) {
-            // Invariant 5.
+            // The held update has a new history, so a begin entry goes first (invariant 5).
             header.reason = Some(Reason::Resume);
             self.take(update);
         } else {

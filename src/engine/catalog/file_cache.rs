@@ -293,7 +293,8 @@ impl FileCache {
                 return Err(Error::Truncated { seq, first_seq });
             }
         }
-        // Invariant 3. A file is recycled only after its segment is gone from the list.
+        // A file is recycled only after its segment has left the list. So if the segment is still
+        // there, the bytes that were read are its own (invariant 3).
         if find().is_none() {
             return Err(gone());
         }

@@ -1,4 +1,4 @@
-//! Decides which segments a truncation must keep for consumers: C2, C3 and C5 to C7.
+//! Decides which segments a truncation must keep for consumers (C2, C3, C5 to C7).
 
 use std::fs::{File, TryLockError};
 use std::time::Duration;
@@ -112,7 +112,7 @@ fn released_by(
             released.limit(by_unreadable, name);
         }
     }
-    // C5: if a consumer's record is the last one to go, nobody can compare it later.
+    // If a consumer's record is the last one to go, nobody can compare it later (C5).
     while let Some(last) = oldest[..released.segments].last() {
         let has_diverged = |(_, cursor): &&(String, Result<Cursor>)| {
             cursor.as_ref().is_ok_and(|cursor| {

@@ -64,8 +64,8 @@ pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
 }
 
 /// Makes `history` durable, and names it in `state`, which the caller must then write. If the file
-/// cannot be written, `state` names no history: invariant 3. Fails as [`load`] does, and by
-/// invariant 4.
+/// cannot be written, `state` names no history (invariant 3). Fails as [`load`] does, and if there
+/// is no space to copy a hard-linked file (invariant 4).
 pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
     let is_new = history.id() != 0 && history.id() != state.epoch();
     let written = if is_new { write(storage, state, history) } else { Ok(()) };

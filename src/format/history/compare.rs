@@ -3,14 +3,14 @@
 //!
 //! | row | the copy's last record | the two histories | answer |
 //! |---|---|---|---|
-//! | H1 | is in the log, or there is none | anything | `Prefix` |
-//! | H2 | is not known to be in the log | share no epoch | `Unknown` |
-//! | H3 | " | part before it, and not only by cuts of the copy's own records | `Diverged` |
-//! | H4 | " | part before it, only by such cuts | `Cut` |
-//! | H5 | differs from the log's | agree up to it | `Unknown` |
-//! | H6 | cannot be read in the log | agree up to it | `Prefix` |
+//! | M1 | is in the log, or there is none | anything | `Prefix` |
+//! | M2 | is not known to be in the log | share no epoch | `Unknown` |
+//! | M3 | " | part before it, and not only by cuts of the copy's own records | `Diverged` |
+//! | M4 | " | part before it, only by such cuts | `Cut` |
+//! | M5 | differs from the log's | agree up to it | `Unknown` |
+//! | M6 | cannot be read in the log | agree up to it | `Prefix` |
 //!
-//! The first row that matches applies. H2 to H4 and H6 need no record, so they still work after
+//! The first row that matches applies. M2 to M4 and M6 need no record, so they still work after
 //! the log has freed the place where the two parted.
 
 use super::{EPOCHS_MAX, Epoch, EpochLink, EpochReason, History};
@@ -52,11 +52,11 @@ impl History {
         copy_seq: Seq,
         is_same_record: Option<bool>,
     ) -> Comparison {
-        // H1. Two histories never join again, so one common record proves all earlier ones.
+        // Two histories never join again, so one common record proves all earlier ones (M1).
         if is_same_record == Some(true) || copy_seq == Seq::NONE {
             return Comparison::Prefix;
         }
-        // H2. One side has no history, or has dropped the epochs that they shared.
+        // One side has no history, or has dropped the epochs that they shared (M2).
         let Some((only_copy, only_log)) = self.after_shared(copy) else {
             return Comparison::Unknown;
         };
@@ -77,13 +77,13 @@ impl History {
         is_lost |= last_seq < common;
         common = common.min(last_seq);
         match (is_lost, common < copy_seq, is_same_record) {
-            // H3
+            // The log has lost records of the copy, or never had them (M3).
             (true, ..) => Comparison::Diverged(common),
-            // H4
+            // The log has removed them on purpose (M4).
             (false, true, _) => Comparison::Cut(common),
-            // H5. Two writers had one epoch, as when a machine is cloned with its memory.
+            // Two writers had one epoch, as when a machine is cloned with its memory (M5).
             (false, false, Some(_)) => Comparison::Unknown,
-            // H6
+            // The histories agree, and no record contradicts them (M6).
             (false, false, None) => Comparison::Prefix,
         }
     }

@@ -120,7 +120,8 @@ impl Table {
         }
     }
 
-    /// Invariant 2. Every waiter calls this when it leaves, because it may have been chosen itself.
+    /// Wakes a waiter to read the events, if none does (invariant 2). Every waiter calls this when
+    /// it leaves, because it may have been chosen itself.
     fn choose_reader(&self) {
         if !self.has_reader
             && let Some(id) = self.sleeping.first()
@@ -187,7 +188,7 @@ impl Inotify {
         result
     }
 
-    /// Invariant 3.
+    /// Ends these subscriptions, and removes each watch that has no other (invariant 3).
     fn unwatch(&self, table: &mut Table, watches: BTreeSet<i32>) {
         for watch in watches {
             table.routes.remove(&self.route(watch));

@@ -188,7 +188,8 @@ mod tests {
                 return true;
             }
             let mut moves = moves(from);
-            // A rewind confirms by itself, F2 rules out a backlog, and F3 an endless group.
+            // A rewind confirms by itself. An overdue update waits for no backlog (F2), and a group
+            // cannot grow for ever (F3).
             moves.retain(|(event, _)| !matches!(event, Rewound | Backlog(_)));
             moves.retain(|&(event, _)| (from, event) != (Gathering, Urgent(Arrived)));
             steps > 0 && !moves.is_empty() && moves.iter().all(|&(_, to)| confirms(to, steps - 1))

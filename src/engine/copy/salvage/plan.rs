@@ -121,7 +121,7 @@ impl Plan {
     }
 }
 
-/// The ranges of records that are displaced by rule 3. They may overlap.
+/// The ranges of records whose numbers a later segment has used again (rule 3). They may overlap.
 pub(super) fn displaced(
     found: &[Run],
     bounds: &Bounds<'_>,
@@ -155,7 +155,7 @@ pub(super) fn merged(mut ranges: Vec<RangeInclusive<u64>>) -> Vec<RangeInclusive
     merged
 }
 
-/// Clips a run by rule 1.
+/// Clips a run to the records that recovery would accept (rule 1).
 fn clipped(mut run: Run, segments: &BTreeSet<u64>, bounds: &Bounds<'_>) -> Option<Run> {
     let later = segments.range(run.segment + 1..).next();
     let cut = bounds.cuts.end_of(run.segment);

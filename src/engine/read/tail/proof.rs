@@ -10,11 +10,11 @@
 //!
 //! Invariants:
 //!
-//! - F1 A witness need not be durable itself. It states an earlier fact, which stays true if the
+//! - V1 A witness need not be durable itself. It states an earlier fact, which stays true if the
 //!   witness is lost.
-//! - F2 The watermark is read first, then the directory, then the records. So the records up to the
+//! - V2 The watermark is read first, then the directory, then the records. So the records up to the
 //!   watermark are in the listed segments, and were durable before they were read.
-//! - F3 A cut lowers the watermark. The writer records a cut in `state` before it changes any file,
+//! - V3 A cut lowers the watermark. The writer records a cut in `state` before it changes any file,
 //!   and a reader checks `state` after each batch ([`StateWatch`]). After a cut, the tail discards
 //!   this proof and builds a new one.
 //!
@@ -289,7 +289,7 @@ impl Proof {
         last != self.last_segment().get() || exists(self.durable.saturating_add(1))
     }
 
-    /// Lists the segments. `state` must be read first (F2).
+    /// Lists the segments. `state` must be read first (V2).
     fn list(&mut self) -> Result<()> {
         let names = list(&*self.storage)?;
         if !names.contains(&state_name(self.shard)) {
