@@ -133,8 +133,53 @@ impl<V: StorageView> Storage for V {
     }
 }
 
+/// The methods of a read-only [`StorageFile`] that would change it. The caller imports `Error`,
+/// `Result` and `LockGuard`.
+macro_rules! refuse_changes {
+    () => {
+        fn write_at(&self, _data: &[u8], _offset: u64) -> Result<()> {
+            Err(Error::ReadOnly)
+        }
+
+        fn write_zeros(&self, _from: u64, _to: u64) -> Result<()> {
+            Err(Error::ReadOnly)
+        }
+
+        fn reserve(&self, _bytes: u64) -> Result<bool> {
+            Err(Error::ReadOnly)
+        }
+
+        fn set_bytes(&self, _bytes: u64) -> Result<()> {
+            Err(Error::ReadOnly)
+        }
+
+        fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
+            Err(Error::ReadOnly)
+        }
+
+        fn sync(&self) -> Result<()> {
+            Err(Error::ReadOnly)
+        }
+
+        fn set_name(&mut self, _name: &str) {}
+
+        fn replace_with_copy(&self) -> Result<()> {
+            Err(Error::ReadOnly)
+        }
+
+        fn write_back(&self) -> Result<()> {
+            Err(Error::ReadOnly)
+        }
+
+        fn start_writeback(&self, _offset: u64, _bytes: u64) {}
+    };
+}
+pub(crate) use refuse_changes;
+
 #[deny(clippy::missing_trait_methods)]
 impl<V: FileView> StorageFile for V {
+    refuse_changes!();
+
     fn bytes(&self) -> Result<u64> {
         self.inner().bytes()
     }
@@ -152,40 +197,14 @@ impl<V: FileView> StorageFile for V {
         self.inner().next_data(from)
     }
 
-    fn write_at(&self, _data: &[u8], _offset: u64) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn write_zeros(&self, _from: u64, _to: u64) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn reserve(&self, _bytes: u64) -> Result<bool> {
-        Err(Error::ReadOnly)
-    }
-
-    fn set_bytes(&self, _bytes: u64) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
-        Err(Error::ReadOnly)
-    }
-
     fn pin(&self) -> Result<bool> {
         self.inner().pin()
-    }
-
-    fn sync(&self) -> Result<()> {
-        Err(Error::ReadOnly)
     }
 
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         // Its reads would bypass the view.
         None
     }
-
-    fn set_name(&mut self, _name: &str) {}
 
     fn is_renamed(&self) -> Result<bool> {
         self.inner().is_renamed()
@@ -196,17 +215,7 @@ impl<V: FileView> StorageFile for V {
         Ok(None)
     }
 
-    fn replace_with_copy(&self) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn write_back(&self) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
     fn drop_cache(&self) {
         self.inner().drop_cache();
     }
-
-    fn start_writeback(&self, _offset: u64, _bytes: u64) {}
 }

@@ -15,7 +15,7 @@ use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
-use crate::io::{LockGuard, StorageFile};
+use crate::io::{LockGuard, StorageFile, refuse_changes};
 
 pub(crate) struct BorrowedFile {
     files: Arc<FileCache>,
@@ -46,8 +46,11 @@ impl BorrowedFile {
     }
 }
 
+// Not a `FileView`, which keeps one file open below it.
 #[deny(clippy::missing_trait_methods)]
 impl StorageFile for BorrowedFile {
+    refuse_changes!();
+
     fn bytes(&self) -> Result<u64> {
         self.with(|file| file.bytes())
     }
@@ -64,40 +67,14 @@ impl StorageFile for BorrowedFile {
         self.with(|file| file.next_data(from))
     }
 
-    fn write_at(&self, _data: &[u8], _offset: u64) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn write_zeros(&self, _from: u64, _to: u64) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn reserve(&self, _bytes: u64) -> Result<bool> {
-        Err(Error::ReadOnly)
-    }
-
-    fn set_bytes(&self, _bytes: u64) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn lock(&self) -> Result<Option<Box<dyn LockGuard>>> {
-        Err(Error::ReadOnly)
-    }
-
     fn pin(&self) -> Result<bool> {
         // A pin would end when the cache closes the file.
         Ok(false)
     }
 
-    fn sync(&self) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         None
     }
-
-    fn set_name(&mut self, _name: &str) {}
 
     fn is_renamed(&self) -> Result<bool> {
         // Unknown, because an earlier call may have used another file.
@@ -108,17 +85,7 @@ impl StorageFile for BorrowedFile {
         self.with(|file| file.replacement())
     }
 
-    fn replace_with_copy(&self) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
-    fn write_back(&self) -> Result<()> {
-        Err(Error::ReadOnly)
-    }
-
     fn drop_cache(&self) {}
-
-    fn start_writeback(&self, _offset: u64, _bytes: u64) {}
 }
 
 impl fmt::Debug for BorrowedFile {

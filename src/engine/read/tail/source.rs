@@ -52,6 +52,7 @@ impl Source {
                 let end = Seq::new(shared.watermarks.durable()).min(segments.left_since(mark));
                 let mut reader = Reader::new(Arc::clone(files), *shard, segments, next, end, mark);
                 reader.pacer = Some(Pacer::new(shared, &files.storage));
+                reader.uses_last_frames = true;
                 reader
             }
             Source::Files { proof, .. } => proof.reader(next),
