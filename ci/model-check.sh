@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The hand-over between appenders and the ring thread, under model checkers: each protocol under all
+# The hand-off between appenders and the ring thread, under model checkers: each protocol under all
 # schedules of two or three threads (loom), and random lives of a whole log under random schedules
 # (shuttle). RINGWAL_SHUTTLE_ITERATIONS=100000 runs more of the latter. A failing schedule is kept in
 # a file, and the command that repeats it is printed. `ci/model-check.sh loom` runs only loom.
@@ -19,7 +19,7 @@ run_tests() {
     CARGO_TARGET_DIR="$target/model" RINGWAL_MODEL=$1 \
         RUSTFLAGS="${RUSTFLAGS:-} --cfg ringwal_model" \
         cargo test --locked --config 'profile.test.package."*".opt-level=1' --lib "${@:2}" \
-        --config "profile.test.package.ringwal.opt-level=$opt_level" handover 2>&1 |
+        --config "profile.test.package.ringwal.opt-level=$opt_level" model_check 2>&1 |
         tee "$said" || return 1
     grep -qE '^test result: ok\. [1-9]' "$said" || { echo "no test ran" >&2; return 1; }
 }

@@ -49,7 +49,7 @@ declare -A commands=(
     [releases]="scripts/releases/run.sh check"
     [space]="cargo test --locked --all-features --test cli space::followed_logs -- --ignored --nocapture"
     [spool]="env RINGWAL_SPOOL_KILLS=$(scaled 2000) cargo test --locked --all-features --example spool"
-    [handover]="env RINGWAL_SHUTTLE_ITERATIONS=$(scaled 100000) ci/model-check.sh"
+    [model-check]="env RINGWAL_SHUTTLE_ITERATIONS=$(scaled 100000) ci/model-check.sh"
     [raft]="ci/raft.sh $(scaled 600)"
     [soak]="ci/soak.sh $(scaled 1800)s"
     [power-cuts]="env POINTS=$(scaled 1000) scripts/power-cuts/run.sh"

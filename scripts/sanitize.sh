@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the tests of the ring, of the hand-over between callers and the ring thread, and of the API
+# Runs the tests of the ring, of the hand-off between callers and the ring thread, and of the API
 # with many threads, under AddressSanitizer (with its leak check) and ThreadSanitizer. Needs a
 # nightly compiler, for ThreadSanitizer with rust-src. `scripts/sanitize.sh address` runs only the
 # first, `thread` only the second. RINGWAL_NIGHTLY names a toolchain other than nightly.

@@ -6,7 +6,7 @@
 #
 # The bugs are listed in scripts/mutations/mutations.toml. All of them go into one copy of the
 # source, each with a switch, so one build serves every mutation. The prefix of a name (kv_,
-# streams_, datawal_, machine_, handover_, openraft_, consumer_, retention_, replica_, archive_)
+# streams_, datawal_, machine_, model_, openraft_, consumer_, retention_, replica_, archive_)
 # selects the suites to run.
 #
 # Whole suites take minutes, so the test that scripts/mutations/catchers.txt names runs first.
@@ -44,7 +44,7 @@ done
 
 part_of() {
     case $1 in
-        kv_* | streams_* | datawal_* | handover_* | openraft_* | replica_* | archive_* | machine_*) echo "${1%%_*}" ;;
+        kv_* | streams_* | datawal_* | model_* | openraft_* | replica_* | archive_* | machine_*) echo "${1%%_*}" ;;
         consumer_* | retention_*) echo consumers ;;
         *) echo engine ;;
     esac
@@ -75,7 +75,7 @@ binary_of() {
 # Prints the suites of a part, in the order in which they run: a target and its filters on each line.
 suites_of() {
     case $1 in
-        handover) printf '%s handover\n' loom shuttle ;;
+        model) printf '%s model_check\n' loom shuttle ;;
         openraft | archive) echo "$1" ;;
         replica)
             echo lib history::
@@ -160,7 +160,7 @@ try_catcher() {
 try_suites() {
     local lines line words
     local -x RINGWAL_SIM_SEEDS=${RINGWAL_SIM_SEEDS:-3000}
-    # Some bugs of the hand-over show in one of several thousand schedules.
+    # Some races show in only one of several thousand schedules.
     local -x RINGWAL_SHUTTLE_ITERATIONS=${RINGWAL_SHUTTLE_ITERATIONS:-50000}
     mapfile -t lines < <(suites_of "$(part_of "$1")")
     for line in "${lines[@]}"; do

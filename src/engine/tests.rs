@@ -12,7 +12,7 @@ mod file_check;
 #[cfg(not(ringwal_model))]
 mod full_spool;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
-pub(crate) mod handover;
+pub(crate) mod model_check;
 #[cfg(not(ringwal_model))]
 mod held_syncs;
 mod joined_writes;

@@ -57,7 +57,7 @@ mod verify;
 
 #[cfg(all(test, ringwal_shuttle))]
 mod tests {
-    mod handover;
+    mod model_check;
 }
 
 use serde::Serialize;

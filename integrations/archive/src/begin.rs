@@ -64,7 +64,7 @@ fn newest_shared(one: &History, other: &History) -> Option<usize> {
 }
 
 /// Whether `one` has a backup or a restore that `other` lacks. The archive ends at `last_seq`.
-fn has_other_handover(one: &History, other: &History, last_seq: Seq) -> bool {
+fn has_other_copy(one: &History, other: &History, last_seq: Seq) -> bool {
     let shared = newest_shared(one, other);
     one.epochs()[shared.map_or(0, |at| at + 1)..].iter().any(|epoch| {
         // Without a shared epoch, only records from after the copy show that it was followed.
@@ -75,14 +75,14 @@ fn has_other_handover(one: &History, other: &History, last_seq: Seq) -> bool {
 
 /// Refuses a backup or a restore that only one side knows (A3). The original and its copy may both
 /// be in use, so only an operator can say which of them the archive follows.
-pub(crate) fn refusal_of_handover(
+pub(crate) fn refusal_of_copy(
     own: &History,
     archived: &History,
     last_seq: Seq,
 ) -> Option<Error> {
-    match has_other_handover(own, archived, last_seq) {
+    match has_other_copy(own, archived, last_seq) {
         true => Some(Error::Copy),
-        false => has_other_handover(archived, own, last_seq).then_some(Error::Fenced),
+        false => has_other_copy(archived, own, last_seq).then_some(Error::Fenced),
     }
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn is_same_log(
     // have the same restores.
     has_same_id
         || newest_shared(own, archived).is_some()
-            && refusal_of_handover(own, archived, last_seq).is_none()
+            && refusal_of_copy(own, archived, last_seq).is_none()
 }
 
 /// Whether `log` and the log with `id` and the history `theirs` descend from one origin. A restore
@@ -190,9 +190,9 @@ impl Source {
                 Error::OtherLog { is_related: true }
             });
         }
-        let handover = refusal_of_handover(&own, &archived, last_seq);
-        let is_owner = is_owner && handover.is_none();
-        if let Some(refusal) = handover.filter(|_| !take_over) {
+        let copy_refusal = refusal_of_copy(&own, &archived, last_seq);
+        let is_owner = is_owner && copy_refusal.is_none();
+        if let Some(refusal) = copy_refusal.filter(|_| !take_over) {
             // If the log also lacks archived records, `Diverged` is the more useful error (A3, A6).
             let comparison = self.consumers.compare(&archived, head.last)?;
             if !matches!(comparison, Comparison::Diverged(_)) {

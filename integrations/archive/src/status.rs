@@ -6,7 +6,7 @@ use std::time::Duration;
 use ringwal::replication::{Comparison, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
-use crate::begin::{is_related, is_same_log, refusal_of_handover};
+use crate::begin::{is_related, is_same_log, refusal_of_copy};
 use crate::clock::skew;
 use crate::download::Dated;
 use crate::entry::{Begun, Header, Reason};
@@ -148,7 +148,7 @@ impl Status {
         let id = self.identity.id;
         let is_waiting =
             is_bystander(consumers, name, *is_by_leader)? && is_related(consumers, id, archived)?;
-        let handover = refusal_of_handover(&history, archived, seq);
+        let copy_refusal = refusal_of_copy(&history, archived, seq);
         let problem = match consumers.compare(archived, self.last)? {
             _ if is_waiting => None,
             _ if !is_same_log(consumers.identity()?.id == id, &history, archived, seq) => {
@@ -157,7 +157,7 @@ impl Status {
             Comparison::Diverged(common) => {
                 Some(Error::Diverged { seq, last_common: Some(common) }.to_string())
             }
-            _ if handover.is_some() => handover.as_ref().map(Error::to_string),
+            _ if copy_refusal.is_some() => copy_refusal.as_ref().map(Error::to_string),
             // The archiver may have gone on since the archive was read.
             _ if seq.next() < first_seq && committed.next() < first_seq => {
                 let first = seq.next();

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::Log;
-use crate::engine::copy::new_log::{NewDir, complete, hand_over, verify};
+use crate::engine::copy::new_log::{NewDir, complete, store_history, verify};
 use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
@@ -443,7 +443,7 @@ impl Copier<'_> {
         if let Some(state) = &mut state {
             let mut history = self.history.clone();
             history.begin(new_epoch(EpochReason::Backup, last_seq, None)?, state.log_id);
-            hand_over(self.copy, state, &history)?;
+            store_history(self.copy, state, &history)?;
         }
         let seqs = first_seq.get()..=last_seq.get();
         let back = complete(self.copy, shard, state.as_ref(), seqs, records)?;

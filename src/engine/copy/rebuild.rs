@@ -12,7 +12,7 @@ use std::path::Path;
 use std::time::Instant;
 
 use crate::engine::copy::backup::BackupReport;
-use crate::engine::copy::new_log::{NewDir, complete, hand_over};
+use crate::engine::copy::new_log::{NewDir, complete, store_history};
 use crate::engine::manifest::history_file::new_epoch;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::options::{Builder, LogOptions};
@@ -286,7 +286,7 @@ impl Rebuild {
         if let Some((id, mut history)) = self.source.take() {
             let epoch = new_epoch(EpochReason::Restore, Seq::new(last_seq), Some(self.end_nanos))?;
             history.begin(epoch, id);
-            hand_over(&*self.storage, &mut self.state, &history)?;
+            store_history(&*self.storage, &mut self.state, &history)?;
         }
         let shard = ShardId(self.state.shard);
         let records = self.next_seq - first_seq;

@@ -137,8 +137,8 @@ mod tests {
     }
 
     #[test]
-    fn handover_of_work_never_finds_the_thread_asleep_for_good() {
-        crate::engine::tests::handover::all_schedules(3, || {
+    fn model_check_new_work_never_finds_the_thread_asleep_for_good() {
+        crate::engine::tests::model_check::all_schedules(3, || {
             let ring = Arc::new(ModelRing::default());
             let givers = [(); 2].map(|()| {
                 let ring = Arc::clone(&ring);

@@ -1,5 +1,5 @@
 #[cfg(ringwal_shuttle)]
-mod handover;
+mod model_check;
 
 use std::collections::HashMap;
 use std::sync::mpsc;

@@ -262,7 +262,7 @@ impl World {
         let begin = &entries[&number].0;
         note!(self, "  entry {number}: {:?} after {}", begin.reason, begin.after.seq());
         let Some((previous, _)) = entries.get(&(number - 1)).filter(|_| !take_over) else { return };
-        let is_new = |fact: &Fact| matches!(fact, Fact::Handover(_)) && !accepted.contains(fact);
+        let is_new = |fact: &Fact| matches!(fact, Fact::Copied(_)) && !accepted.contains(fact);
         assert!(!knows.sure.iter().any(is_new), "5: a backup or a restore takes over the archive");
         assert!(
             begun.get(&previous.newest_begin()).is_none_or(|it| !it.surely_supersedes(knows)),

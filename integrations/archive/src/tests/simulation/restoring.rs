@@ -73,7 +73,7 @@ impl World {
     pub(super) fn restore_onto(&mut self, at: usize, restore: Restore) -> bool {
         let (plan, Some(tip)) = self.assert_restorable(restore) else { return false };
         let mut knows = Knowledge { maybe: self.archiving.may_know.clone(), ..Default::default() };
-        knows.add(Fact::Handover(self.rng.next_u64()));
+        knows.add(Fact::Copied(self.rng.next_u64()));
         let mut machine = Machine::on(self.restored(&plan), tip, knows);
         machine.durable = plan.last_seq.get();
         self.replace(at, machine);

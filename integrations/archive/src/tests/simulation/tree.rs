@@ -141,7 +141,7 @@ pub(super) enum Fact {
     /// A promotion, with a random number.
     Promotion(u64),
     /// A backup or a restore, with a random number.
-    Handover(u64),
+    Copied(u64),
     /// The consumer with this index was created.
     Cursor(usize),
 }

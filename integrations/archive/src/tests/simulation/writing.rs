@@ -164,7 +164,7 @@ impl World {
         if is_backup {
             image.disk = SimDisk::new(self.rng.next_u64());
             self.builder().backup_sim(disk, &image.disk).unwrap();
-            image.knows.add(Fact::Handover(self.rng.next_u64()));
+            image.knows.add(Fact::Copied(self.rng.next_u64()));
             image.knows.forget_cursors();
         }
         if self.kind == Kind::Machine {

@@ -7,8 +7,8 @@ use shuttle::future::block_on;
 
 use super::*;
 use crate::engine::consumer::options::ConsumerOptions;
-use crate::engine::tests::handover::open;
-use crate::engine::tests::handover::shuttle::{rarely, roll, sample_schedules};
+use crate::engine::tests::model_check::open;
+use crate::engine::tests::model_check::shuttle::{rarely, roll, sample_schedules};
 use crate::io::SimDisk;
 use crate::wakers::poll_once;
 

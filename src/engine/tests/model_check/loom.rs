@@ -174,7 +174,7 @@ fn a_watermark_waiter_is_woken_and_sees_the_new_value() {
 /// A whole log: two threads, its ring thread, and its end.
 fn appends_of_two(inline: bool) {
     let disk = SimDisk::new(1);
-    let builder = Log::builder("handover")
+    let builder = Log::builder("model_check")
         .segment_bytes(4096)
         .batch_bytes(4096)
         .queue_bytes(4096)

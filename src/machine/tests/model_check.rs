@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use shuttle::future::block_on;
 
-use crate::engine::tests::handover::open;
-use crate::engine::tests::handover::shuttle::{rarely, roll, sample_schedules};
+use crate::engine::tests::model_check::open;
+use crate::engine::tests::model_check::shuttle::{rarely, roll, sample_schedules};
 use crate::format::machine::{Body, Entry};
 use crate::machine::snapshot::{SnapshotOptions, Snapshots};
 use crate::machine::state::{Growth, Machine};

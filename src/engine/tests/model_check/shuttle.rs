@@ -91,7 +91,7 @@ impl Run {
     fn new() -> Run {
         // `None`, the default, mixes linked batches with inline commits.
         let strategy = Strategy::ALL.get(roll(5) as usize).copied();
-        let builder = Log::builder("handover")
+        let builder = Log::builder("model_check")
             .segment_bytes([2048, 4096, 8192, 1 << 20][roll(4) as usize])
             .spare_segments(roll(3) as usize)
             .batch_bytes(4096)
