@@ -51,13 +51,16 @@ impl Retired {
     }
 
     /// Runs `work`, then restores the reserved segments if it freed any space, even if it failed.
-    pub(crate) fn restoring_reserve<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub(crate) fn restoring_emergency_segments<T>(
+        &self,
+        work: impl FnOnce() -> Result<T>,
+    ) -> Result<T> {
         let first_seq = self.log.first_seq();
         let outcome = work();
         if self.log.first_seq() == first_seq {
             return outcome;
         }
-        let restored = self.log.restore_reserve();
+        let restored = self.log.restore_emergency_segments();
         outcome.and_then(|done| restored.map(|()| done))
     }
 
@@ -135,7 +138,7 @@ impl Drop for Pin {
         drop(segments);
         if frees && !self.must_not_wait.load(Ordering::Relaxed) {
             // The next compaction retries a failed removal.
-            let _: Result<_> = self.retired.restoring_reserve(|| self.retired.free());
+            let _: Result<_> = self.retired.restoring_emergency_segments(|| self.retired.free());
         }
     }
 }

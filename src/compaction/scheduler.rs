@@ -86,7 +86,7 @@ impl Scheduler {
         let deferred_until = self.backoff_end(space, is_over_limit);
         if space.retired.can_free() {
             // A consumer has moved on, or a pin is gone. The attempt below reports a failure.
-            let _: Result<_> = space.retired.restoring_reserve(|| space.retired.free());
+            let _: Result<_> = space.retired.restoring_emergency_segments(|| space.retired.free());
         }
         if deferred_until.is_none() {
             let pressure = self.take_pressure(space);

@@ -212,7 +212,7 @@ impl Space {
     /// of a run must fit in space that is already allocated. Dead segments at the start form a run
     /// of their own, because the next copy may need their space.
     pub(crate) fn run_len(&self, segments: &[Segment], live: impl Fn(&Segment) -> u64) -> usize {
-        let allocated = self.log.segment_free_bytes().max(self.log.reserved().1 / 2);
+        let allocated = self.log.segment_free_bytes().max(self.log.emergency_usage().1 / 2);
         let in_segment = self.segment_bytes - HEADER_SIZE as u64;
         let live_max = match segments.first().map_or(0, &live) {
             0 => 0,
@@ -231,7 +231,7 @@ impl Space {
 
     /// Runs one compaction. The caller holds the lock that excludes other compactions.
     pub(crate) fn compaction<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        let outcome = self.retired.restoring_reserve(work);
+        let outcome = self.retired.restoring_emergency_segments(work);
         let copied = std::mem::take(&mut *self.copying.lock());
         if copied.record_bytes > 0 {
             *self.last_copied.lock() = copied;

@@ -11,12 +11,12 @@ mod deleted_spares;
 mod file_check;
 #[cfg(not(ringwal_model))]
 mod full_spool;
-#[cfg(any(ringwal_loom, ringwal_shuttle))]
-pub(crate) mod model_check;
 #[cfg(not(ringwal_model))]
 mod held_syncs;
 mod joined_writes;
 mod large_records;
+#[cfg(any(ringwal_loom, ringwal_shuttle))]
+pub(crate) mod model_check;
 mod page_cache;
 #[cfg(not(ringwal_model))]
 mod shared_disk;

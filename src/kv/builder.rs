@@ -55,7 +55,7 @@ impl StoreOptions {
     fn validate(&self) -> Result<()> {
         self.durability().require_written()?;
         between("segment_bytes", self.segment_bytes(), Slot::SEGMENT_BYTES)?;
-        let reserve = self.engine.options.reserve_segments.unwrap_or(0) as u64;
+        let reserve = self.engine.options.emergency_segments.unwrap_or(0) as u64;
         between("reserve_segments", reserve, RESERVE_SEGMENTS)?;
         let percent = self.compact_percent.map_or(*COMPACT_PERCENT.start(), u64::from);
         between("compact_above_percent", percent, COMPACT_PERCENT)
@@ -90,7 +90,7 @@ impl DataWalBuilder {
             .durability(Durability::Written)
             .segment_bytes(SEGMENT_BYTES_DEFAULT)
             .record_bytes_max(RECORD_BYTES_MAX)
-            .reserve_segments(RESERVE_SEGMENTS_DEFAULT)
+            .emergency_segments(RESERVE_SEGMENTS_DEFAULT)
             // A recycled file would be overwritten under a reader that still has it open.
             .recycle_segments(0);
         let options = StoreOptions { engine, delete_missing: false, compact_percent: None };
@@ -149,7 +149,7 @@ impl DataWalBuilder {
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
     /// [use these segments]: crate::manual::full_disks#a-key-value-store-or-streams
     pub fn reserve_segments(self, count: usize) -> DataWalBuilder {
-        self.engine(|engine| engine.reserve_segments(count))
+        self.engine(|engine| engine.emergency_segments(count))
     }
 
     /// Opens the store, or creates it; see [`DataWal::open`].

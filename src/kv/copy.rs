@@ -31,7 +31,7 @@ impl CopyStats {
 impl Snapshot {
     pub(crate) fn compact_to(&self, dir: &Path, options: &StoreOptions) -> Result<CopyStats> {
         let partial = PartialDir::create(dir)?;
-        let log = options.engine_in(&partial.content()).reserve_segments(0).open()?;
+        let log = options.engine_in(&partial.content()).emergency_segments(0).open()?;
         let copied = self.write_log(log)?;
         partial.finish(Some(options.dir()))?;
         Ok(copied)

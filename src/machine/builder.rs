@@ -38,7 +38,7 @@ type OnRecord<'f> = &'f mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 impl<S: StateMachine> DurableBuilder<S> {
     pub(super) fn new(dir: &Path) -> DurableBuilder<S> {
         DurableBuilder {
-            engine: Log::builder(dir).kind(Some(Kind::Machine)).reserve_segments(1),
+            engine: Log::builder(dir).kind(Some(Kind::Machine)).emergency_segments(1),
             snapshots: SnapshotOptions {
                 after_bytes: SNAPSHOT_AFTER_BYTES_DEFAULT,
                 checks_replay: false,
@@ -148,7 +148,7 @@ impl<S: StateMachine> DurableBuilder<S> {
             Ok(())
         })?;
         let snapshot = survey.snapshot.unwrap_or_default();
-        chunks::reserve(&log, snapshot.bytes.max(survey.unfinished.largest_bytes));
+        chunks::set_aside(&log, snapshot.bytes.max(survey.unfinished.largest_bytes));
         // This prepares the first segment, so that the first command does not wait for it.
         let is_full = matches!(log.block_on(log.reserve(0)), Err(Error::NoSpace { .. }));
         log.check()?;

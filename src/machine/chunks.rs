@@ -29,12 +29,12 @@ fn record_bytes(log: &Log) -> usize {
 
 /// Sets aside the disk space for another snapshot of this size: a padded batch for each chunk, and
 /// one for the end record.
-pub(super) fn reserve(log: &Log, snapshot_bytes: u64) {
+pub(super) fn set_aside(log: &Log, snapshot_bytes: u64) {
     let record_bytes = record_bytes(log);
     let unit = log.backend().unit_bytes;
     let chunks = snapshot_bytes.div_ceil((record_bytes - CHUNK_HEAD_BYTES) as u64);
     let batch_bytes = (HEADER_SIZE + RECORD_HEAD_SIZE + record_bytes) as u64;
-    log.reserve_for_copy(chunks * batch_bytes.next_multiple_of(unit) + unit);
+    log.set_aside_for_copy(chunks * batch_bytes.next_multiple_of(unit) + unit);
 }
 
 /// Appends the chunks of `state` that `snapshot` does not have yet, and waits until they are

@@ -183,7 +183,7 @@ impl<S: StateMachine> Snapshots<S> {
             progress.is_from_background = is_background;
             progress.is_made_up = false;
             progress.is_damaged = false;
-            chunks::reserve(&self.machine.log, snapshot.bytes);
+            chunks::set_aside(&self.machine.log, snapshot.bytes);
             // The truncation measures lag from a follower's stored cursor, which trails its
             // acknowledgements. With a small limit, it could free the commands that are in transit.
             // And if the follower took over without the end record, this log could not be rewound
@@ -233,7 +233,7 @@ impl<S: StateMachine> Snapshots<S> {
                 bytes += snapshot.bytes;
                 // If snapshots keep failing until the disk is full, the next one must still fit.
                 let last_bytes = progress.complete.unwrap_or_default().bytes;
-                chunks::reserve(&self.machine.log, snapshot.bytes.max(last_bytes));
+                chunks::set_aside(&self.machine.log, snapshot.bytes.max(last_bytes));
                 let is_unwritten = state.is_some();
                 let _has_failed_anyway = catching(|| drop(state));
                 // A state with other bytes each time, as with a nonce, must be written in one go.
@@ -304,7 +304,7 @@ impl<S: StateMachine> Snapshots<S> {
         let log = &self.machine.log;
         let freed = log.truncate_replaced(snapshot.needed_from, snapshot.last_seq)?;
         if freed.segments > 0 || self.machine.is_disk_full() {
-            log.restore_reserve()
+            log.restore_emergency_segments()
         } else {
             Ok(())
         }

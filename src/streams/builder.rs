@@ -15,7 +15,7 @@ use crate::{
 };
 
 const CACHE_BYTES_DEFAULT: usize = 64 << 20;
-const RESERVE_SEGMENTS: usize = 2;
+const EMERGENCY_SEGMENTS: usize = 2;
 /// By default, one stream may fill a quarter of the queue.
 const QUEUE_SHARES_DEFAULT: u64 = 4;
 const QUEUE_SHARES: RangeInclusive<u64> = 1..=1024;
@@ -32,7 +32,7 @@ pub struct StreamsBuilder {
 impl StreamsBuilder {
     pub(crate) fn new(dir: PathBuf) -> StreamsBuilder {
         StreamsBuilder {
-            engine: Log::builder(dir).reserve_segments(RESERVE_SEGMENTS),
+            engine: Log::builder(dir).emergency_segments(EMERGENCY_SEGMENTS),
             cache_bytes: CACHE_BYTES_DEFAULT,
             queue_shares: QUEUE_SHARES_DEFAULT,
         }

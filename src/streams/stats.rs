@@ -130,7 +130,7 @@ impl Shared {
         let of = |stream: Arc<StreamCell>| StreamStats::of(&stream, &mut live);
         let streams = self.all().map(of).collect();
         let stats = StreamsStats::new(streams, &self.log.segments(), &live);
-        StreamsStats { reserve_bytes: self.log.reserved().1, ..stats }
+        StreamsStats { reserve_bytes: self.log.emergency_usage().1, ..stats }
     }
 }
 

@@ -35,17 +35,17 @@ fn a_durable_write_is_there_and_refused_where_the_file_is_read_only() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_reservation_keeps_the_content_and_reads_as_zeros() {
+fn preallocation_keeps_the_content_and_reads_as_zeros() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("file");
     std::fs::write(&path, b"here").unwrap();
     let file = std::fs::OpenOptions::new().write(true).open(&path).unwrap();
-    if reserve(&file, 10_000).unwrap() {
+    if preallocate(&file, 10_000).unwrap() {
         let bytes = std::fs::read(&path).unwrap();
         assert_eq!((bytes.len(), &bytes[..4]), (10_000, &b"here"[..]));
         assert!(bytes[4..].iter().all(|&byte| byte == 0));
     }
-    let error = reserve(&std::fs::File::open(&path).unwrap(), 20_000).unwrap_err();
+    let error = preallocate(&std::fs::File::open(&path).unwrap(), 20_000).unwrap_err();
     assert_eq!(error.raw_os_error(), Some(libc::EBADF));
 }
 
@@ -59,7 +59,7 @@ fn files_may_be_larger_than_memory_has_addresses_on_32_bits() {
     assert_eq!(next_data(&file, at).unwrap(), Some(at));
     assert_eq!(next_data(&file, at + 4096).unwrap(), None);
     // No disk is this large; the error must come from the kernel.
-    assert!(reserve(&file, 1 << 60).unwrap_err().raw_os_error().is_some());
+    assert!(preallocate(&file, 1 << 60).unwrap_err().raw_os_error().is_some());
 }
 
 #[cfg(target_os = "linux")]

@@ -75,11 +75,7 @@ fn has_other_copy(one: &History, other: &History, last_seq: Seq) -> bool {
 
 /// Refuses a backup or a restore that only one side knows (A3). The original and its copy may both
 /// be in use, so only an operator can say which of them the archive follows.
-pub(crate) fn refusal_of_copy(
-    own: &History,
-    archived: &History,
-    last_seq: Seq,
-) -> Option<Error> {
+pub(crate) fn refusal_of_copy(own: &History, archived: &History, last_seq: Seq) -> Option<Error> {
     match has_other_copy(own, archived, last_seq) {
         true => Some(Error::Copy),
         false => has_other_copy(archived, own, last_seq).then_some(Error::Fenced),

@@ -24,7 +24,7 @@
 //!
 //! The pure parts use no clock, file or thread, so tests run them deterministically. The one
 //! exception is the [supply](crate::engine::supply), which the queue contains.
-//! `engine/tests/handover` runs the whole path under model checkers. The files that batches are
+//! `engine/tests/model_check` runs the whole path under model checkers. The files that batches are
 //! written to come from the [supply](crate::engine::supply).
 //!
 //! Terms used throughout:

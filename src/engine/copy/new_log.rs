@@ -69,7 +69,11 @@ pub(crate) fn verify(storage: &dyn Storage, shard: ShardId) -> Result<Recovered>
 }
 
 /// Gives a new log its history, whose newest epoch says how the log was made.
-pub(crate) fn store_history(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
+pub(crate) fn store_history(
+    storage: &dyn Storage,
+    state: &mut State,
+    history: &History,
+) -> Result<()> {
     state.set_epoch(history.id());
     // An open log may go without a history. A copy without this epoch could pass for its source.
     let no_space = |error: Error| error.or_no_space(storage.dir().to_path_buf(), 0);

@@ -9,7 +9,7 @@ impl OpenLog {
     /// Continues with the files of the last run. If that crashed, it may have been using one, and
     /// recovery has just freed the rest of that. A log without the option leaves them alone.
     pub(crate) fn resume_emergency_files(&self) -> Result<()> {
-        if self.options.reserve_segments.is_none() {
+        if self.options.emergency_segments.is_none() {
             return Ok(());
         }
         let files = &self.shared.emergency;

@@ -8,22 +8,22 @@ use crate::wakers::may_block;
 
 impl Log {
     /// The number of complete emergency segments, and the size of all.
-    pub(crate) fn reserved(&self) -> (u64, u64) {
+    pub(crate) fn emergency_usage(&self) -> (u64, u64) {
         self.shared().emergency.usage()
     }
 
     /// Called after segments were freed. If the active segment is an emergency segment, seals it to
     /// free its unused space: normal writes cannot use that space, and the replacement may need it.
-    pub(crate) fn restore_reserve(&self) -> Result<()> {
+    pub(crate) fn restore_emergency_segments(&self) -> Result<()> {
         if self.shared().queue().writes_to_emergency_segment() {
             self.seal_for_space()?;
         }
-        self.refill_reserve();
+        self.refill_emergency_segments();
         Ok(())
     }
 
     /// Starts to replace the emergency segments that have been used.
-    pub(crate) fn refill_reserve(&self) {
+    pub(crate) fn refill_emergency_segments(&self) {
         let shared = self.shared();
         let files = &self.shared().emergency;
         if files.is_in_use() && files.usage().0 < files.names().len() as u64 {
@@ -58,7 +58,7 @@ impl Log {
 
     /// Sets aside `bytes` for the next such copy, from the next segment on.
     #[cfg(feature = "machine")]
-    pub(crate) fn reserve_for_copy(&self, bytes: u64) {
+    pub(crate) fn set_aside_for_copy(&self, bytes: u64) {
         self.shared().emergency.copy_bytes.store(bytes, std::sync::atomic::Ordering::Relaxed);
     }
 }

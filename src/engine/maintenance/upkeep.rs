@@ -114,10 +114,10 @@ impl Upkeep {
     fn retain(&mut self, is_due: bool) -> bool {
         let shared = self.log.shared();
         // Read first: the round accounts only for the spares that exist when it begins.
-        let (is_closed, is_busy) = {
+        let (is_closed, is_working) = {
             let committer = shared.committer();
             let queue = shared.queue();
-            (queue.supply.gate.is_closed, committer.is_busy() || !queue.is_empty())
+            (queue.supply.gate.is_closed, committer.is_working() || !queue.is_empty())
         };
         // Appends wait for a closed gate, and the open waits for the first round.
         self.found.is_routine &= !is_closed;
@@ -125,7 +125,7 @@ impl Upkeep {
         let retained = self.log.retain(&mut self.found);
         self.found.is_routine = true;
         let needs_seal = retained.as_ref().is_ok_and(|it| it.needs_seal);
-        if is_closed && !(needs_seal && is_busy) {
+        if is_closed && !(needs_seal && is_working) {
             let mut committer = shared.committer();
             if let (Err(error), Some(quota)) = (&retained, &mut shared.queue().supply.gate.quota) {
                 quota.reason = format!("retention cannot free space: {error}");
@@ -137,7 +137,7 @@ impl Upkeep {
         if is_due && cfg!(feature = "tracing") && self.log.check().is_ok() {
             self.trace_obstacle(retained);
         }
-        is_closed && needs_seal && is_busy
+        is_closed && needs_seal && is_working
     }
 
     /// Nobody sees the result of a round, so this reports once why the limits may not hold.
@@ -235,7 +235,9 @@ mod tests {
             let is_held_back = || {
                 let committer = log.shared().committer();
                 let queue = log.shared().queue();
-                queue.supply.gate.is_closed && !committer.is_busy() && !queue.wait_list.is_empty()
+                queue.supply.gate.is_closed
+                    && !committer.is_working()
+                    && !queue.wait_list.is_empty()
             };
             spin_until!(is_held_back() || writer.is_finished());
             let appended = log.appended_seq().get();

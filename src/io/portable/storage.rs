@@ -298,7 +298,7 @@ impl Storage for StdStorage {
         let Some(lock) = self.first_lock.lock().upgrade() else { return };
         let Ok(file) = lock.file() else { return };
         let _best_effort = if hold {
-            let reserve = |offset, bytes| crate::sys::reserve_past_end(file, offset, bytes);
+            let reserve = |offset, bytes| crate::sys::preallocate_past_end(file, offset, bytes);
             let all = crate::filesystem::rename_bytes(file);
             let parts = 16;
             // XFS allocates nothing unless the whole request fits.
