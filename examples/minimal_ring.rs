@@ -250,7 +250,7 @@ pub(crate) mod log {
                 queue.is_ring_asleep = true;
                 queue = self.shared.has_work.wait(queue).expect("no thread panics with the queue");
             }
-            // This is group commit: while the disk is busy, the open batch collects records.
+            // This is group commit: while the disk works, the open batch collects records.
             let open = usize::from(!self.in_flight.is_empty());
             let due = queue.batches.len().saturating_sub(open);
             let count = due.min(IN_FLIGHT_MAX - self.in_flight.len());

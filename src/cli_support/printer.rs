@@ -29,14 +29,15 @@ struct Backlog<E> {
     lines: VecDeque<String>,
     dropped: u64,
     /// A line is waiting or being written.
-    is_busy: bool,
+    is_pending: bool,
     /// Why the last line was not written.
     failure: Option<E>,
 }
 
 impl<E: Send + 'static> Printer<E> {
     pub fn start(lines_max: usize, write: WriteLine<E>) -> io::Result<Arc<Printer<E>>> {
-        let backlog = Backlog { lines: VecDeque::new(), dropped: 0, is_busy: false, failure: None };
+        let backlog =
+            Backlog { lines: VecDeque::new(), dropped: 0, is_pending: false, failure: None };
         let printer = Printer { backlog: Mutex::new(backlog), changed: Condvar::new(), lines_max };
         let printer = Arc::new(printer);
         let theirs = Arc::clone(&printer);
@@ -52,13 +53,13 @@ impl<E: Send + 'static> Printer<E> {
             backlog.dropped += 1;
         }
         backlog.lines.push_back(line);
-        backlog.is_busy = true;
+        backlog.is_pending = true;
         self.changed.notify_all();
     }
 
     /// Whether a line is waiting or being written.
     pub fn is_busy(&self) -> bool {
-        self.backlog().is_busy
+        self.backlog().is_pending
     }
 
     /// Waits until no line is left, and returns false if `timeout` expires first.
@@ -69,15 +70,15 @@ impl<E: Send + 'static> Printer<E> {
     pub fn flush(&self, timeout: Duration) -> Result<bool, E> {
         let mut backlog = self.backlog();
         let mut left = timeout;
-        while backlog.is_busy && !left.is_zero() {
+        while backlog.is_pending && !left.is_zero() {
             let step = left.min(FLUSH_STEP);
-            let waited = self.changed.wait_timeout_while(backlog, step, |it| it.is_busy);
+            let waited = self.changed.wait_timeout_while(backlog, step, |it| it.is_pending);
             backlog = waited.unwrap_or_else(PoisonError::into_inner).0;
             left -= step;
         }
         match backlog.failure.take() {
             Some(failure) => Err(failure),
-            None => Ok(!backlog.is_busy),
+            None => Ok(!backlog.is_pending),
         }
     }
 
@@ -91,7 +92,7 @@ impl<E: Send + 'static> Printer<E> {
                 backlog = self.backlog();
                 backlog.failure = written.err();
             }
-            backlog.is_busy = false;
+            backlog.is_pending = false;
             self.changed.notify_all();
             backlog = self.changed.wait(backlog).unwrap_or_else(PoisonError::into_inner);
         }

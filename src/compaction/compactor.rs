@@ -17,7 +17,7 @@ use crate::wakers::{block_on, may_block};
 use crate::{Error, Log, Purpose, Result};
 
 /// The most compactor rounds that one refused write waits for. Other writers can keep compaction
-/// busy indefinitely while this write is too large for the disk.
+/// running indefinitely while this write is too large for the disk.
 const DISK_FULL_ROUNDS_MAX: u32 = 16;
 
 /// The longest time between two rounds.
@@ -145,7 +145,7 @@ impl Compactor {
     }
 
     /// Checks the space limit and wakes the compactor, if usage has changed enough since the last
-    /// check. Writers do this because the compactor may be busy or descheduled.
+    /// check. Writers do this because the compactor may be in a round, or descheduled.
     #[inline(always)]
     pub(crate) fn check(&self, store: &impl Compact) {
         if store.space().take_check_request() {

@@ -36,9 +36,9 @@ impl Group {
         let is_in_segment = next.segment() == self.segment;
         // Each batch costs a header and padding. If groups simply ended when they were full, the
         // copy of a segment without garbage would be larger than the segment, and a compaction that
-        // passes many of them would use up any reserve. So a group ends only where its batch fits
-        // in the blocks that it has passed. That is always so at the end of an original batch,
-        // unless that had less padding, and at the end of a segment.
+        // passes many of them would use up any emergency segment. So a group ends only where its
+        // batch fits in the blocks that it has passed. That is always so at the end of an original
+        // batch, unless that had less padding, and at the end of a segment.
         let is_paid =
             !is_in_segment || header + self.segment_bytes <= (block - self.first_block) * unit;
         let bytes = self.bytes + next.record_bytes();

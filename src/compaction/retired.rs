@@ -50,7 +50,7 @@ impl Retired {
         self.log.truncate_before(needed_from)
     }
 
-    /// Runs `work`, then restores the reserved segments if it freed any space, even if it failed.
+    /// Runs `work`, then restores the emergency segments if it freed any space, even if it failed.
     pub(crate) fn restoring_emergency_segments<T>(
         &self,
         work: impl FnOnce() -> Result<T>,

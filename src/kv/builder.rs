@@ -55,8 +55,8 @@ impl StoreOptions {
     fn validate(&self) -> Result<()> {
         self.durability().require_written()?;
         between("segment_bytes", self.segment_bytes(), Slot::SEGMENT_BYTES)?;
-        let reserve = self.engine.options.emergency_segments.unwrap_or(0) as u64;
-        between("reserve_segments", reserve, RESERVE_SEGMENTS)?;
+        let count = self.engine.options.emergency_segments.unwrap_or(0) as u64;
+        between("reserve_segments", count, RESERVE_SEGMENTS)?;
         let percent = self.compact_percent.map_or(*COMPACT_PERCENT.start(), u64::from);
         between("compact_above_percent", percent, COMPACT_PERCENT)
     }
@@ -136,8 +136,8 @@ impl DataWalBuilder {
         self
     }
 
-    /// The number of segments reserved for deletes and compaction, 0 to 8; 2 by default. On a full
-    /// disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
+    /// The number of emergency segments for deletes and compaction, 0 to 8; 2 by default. On a
+    /// full disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
     /// [`compact`](DataWal::compact) [use these segments]. One is for
     /// compaction only, so with fewer than 2, a full store refuses deletes too.
     ///

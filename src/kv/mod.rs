@@ -69,7 +69,7 @@
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
 //!   the live bytes, plus five segments and 100 KiB, is enough if no value exceeds a segment.
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
-//!   and the [reserved segments](DataWalBuilder::reserve_segments).
+//!   and the [emergency segments](DataWalBuilder::reserve_segments).
 //! - The bound excludes segments that a [`Snapshot`] pins, and is not enforced while [compaction
 //!   fails](DataWal::compaction_failure). Neither blocks writers.
 //!

@@ -35,11 +35,11 @@ pub struct Stats {
     ///
     /// [`DataWal::damaged`]: crate::kv::DataWal::damaged
     pub damaged_records: u64,
-    /// The number of segments currently reserved for deletes and compaction; see
+    /// The number of emergency segments that are ready for deletes and compaction; see
     /// [`DataWalBuilder::reserve_segments`](crate::kv::DataWalBuilder::reserve_segments). It is 0
     /// in a new store, and may be below the configured number on a full disk.
     pub reserve_segments: u64,
-    /// The size of the reserved segments, which `log_bytes` excludes.
+    /// The size of the emergency segments, which `log_bytes` excludes.
     pub reserve_bytes: u64,
     /// The memory used by the index.
     pub index_bytes: u64,

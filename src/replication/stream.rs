@@ -24,8 +24,8 @@ use crate::replication::transport::{Duplex, Transport};
 /// The first byte starts no UTF-8 text, so the first byte of a banner already differs.
 const MAGIC: [u8; 4] = *b"\x89RWS";
 const HEADER_BYTES: usize = 8;
-/// A stated length reserves at most this much before as many bytes have arrived.
-const RESERVED_BYTES_MAX: usize = 4 << 20;
+/// A stated length allocates at most this much before as many bytes have arrived.
+const UNFILLED_BYTES_MAX: usize = 4 << 20;
 /// This much of a message is written together with its header.
 const FIRST_WRITE_BYTES: usize = 4088;
 
@@ -283,10 +283,10 @@ fn read_frame(stream: &mut impl Read, bytes_max: usize) -> Result<Vec<u8>> {
     }
     let length = u32::from_le_bytes(std::array::from_fn(|at| header[MAGIC.len() + at]));
     check_size(length as usize, bytes_max)?;
-    let mut message = Vec::with_capacity(RESERVED_BYTES_MAX.min(length as usize));
+    let mut message = Vec::with_capacity(UNFILLED_BYTES_MAX.min(length as usize));
     let mut rest = stream.take(length.into());
-    rest.by_ref().take(RESERVED_BYTES_MAX as u64).read_to_end(&mut message).map_err(failed)?;
-    if message.len() == RESERVED_BYTES_MAX {
+    rest.by_ref().take(UNFILLED_BYTES_MAX as u64).read_to_end(&mut message).map_err(failed)?;
+    if message.len() == UNFILLED_BYTES_MAX {
         // Growing by doubling would need up to twice the message.
         if message.try_reserve_exact(rest.limit() as usize).is_err() {
             let why =

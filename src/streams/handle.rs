@@ -176,7 +176,7 @@ impl Streams {
     /// Frees the disk space of truncated records while reads and writes continue. This call
     /// compacts the oldest segments if a tenth of them is garbage; [background
     /// compaction](crate::streams#disk-space) waits for half, unless disk space is short. Live
-    /// records are copied forward, into reserved segments if the disk is full. The active segment
+    /// records are copied forward, into emergency segments if the disk is full. The active segment
     /// is not compacted.
     ///
     /// A crash at any moment leaves the same streams.

@@ -121,7 +121,7 @@
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
 //!   the live bytes, plus five segments and 100 KiB, is enough if no record exceeds a segment.
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
-//!   two segments reserved for a full disk, and [recycled
+//!   two emergency segments for a full disk, and [recycled
 //!   segments](StreamsBuilder::recycle_segments).
 //! - The bound excludes segments that unfinished [`Entries`] pin, and is not enforced while
 //!   [compaction fails](Streams::compaction_failure). Neither blocks writers.

@@ -94,8 +94,8 @@ impl OpenStreams {
         written
     }
 
-    /// Compaction normally restores the segment that is reserved for truncations. If a record stops
-    /// it, the truncation of that record may use the segment that is reserved for compaction.
+    /// Compaction normally restores the emergency segment for truncations. If a record stops
+    /// it, the truncation of that record may use the one for compaction.
     fn last_resort<'w, T>(&self, request: Request<'w>, written: &Result<T>) -> Option<Request<'w>> {
         let helps = is_disk_full(written)
             && request.purpose == Purpose::Delete

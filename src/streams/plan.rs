@@ -68,15 +68,15 @@ impl Shared {
 
     /// Whether to compact every segment, however little that gains.
     pub(crate) fn needs_whole_pass(&self, pressure: Pressure) -> bool {
-        // A small truncation takes a block and frees less, so truncations can use up their reserved
-        // segment while hardly anything is dead. Those blocks are at the end of the log, and only a
-        // pass over all of it gets them back. A second pass would gain nothing.
+        // A small truncation takes a block and frees less, so truncations can use up their
+        // emergency segment while hardly anything is dead. Those blocks are at the end of the log,
+        // and only a pass over all of it gets them back. A second pass would gain nothing.
         let appended = self.log.appended_seq();
         pressure == Pressure::DeleteRefused && self.accounts.lock().compact_at != appended
     }
 
     /// Whether these changes remove a record that stops compaction. Such a record is damaged, or
-    /// was written before space was reserved for a copy of its size.
+    /// was written before space was set aside for a copy of its size.
     pub(crate) fn removes_obstacle(&self, writes: &[Write<'_>]) -> bool {
         let mut writes = writes.to_vec();
         writes.sort_by_key(|write| Arc::as_ptr(write.stream));

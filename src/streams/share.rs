@@ -1,4 +1,4 @@
-//! Limits each stream's share of the queue, so that one busy stream cannot starve the others.
+//! Limits each stream's share of the queue, so that one fast stream cannot starve the others.
 //!
 //! A stream counts its queued bytes in two halves. A half is released when its last record is
 //! durable, even if that record was truncated meanwhile. This takes constant time and memory. The

@@ -23,7 +23,7 @@ pub struct StreamsStats {
     /// The size of all segments up to the end of their last batches: live and dead records, batch
     /// headers and padding.
     pub log_bytes: u64,
-    /// The disk space reserved for truncations and compaction, which `log_bytes` excludes. It is 0
+    /// The disk space set aside for truncations and compaction, which `log_bytes` excludes. It is 0
     /// in the result of [`StreamsStats::of`].
     pub reserve_bytes: u64,
 }

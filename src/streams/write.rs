@@ -37,7 +37,7 @@ pub(crate) struct Request<'w> {
 }
 
 impl<'w> Request<'w> {
-    /// On a full disk, changes that free space may use a reserved segment. So may metadata in the
+    /// On a full disk, changes that free space may use an emergency segment. So may metadata in the
     /// same batch, because callers typically store how far they have truncated.
     #[inline(always)]
     pub(crate) fn new(writes: &'w [Write<'w>], durability: Durability) -> Request<'w> {

@@ -1,4 +1,4 @@
-//! The operator's commands, on each kind of log, on damaged and busy logs, and on other
+//! The operator's commands, on each kind of log, on damaged and running logs, and on other
 //! directories.
 
 mod by_stream;

@@ -33,7 +33,7 @@ pub(crate) fn on_backends(test: &str, run: impl Fn(&Path, &dyn Fn() -> DataWalBu
     }
 }
 
-/// The statistics without the reserved segments, which are prepared asynchronously.
+/// The statistics without the emergency segments, which are prepared asynchronously.
 fn stats_of(store: &DataWal) -> Stats {
     let mut stats = store.stats();
     (stats.reserve_segments, stats.reserve_bytes) = (0, 0);

@@ -45,8 +45,8 @@ fn an_idle_writer_of_every_kind_reaches_other_processes_with_default_options() {
 }
 
 #[test]
-fn each_pause_and_a_busy_writer_are_synced_on_every_backend() {
-    for variant in support::variants("each_pause_and_a_busy_writer_are_synced_on_every_backend") {
+fn each_pause_and_a_steady_writer_are_synced_on_every_backend() {
+    for variant in support::variants("each_pause_and_a_steady_writer_are_synced_on_every_backend") {
         let dir = tempfile::tempdir().unwrap();
         let builder = variant.builder(dir.path()).durability(Durability::Written).note_after(None);
         // No rotation may sync the records instead.
@@ -59,7 +59,7 @@ fn each_pause_and_a_busy_writer_are_synced_on_every_backend() {
         }
         let mut tail = Log::builder(dir.path()).tail(Seq::new(4)).unwrap();
         poll_until(|| {
-            log.append("busy").unwrap();
+            log.append("steady").unwrap();
             tail.next_timeout(Duration::ZERO).unwrap().is_some()
         });
     }

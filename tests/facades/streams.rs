@@ -153,12 +153,12 @@ fn an_idle_stream_does_not_keep_the_log_and_the_compactor_needs_no_call() {
     let streams = open(dir.path());
     let idle = streams.stream("idle").unwrap();
     idle.append("here since the beginning").unwrap();
-    let busy = streams.stream("busy").unwrap();
+    let active = streams.stream("active").unwrap();
     let first = streams.stats().unwrap().segments[0].first_seq;
     let is_there = || streams.stats().unwrap().segments.iter().any(|it| it.first_seq == first);
     for _ in (0..100_000).take_while(|_| is_there()) {
-        let index = busy.append([7; 4000]).unwrap();
-        busy.truncate_before(index).unwrap();
+        let index = active.append([7; 4000]).unwrap();
+        active.truncate_before(index).unwrap();
         assert!(streams.compaction_failure().is_none());
     }
     assert!(!is_there(), "the first segment is never freed");

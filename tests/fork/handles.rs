@@ -213,7 +213,7 @@ pub(crate) fn a_child_leaves_a_connection_alone() {
 }
 
 /// Another thread holds some lock at most of these forks.
-pub(crate) fn a_child_of_a_busy_parent_never_blocks() {
+pub(crate) fn a_child_of_a_running_parent_never_blocks() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open(dir.path()).unwrap();
     let seq = log.append("one").unwrap();

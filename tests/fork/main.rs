@@ -343,7 +343,7 @@ fn a_child_process_leaves_the_logs_of_its_parent_alone() {
     handles::a_child_leaves_streams_and_snapshots_alone();
     handles::a_child_leaves_a_rebuild_alone();
     handles::a_child_leaves_a_connection_alone();
-    handles::a_child_of_a_busy_parent_never_blocks();
+    handles::a_child_of_a_running_parent_never_blocks();
     #[cfg(target_os = "linux")]
     handles::a_child_that_drops_a_tail_leaves_its_watch();
     let dir = tempfile::tempdir().unwrap();

@@ -77,7 +77,7 @@ impl Watch<'_> {
             let frozen = Frozen::new(self.mount).unwrap();
             let since = Instant::now();
             let callers: Vec<_> = (0..threads).map(|_| scope.spawn(&call)).collect();
-            // On a busy machine, there may be reports from before the freeze.
+            // On a loaded machine, there may be reports from before the freeze.
             let (stall, at) = loop {
                 deadline.check();
                 let report = self.stalls.recv_timeout(Duration::from_secs(30)).expect(name);

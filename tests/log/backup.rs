@@ -130,12 +130,12 @@ fn open_copy(copy: &Path, acked: Seq, before: Option<Seq>) -> Copied {
     Copied(records.into_iter().map(|it| (it.seq().get(), it.into_data())).collect())
 }
 
-/// Copies a busy log this many times, and checks each copy.
-fn copies_of_a_busy_log(backend: BackendKind, rounds: usize, back_up: impl Fn(&Log, &Path)) {
+/// Copies a running log this many times, and checks each copy.
+fn copies_of_a_running_log(backend: BackendKind, rounds: usize, back_up: impl Fn(&Log, &Path)) {
     copies_in(new_parent().path(), backend, rounds, back_up);
 }
 
-/// [`copies_of_a_busy_log`] in a directory, where nothing but the empty directory `log` may be.
+/// [`copies_of_a_running_log`] in a directory, where nothing but the empty directory `log` may be.
 fn copies_in(parent: &Path, backend: BackendKind, rounds: usize, back_up: impl Fn(&Log, &Path)) {
     let log = builder(&parent.join("log"), backend).open().unwrap();
     let acked = Acked::default();
@@ -171,17 +171,17 @@ fn copies_in(parent: &Path, backend: BackendKind, rounds: usize, back_up: impl F
 }
 
 #[test]
-fn every_copy_that_a_busy_log_makes_of_itself_opens_with_what_was_acknowledged() {
+fn every_copy_that_a_running_log_makes_of_itself_opens_with_what_was_acknowledged() {
     for backend in crate::BACKENDS {
-        copies_of_a_busy_log(backend, rounds().div_ceil(2), |log, copy| {
+        copies_of_a_running_log(backend, rounds().div_ceil(2), |log, copy| {
             log.backup_to(copy).unwrap();
         });
     }
 }
 
 #[test]
-fn every_copy_of_a_busy_log_that_is_made_without_its_lock_opens_with_what_was_acknowledged() {
-    copies_of_a_busy_log(BackendKind::Auto, rounds(), |log, copy| {
+fn every_copy_of_a_running_log_that_is_made_without_its_lock_opens_with_what_was_acknowledged() {
+    copies_of_a_running_log(BackendKind::Auto, rounds(), |log, copy| {
         let report = Log::builder(log.dir()).backup_to(copy).unwrap();
         assert!(report.last_seq >= report.first_seq.prev());
     });
@@ -189,8 +189,8 @@ fn every_copy_of_a_busy_log_that_is_made_without_its_lock_opens_with_what_was_ac
 
 #[cfg(feature = "cli")]
 #[test]
-fn every_copy_of_a_busy_log_that_the_command_makes_opens_with_what_was_acknowledged() {
-    copies_of_a_busy_log(BackendKind::Std, rounds(), |log, copy| {
+fn every_copy_of_a_running_log_that_the_command_makes_opens_with_what_was_acknowledged() {
+    copies_of_a_running_log(BackendKind::Std, rounds(), |log, copy| {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ringwal"));
         let output = command.arg("backup").arg(log.dir()).arg(copy).output().unwrap();
         let said = String::from_utf8_lossy(&output.stderr);
@@ -199,7 +199,7 @@ fn every_copy_of_a_busy_log_that_the_command_makes_opens_with_what_was_acknowled
 }
 
 #[test]
-fn every_copy_of_a_busy_event_log_opens_with_what_was_acknowledged() {
+fn every_copy_of_a_running_event_log_opens_with_what_was_acknowledged() {
     let parent = tempfile::tempdir().unwrap();
     let config = |name: &str| WalConfig {
         dir: parent.path().join(name),
@@ -255,7 +255,7 @@ fn every_copy_of_a_busy_event_log_opens_with_what_was_acknowledged() {
 }
 
 #[test]
-fn every_copy_of_a_busy_store_opens_with_what_was_acknowledged() {
+fn every_copy_of_a_running_store_opens_with_what_was_acknowledged() {
     const KEYS: usize = 8;
     let parent = new_parent();
     let dir = parent.path().join("store");

@@ -83,7 +83,7 @@ fn a_log_and_a_replica_that_never_pause_notice_missing_segments() {
     let mut replica = Log::builder(&standby).replica().unwrap();
     replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
     repeat_while(|| {
-        log.append("busy").unwrap();
+        log.append("more").unwrap();
         // The second call finds nothing, and its wait keeps the number of syncs low.
         for _ in 0..2 {
             if let Some(batches) = feed.next(Duration::from_millis(50)).unwrap().batches {

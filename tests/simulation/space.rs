@@ -236,7 +236,7 @@ fn short_segments_left_by_reopening_are_merged() {
 
 #[test]
 fn metadata_and_truncations_alone_do_not_fill_the_disk() {
-    // The smaller disk holds the reserved segments and one more.
+    // The smaller disk holds the emergency segments and one more.
     for segments in [4, 100] {
         let world = World::new(disk(7, Some(segments * SEGMENT_BYTES + FIXED_BYTES)), false);
         let Store::Streams(streams) = &world.store else { unreachable!() };

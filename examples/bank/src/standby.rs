@@ -39,7 +39,8 @@ fn follow(follower: &mut Follower, stream: TcpStream) -> ringwal::Result<()> {
     let mut has_caught_up = false;
     follower.follow(StreamTransport::new(stream)?, |progress| {
         // Everything that an earlier standby has confirmed is before the end of the leader's log
-        // at the start of this connection. A busy leader's current end may never be reached.
+        // at the start of this connection. Under load, the leader's current end may never be
+        // reached.
         let goal = *goal.get_or_insert(progress.leader_seq);
         if !has_caught_up && progress.is_complete && progress.durable_seq >= goal {
             eprintln!("caught up at record {}", progress.durable_seq);

@@ -101,7 +101,7 @@ impl BatchCheck {
         }
         self.cuts = cuts;
         let earlier = std::mem::replace(&mut self.last_taken, shared.queue().last_taken);
-        // The newest batch of a busy log is always in flight.
+        // Under steady appends, the newest batch is always in flight.
         let is_written = |sample: &Sample| sample.first_seq <= shared.watermarks.written();
         let Some(newest) = self.last_taken.into_iter().chain(earlier).find(is_written) else {
             return Ok(());

@@ -19,10 +19,10 @@ use crate::error::Error;
 use crate::format::State;
 use crate::sync::Mutex;
 
-/// How often a busy log or replica stores its watermark.
+/// How often a log or replica stores its watermark while appends continue.
 pub(crate) const STORE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a due write is postponed while a batch is in flight or `state` is locked.
-const BUSY_RETRY: Duration = Duration::from_millis(100);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The same for a requested write, which also waits this long for a queued batch.
 const REQUESTED_RETRY: Duration = Duration::from_millis(2);
 
@@ -61,7 +61,8 @@ impl WatermarkWriter {
             self.write(shared, now);
             return Some(now);
         }
-        // A busy log always has a timer, so its batches wake this thread only for a request.
+        // While appends continue there is always a timer, so batches wake this thread only for a
+        // request.
         let is_requested = shared.proof.wanted_seq() > proven_seq(shared);
         if is_requested || due_at.is_none() && self.after.is_some() {
             shared.watermarks.follow(durable + 1, self.waker.clone());
@@ -90,16 +91,16 @@ impl WatermarkWriter {
         let timer_at = self.after.map(|after| {
             let mut idle_at = written_at + after;
             if is_writing {
-                idle_at = idle_at.max(now + after.min(BUSY_RETRY));
+                idle_at = idle_at.max(now + after.min(RETRY_AFTER));
             }
-            // A short pause is chosen for the sake of tails, which a busy log serves with its
-            // batches. So it does not make a busy log write more often.
+            // A short pause is chosen for the sake of tails, which need no `state` while batches
+            // follow each other. So it does not make such a log write more often.
             idle_at.min(behind_since + after.max(STORE_INTERVAL))
         });
         if shared.proof.wanted_seq().min(durable) <= proven_seq(shared) {
             return timer_at;
         }
-        // The header of a later batch is proof too, so a busy log needs no further write, whose
+        // The header of a later batch is proof too, so steady appends need no further write, whose
         // sync would compete with its batches. But a commit delay may hold a batch back for long.
         let requested_at = if is_writing {
             now + REQUESTED_RETRY
@@ -115,7 +116,7 @@ impl WatermarkWriter {
     fn write(&mut self, shared: &SharedState, now: Instant) {
         let Some(mut file) = self.state.try_lock() else {
             let is_requested = shared.proof.wanted_seq() > shared.proof.stored_seq();
-            self.retry_at = Some(now + if is_requested { REQUESTED_RETRY } else { BUSY_RETRY });
+            self.retry_at = Some(now + if is_requested { REQUESTED_RETRY } else { RETRY_AFTER });
             return;
         };
         // Check under the `state` lock. A close takes it after the log has ended and before it
@@ -131,7 +132,7 @@ impl WatermarkWriter {
         if last_seq > file.current().last_seq {
             let written = file.write(state);
             if matches!(written, Err(Error::NoSpace { .. })) {
-                self.retry_at = Some(now + self.after.unwrap_or(BUSY_RETRY));
+                self.retry_at = Some(now + self.after.unwrap_or(RETRY_AFTER));
                 shared.metrics().notes_refused += 1;
                 return;
             }
@@ -191,7 +192,7 @@ mod tests {
             let start = Instant::now();
             for tenth in 0..=30 {
                 let now = start + STORE_INTERVAL * tenth / 10;
-                log.append("busy").unwrap();
+                log.append("more").unwrap();
                 log.shared().proof.set_written_at(now);
                 writer.write_if_due(log.shared(), now);
                 assert_eq!(log.metrics().notes, u64::from(tenth / 10));

@@ -26,7 +26,7 @@ use crate::segment::name::{state_name, state_temp_name};
 use crate::segment::reader::Origin;
 use crate::shard::ShardId;
 
-/// Generations held in reserve: more than any change, its recovery and the following close need.
+/// Generations that stay unused: more than any change, its recovery and the following close need.
 const GENERATIONS_KEPT: u64 = 64;
 
 /// The smallest atomic disk write. A slot's magic number is in its first sector.

@@ -15,7 +15,7 @@ use crate::io::Storage;
 use crate::sync::{Mutex, now};
 
 /// The pause while another thread has locked `state`.
-const BUSY_RETRY: Duration = Duration::from_millis(100);
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// The pause after a write of the history has failed.
 const FAILED_RETRY: Duration = Duration::from_mins(1);
 
@@ -45,7 +45,7 @@ impl StepWriter {
         if self.retry_at.is_some_and(|at| now() < at) {
             return self.retry_at;
         }
-        let Some(mut file) = self.state.try_lock() else { return Some(now() + BUSY_RETRY) };
+        let Some(mut file) = self.state.try_lock() else { return Some(now() + RETRY_AFTER) };
         // These writes and syncs block the ring thread. Another thread would gain nothing, because
         // the next acknowledgement waits for them, and they happen once for each step.
         let state = file.current().clone();

@@ -188,7 +188,8 @@ fn grow(
     bytes: &mut u64,
     to: u64,
 ) -> Result<Option<Error>> {
-    let write_zeros = |is_reserved| if is_reserved { Ok(()) } else { file.write_zeros(*bytes, to) };
+    let write_zeros =
+        |is_allocated| if is_allocated { Ok(()) } else { file.write_zeros(*bytes, to) };
     match ballast::leaving_slack(storage, to - *bytes, || file.reserve(to).and_then(write_zeros)) {
         Ok(()) => {
             *bytes = to;

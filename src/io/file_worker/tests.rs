@@ -115,7 +115,7 @@ fn a_spare_that_does_not_fit_is_removed_and_the_error_reported() {
     let jobs = vec![
         prepare("a", None, Blocks::Written),
         prepare("b", Some("old"), Blocks::Written),
-        // This storage cannot reserve, so zeros are written instead.
+        // This storage cannot preallocate, so zeros are written instead.
         prepare("c", None, Blocks::Reserved),
     ];
     let (outcomes, names) = run(false, jobs);

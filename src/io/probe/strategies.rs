@@ -58,7 +58,7 @@ const SPEEDUP_MIN: f64 = 1.25;
 const ROUNDS: usize = 8;
 const BATCHES: usize = 4;
 
-/// No measurement starts after this, which bounds the probe on a busy machine.
+/// No measurement starts after this, which bounds the probe on a loaded machine.
 const MEASURE_FOR: Duration = Duration::from_millis(100);
 
 /// Write-then-sync saves only the hand-off to a kernel worker, which takes tens of microseconds.
@@ -114,7 +114,7 @@ pub(super) fn choose(
 ///
 /// The first round that write-then-sync does not win ends the measurement, so noise favours the
 /// linked pair and the usual probe is short. `Dsync` is timed but does not compete: its completions
-/// stall when all CPUs are busy, which a probe cannot foresee.
+/// stall when all CPUs are in use, which a probe cannot foresee.
 fn compare(usable: &[Strategy], disk: &mut impl TimedWrites) -> Choice {
     let [linked, blocking] = [Strategy::LinkedFsync, Strategy::WriteThenSync];
     let competes = usable.contains(&linked) && usable.contains(&blocking);

@@ -24,8 +24,8 @@ use crate::io::{
 };
 use crate::sync::plain::Mutex;
 
-/// How many times in a row the kernel may be busy, as on a ring.
-const BUSY_MAX: u32 = 200;
+/// How many times in a row the kernel may ask for a retry, as on a ring.
+const RETRIES_MAX: u32 = 200;
 
 /// An [`IoQueue`] of a [`SimDisk`].
 #[derive(Debug)]
@@ -36,8 +36,8 @@ pub(crate) struct SimQueue {
     /// Writes bypass the page cache.
     direct_io: bool,
     wake: Arc<SimWake>,
-    /// How many times in a row the kernel was busy.
-    busy: u32,
+    /// How many times in a row the kernel has asked for a retry.
+    retries: u32,
     failure: Option<i32>,
 }
 
@@ -99,7 +99,7 @@ impl SimQueue {
         let unit_bytes = disk.state().unit_bytes;
         let copy_on_write = disk.state().copies_on_write;
         let direct_io = options.direct_io;
-        let queue = SimQueue { disk, files, in_flight, direct_io, wake, busy: 0, failure: None };
+        let queue = SimQueue { disk, files, in_flight, direct_io, wake, retries: 0, failure: None };
         let backend = Backend {
             kind: BackendKind::Std,
             strategy: options.strategy.unwrap_or(Strategy::LinkedFsync),
@@ -187,22 +187,22 @@ impl SimQueue {
         }
     }
 
-    /// Simulates `io_uring_enter`; returns true if the kernel is busy. Staying busy fails the
-    /// queue.
-    fn is_busy(&mut self) -> Result<bool> {
+    /// Simulates `io_uring_enter`; returns true if the kernel asks for a retry. Too many in a
+    /// row fail the queue.
+    fn must_retry(&mut self) -> Result<bool> {
         let entered = self.disk.enter();
         let errno = self.failure.or(entered);
         let Some(errno) = errno else {
-            self.busy = 0;
+            self.retries = 0;
             return Ok(false);
         };
-        self.busy += 1;
+        self.retries += 1;
         let source = std::io::Error::from_raw_os_error(errno);
         let is_harmless = matches!(
             source.kind(),
             ErrorKind::WouldBlock | ErrorKind::ResourceBusy | ErrorKind::Interrupted
         );
-        if is_harmless && self.failure.is_none() && self.busy < BUSY_MAX {
+        if is_harmless && self.failure.is_none() && self.retries < RETRIES_MAX {
             self.wake.asleep.store(false, Ordering::SeqCst);
             return Ok(true);
         }
@@ -397,7 +397,7 @@ impl IoQueue for SimQueue {
     }
 
     fn wait(&mut self, timeout: Option<Duration>, done: &mut Vec<Completion>) -> Result<()> {
-        if self.is_busy()? {
+        if self.must_retry()? {
             return Ok(());
         }
         let woken = self.wake.woken.swap(false, Ordering::SeqCst);

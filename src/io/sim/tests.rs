@@ -269,7 +269,7 @@ fn a_cancelled_write_never_was_and_a_cut_chain_is_written_and_not_durable() {
 
 #[test]
 #[cfg(unix)] // elsewhere these numbers are other errors
-fn a_busy_kernel_is_survived_and_one_that_stays_busy_ends_the_queue() {
+fn an_exhausted_kernel_is_survived_and_one_that_stays_exhausted_ends_the_queue() {
     for (errno, harmless) in [(libc::EAGAIN, true), (libc::EINTR, true), (libc::EBADF, false)] {
         let (disk, _) = disk_with_file(3);
         let mut queue = queue_of(&disk, Strategy::WriteThenSync);

@@ -57,7 +57,7 @@ pub(super) enum Entered {
     /// A signal interrupted it; try again.
     Interrupted,
     /// The kernel is out of resources: reap completions and try again.
-    Busy(io::Error),
+    Exhausted(io::Error),
     /// The kernel accepted only part of this owner's chain.
     Cut(u64),
 }
@@ -117,7 +117,7 @@ impl Ring {
                 return match error.raw_os_error() {
                     Some(libc::ETIME) => Ok(Entered::TimedOut),
                     Some(libc::EINTR) => Ok(Entered::Interrupted),
-                    Some(libc::EAGAIN | libc::EBUSY) => Ok(Entered::Busy(error)),
+                    Some(libc::EAGAIN | libc::EBUSY) => Ok(Entered::Exhausted(error)),
                     _ => Err(error),
                 };
             }

@@ -63,7 +63,7 @@ impl DataWal {
     /// segment. It stops after the last segment that has dead records, is mostly padding, or would
     /// fit in one block with its predecessor. If there is none, it does nothing. It needs disk
     /// space for the live records of one segment, which is
-    /// [reserved](DataWalBuilder::reserve_segments).
+    /// [set aside](DataWalBuilder::reserve_segments).
     ///
     /// A crash at any moment leaves the same keys and values. When this returns, everything written
     /// so far is durable.

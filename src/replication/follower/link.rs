@@ -114,7 +114,7 @@ impl<'a> Link<'a> {
             Some(duplex) if is_offered => duplex,
             _ => return Err(violation("it began a stream that nobody asked for")),
         };
-        // Later arrivals form the next group, so that a busy leader cannot put off the sync.
+        // Later arrivals form the next group, so that a steady stream cannot put off the sync.
         if self.left_in_group == 0 {
             self.left_in_group = duplex.arrived();
         } else {

@@ -43,7 +43,7 @@
 //! - F2 The oldest unsynced update sets the deadline, and only a sync clears it. From then on, each
 //!   update is urgent, and `Lagging` no longer waits for a stream.
 //! - F3 `Gathering` ends, because "has arrived" covers only the messages that were there with the
-//!   first update of their group. A busy leader cannot add to them.
+//!   first update of their group. The leader cannot add to them.
 //! - F4 Without a stream, the follower cannot send while a request is open. But it prefetches only
 //!   what the leader already has, and the time for a transfer counts toward the deadline. So on a
 //!   slow link, it confirms each update before it requests the next.

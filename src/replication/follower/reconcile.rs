@@ -39,8 +39,8 @@ impl Session<'_> {
     /// written to the replica, which ends at `last`, because that write may fail.
     pub(super) fn note_leader_end(&mut self, update: &Update, last: Seq) {
         match &update.batches {
-            // A busy leader has always written more than it has synced. To note that would cost a
-            // write for each update.
+            // A leader under load has always written more than it has synced. To note that would
+            // cost a write for each update.
             Some(batches) => self.replica.note_leader_end(update.end_seq, batches.last().seq),
             // A killed leader withholds its last records, although it may have acknowledged them.
             None => self.replica.note_leader_end(update.written_seq, last),

@@ -70,7 +70,7 @@ fn the_accounts_agree_with_the_streams_after_any_change_also_on_a_full_disk() {
         (dice >> 33) % sides
     };
     for step in 1..=3000 {
-        // The first streams are the busy ones.
+        // The first streams are the most active ones.
         let stream = streams.stream(roll(6).min(roll(6))).unwrap();
         let range = stream.range().unwrap();
         let index = range.start + roll(range.end - range.start + 1);
@@ -125,7 +125,7 @@ fn compare_accounts(streams: &Streams) -> usize {
 }
 
 #[test]
-fn small_truncations_that_use_up_their_reserve_do_not_keep_a_disk_full() {
+fn small_truncations_that_use_up_their_emergency_segment_do_not_keep_a_disk_full() {
     let mut batch = StreamBatch::new();
     for _ in 0..142 {
         batch.append(1, [7; 100]).unwrap();
@@ -230,15 +230,15 @@ fn entries_that_have_no_record_left_keep_no_segment() {
 }
 
 #[test]
-fn a_large_record_is_copied_or_can_be_removed_if_no_space_was_reserved_for_it() {
-    for is_reserved in [true, false] {
+fn a_large_record_is_copied_or_can_be_removed_if_no_space_was_set_aside_for_it() {
+    for is_set_aside in [true, false] {
         let disk = SimDisk::new(7);
         disk.set_capacity(Some(1 << 20));
         let streams = open(&disk);
         streams.stream(0).unwrap().append(vec![7; 300 << 10]).unwrap();
         repeat_while!(streams.stream(1).unwrap().append([7; 8000]).is_ok());
         streams.close().unwrap();
-        if !is_reserved {
+        if !is_set_aside {
             let spares = disk.names().into_iter().filter(|name| name.starts_with("spare-"));
             spares.for_each(|name| disk.remove(&name).unwrap());
             disk.set_capacity(Some(850 << 10));
@@ -249,7 +249,7 @@ fn a_large_record_is_copied_or_can_be_removed_if_no_space_was_reserved_for_it() 
         rounds!()
             .skip(1)
             .find(|&index| idle.truncate_before(index).and_then(|()| streams.flush()).is_err());
-        if !is_reserved {
+        if !is_set_aside {
             assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
             large.delete().unwrap();
         }
@@ -259,7 +259,7 @@ fn a_large_record_is_copied_or_can_be_removed_if_no_space_was_reserved_for_it() 
 }
 
 #[test]
-fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_reserve() {
+fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_emergency_segments() {
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(3 << 20));
     let builder = Streams::builder("sim").segment_bytes(1 << 20).first_segment_bytes(64 << 10);

@@ -72,18 +72,18 @@ fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_wr
     let segment_bytes = support::sixteen_units();
     let streams = Streams::builder(dir.path()).segment_bytes(segment_bytes).cache_bytes(0);
     let streams = streams.open().unwrap();
-    let (orders, busy) = (streams.stream("orders").unwrap(), streams.stream(7).unwrap());
+    let (orders, active) = (streams.stream("orders").unwrap(), streams.stream(7).unwrap());
     for record in ["intact", "a needle", "intact"] {
         orders.append(record).unwrap();
     }
-    busy.set_meta("a position").unwrap().wait().unwrap();
+    active.set_meta("a position").unwrap().wait().unwrap();
     let idle = streams.stream(8).unwrap();
     idle.set_meta("a vote").unwrap().wait().unwrap();
     damage(dir.path(), b"needle", b"nEEdle");
     damage(dir.path(), b"a vote", b"a vOte");
     let record = vec![7; segment_bytes as usize / 8 - 200];
     for _ in 0..100 {
-        busy.truncate_before(busy.append(&record).unwrap()).unwrap();
+        active.truncate_before(active.append(&record).unwrap()).unwrap();
     }
     let message = streams.compaction_failure().unwrap().to_string();
     assert!(message.contains(r#"index 1 of stream "orders""#), "{message}");

@@ -25,8 +25,8 @@ fn on_btrfs(test: &str, case: fn(&Path)) {
 }
 
 #[test]
-fn every_btrfs_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
-    let test = "every_btrfs_snapshot_of_a_busy_log_opens_with_what_was_acknowledged";
+fn every_btrfs_snapshot_of_a_running_log_opens_with_what_was_acknowledged() {
+    let test = "every_btrfs_snapshot_of_a_running_log_opens_with_what_was_acknowledged";
     on_btrfs(test, |disk| {
         run("btrfs", &["subvolume", "create"], &[&disk.join("log")]);
         copies_in(disk, BackendKind::Auto, rounds(), |log, copy| {

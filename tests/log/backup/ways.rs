@@ -81,7 +81,7 @@ pub(crate) fn closed_log_is_copied_in(parent: &Path, copy_files: impl Fn(&Path, 
 /// made then is a snapshot of one instant.
 #[cfg(all(target_os = "linux", feature = "cli"))]
 #[test]
-fn every_atomic_snapshot_of_a_busy_log_opens_with_what_was_acknowledged() {
+fn every_atomic_snapshot_of_a_running_log_opens_with_what_was_acknowledged() {
     use std::io::{BufRead, BufReader};
     use std::process::{Command, Stdio};
 

@@ -9,8 +9,8 @@ use super::{Map, contents};
 
 const CAPACITY_BYTES: u64 = 1 << 20;
 
-fn open(disk: &SimDisk, segment_bytes: u64, reserve: usize) -> DataWal {
-    let builder = DataWal::builder("sim").segment_bytes(segment_bytes).reserve_segments(reserve);
+fn open(disk: &SimDisk, segment_bytes: u64, count: usize) -> DataWal {
+    let builder = DataWal::builder("sim").segment_bytes(segment_bytes).reserve_segments(count);
     builder.open_sim(disk).unwrap()
 }
 
@@ -106,7 +106,7 @@ fn deletes_cannot_take_what_is_held_back_for_compaction() {
 }
 
 #[test]
-fn a_value_longer_than_a_segment_makes_no_reserve_that_the_disk_has_no_room_for() {
+fn a_value_longer_than_a_segment_makes_no_emergency_segment_that_the_disk_has_no_room_for() {
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(CAPACITY_BYTES));
     let store = open(&disk, 4096, 2);
@@ -178,7 +178,7 @@ fn a_small_disk_is_used_although_a_full_segment_does_not_fit() {
 }
 
 #[test]
-fn without_a_reserve_a_full_store_refuses_deletes() {
+fn without_emergency_segments_a_full_store_refuses_deletes() {
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(CAPACITY_BYTES));
     let store = open(&disk, 4096, 0);
@@ -188,7 +188,7 @@ fn without_a_reserve_a_full_store_refuses_deletes() {
 }
 
 #[test]
-fn compactions_that_copy_nearly_everything_do_not_eat_up_the_reserve() {
+fn compactions_that_copy_nearly_everything_do_not_eat_up_the_emergency_segments() {
     const BATCH_KEYS: usize = 135;
     let disk = SimDisk::new(1);
     disk.set_unit(4096);
@@ -205,7 +205,7 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_reserve() {
         }
     }
     for key in (0..500).map(|key| format!("{key:05}")) {
-        // A synced delete takes a block, so the reserve runs out again and again.
+        // A synced delete takes a block, so the emergency segments run out again and again.
         if store.at(Durability::Synced).delete(&key).is_err() {
             store.compact().unwrap();
             assert!(store.delete(&key).unwrap());

@@ -126,7 +126,7 @@ impl World {
     pub(crate) fn check_settled(&mut self, log: &Log) -> Result<(), Broken> {
         self.tell(|| "settle".to_owned());
         let sleeps = (0..1_000_000).any(|_| !log.step());
-        ensure!(sleeps, "the driver is busy for ever");
+        ensure!(sleeps, "the driver runs for ever");
         for (ticket, level) in &self.tickets {
             let done = ticket.is_done()
                 || matches!(

@@ -415,7 +415,7 @@ impl Events {
     /// No ticket waits for ever: each one gets a number or the cause of the failure.
     fn settle(&mut self) -> Result<(), Broken> {
         let wal = self.wal()?;
-        ensure!((0..1_000_000).any(|_| !wal.step()), "it is busy for ever");
+        ensure!((0..1_000_000).any(|_| !wal.step()), "it runs for ever");
         for (ticket, seq) in std::mem::take(&mut self.tickets) {
             match answer(ticket) {
                 Some(Ok(got)) => ensure!(got == seq, "a ticket is {got}, not {seq}"),

@@ -63,7 +63,7 @@ pub(crate) fn soft_limit(_limit: Limit) -> Option<u64> {
 
 /// Makes all threads share one heap if the address space is limited (`ulimit -v`).
 ///
-/// glibc reserves 64 MiB of it for each thread's heap for as long as that succeeds. A command that
+/// glibc maps 64 MiB of it for each thread's heap for as long as that succeeds. A command that
 /// needs 30 MiB would then run out of memory under some limits of several hundred.
 pub(crate) fn share_heap_if_limited() {
     #[cfg(all(target_os = "linux", target_env = "gnu"))]

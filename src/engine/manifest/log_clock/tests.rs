@@ -160,7 +160,7 @@ fn a_consumer_that_has_just_committed_is_not_idle_whichever_way_the_clock_is_set
         let mut machine = Machine::new(0);
         let open = |it: &Machine| Log::builder("sim").open_sim(&it.disk).unwrap();
         let mut log = open(&machine);
-        let mut consumer = log.consumer("busy").unwrap();
+        let mut consumer = log.consumer("active").unwrap();
         (0..2).for_each(|_| write_segment(&log));
         machine.pass(200);
         let position = consumer.next().unwrap().unwrap().position();

@@ -80,7 +80,7 @@ fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
                 };
                 wait_until(is_held);
                 wait_until(|| log.stalled_for() > SHORT);
-                // A busy machine may cause further reports, so do not count them.
+                // A loaded machine may cause further reports, so do not count them.
                 let stall = stalls.recv().unwrap();
                 assert!(stall.duration >= SHORT && stall.dir == dir.path(), "{stall}");
                 set_gate(&activity, None);

@@ -23,7 +23,7 @@ struct Session {
     /// The chance of each fault of the wire, in percent.
     faults: u64,
     /// The source writes or follows, and may reboot, between two requests.
-    is_busy: bool,
+    is_appending: bool,
     /// The number of updates after which the follower stops; `None` to catch up.
     updates_max: Option<u64>,
     updates: Cell<u64>,
@@ -42,7 +42,7 @@ impl World {
             at,
             source,
             faults: if self.faults.wire { self.rng.pick(&[0, 2, 6]) } else { 0 },
-            is_busy: self.rng.percent(30),
+            is_appending: self.rng.percent(30),
             updates_max: self.rng.percent(50).then(|| self.rng.between(1, 5)),
             updates: Cell::new(0),
         };
@@ -51,8 +51,8 @@ impl World {
 
     /// Runs a session, and lets the operator deal with its error. Returns whether there was none.
     fn connect(&mut self, session: &Session) -> bool {
-        let Session { at, source, is_busy, .. } = *session;
-        note!(self, "{} follows {}; busy: {is_busy}", self.show(at), self.show(source));
+        let Session { at, source, is_appending, .. } = *session;
+        note!(self, "{} follows {}; appending: {is_appending}", self.show(at), self.show(source));
         let (mut told, mut confirmed) = (self.machines[source].knows.clone(), Vec::new());
         let old_tip = self.machines[at].tip;
         if self.machines[at].source.filter(|old| *old == source).is_none() {
@@ -67,7 +67,7 @@ impl World {
         ended.into_iter().for_each(|mut ended| ended.commit().unwrap());
         note!(self, "  {} and {}: {outcome:?}", self.show(at), self.show(source));
 
-        if is_busy {
+        if is_appending {
             told.blur(&self.machines[source].knows);
         }
         if session.updates.get() > 0 {
@@ -77,7 +77,7 @@ impl World {
         let (machine, tree) = (&mut self.machines[at], &self.tree);
         let was_held = |&id: &Id| {
             // The follower may have received a record and dropped it again in one session.
-            tree.has(machine.tip, id) || tree[id].is_cut && (is_busy || tree.has(old_tip, id))
+            tree.has(machine.tip, id) || tree[id].is_cut && (is_appending || tree.has(old_tip, id))
         };
         assert!(confirmed.iter().all(was_held), "5: a follower lacks a confirmed record");
         let is_complete = machine.replica().is_some_and(|replica| replica.is_complete());
@@ -87,7 +87,7 @@ impl World {
         if session.updates.get() > 0 {
             assert!(!machine.knows.surely_supersedes(&told), "5: a superseded leader is followed");
             (machine.knows, machine.source) = (told, Some(source));
-        } else if is_busy || !matches!(&outcome, Some(Err(error)) if is_refusal(error)) {
+        } else if is_appending || !matches!(&outcome, Some(Err(error)) if is_refusal(error)) {
             machine.knows.blur(&told);
         }
         if self.machines[at].source.is_some() {
@@ -97,11 +97,11 @@ impl World {
             Some(Ok(_)) => return true,
             None => {}
             Some(Err(Error::Replication(ReplicationError::Connection { .. })))
-                if is_busy || session.faults > 0 || !is_ready => {}
+                if is_appending || session.faults > 0 || !is_ready => {}
             Some(Err(Error::Replication(ReplicationError::Connection { reason })))
                 if reason.contains("is behind") && !self.machines[source].is_writer() => {}
             // The source may have changed since. The next quiet session meets the error again.
-            Some(Err(error)) if is_busy && is_refusal(&error) => {}
+            Some(Err(error)) if is_appending && is_refusal(&error) => {}
             Some(Err(error)) => self.advise_follower(at, source, error, may_be_superseded),
         }
         false
@@ -122,7 +122,8 @@ impl World {
         let role = std::mem::replace(&mut self.machines[at].role, Role::Off);
         let Role::Follower(replica) = role else { panic!("no follower") };
         let mut follower = Follower::new(*replica, NAMES[at]).unwrap();
-        let written = if session.is_busy { 0 } else { self.tree[self.machines[source].tip].seq };
+        let written =
+            if session.is_appending { 0 } else { self.tree[self.machines[source].tip].seq };
         let wire = Wire::new(self.rng.next_u64(), faults, 100, |request: &[u8]| {
             let reply = self.reply(session, request);
             let is_in_touch = updates.get() > 0 || self.machines[at].source == Some(source);
@@ -159,7 +160,7 @@ impl World {
             assert!(committed.is_ok() || world.machines[session.source].disk.is_off());
             reply
         };
-        if !session.is_busy {
+        if !session.is_appending {
             return reply(self);
         } else if !self.machines[session.source].is_writer() {
             if self.rng.percent(30) {
@@ -409,7 +410,14 @@ impl World {
 
     pub(super) fn catch_up(&mut self, at: usize, source: usize) -> bool {
         let updates = Cell::new(0);
-        self.connect(&Session { at, source, faults: 0, is_busy: false, updates_max: None, updates })
+        self.connect(&Session {
+            at,
+            source,
+            faults: 0,
+            is_appending: false,
+            updates_max: None,
+            updates,
+        })
     }
 
     pub(super) fn assert_follower_catches_up(&mut self, at: usize) {
