@@ -1,6 +1,7 @@
 //! Reads records from disk while the log is appended to and truncated.
 //!
 //! - `reader`, `missing`: the record iterator, and its errors for missing records.
+//! - `of_log`: the methods of a log that create a reader, or read by location.
 //! - `get`: reads one record by its sequence number.
 //! - `replay`: callbacks during recovery; opening a log read-only.
 //! - `tail/`: follows a log of this process or of another one.
@@ -13,6 +14,7 @@ mod appended;
 pub(crate) mod batches;
 mod get;
 mod missing;
+mod of_log;
 mod paced;
 pub(crate) mod position;
 pub(crate) mod reader;
