@@ -55,8 +55,8 @@ impl StoreOptions {
     fn validate(&self) -> Result<()> {
         self.durability().require_written()?;
         between("segment_bytes", self.segment_bytes(), Slot::SEGMENT_BYTES)?;
-        let reserve = self.engine.options.reserve_segments.unwrap_or(0) as u64;
-        between("reserve_segments", reserve, RESERVE_SEGMENTS)?;
+        let count = self.engine.options.emergency_segments.unwrap_or(0) as u64;
+        between("reserve_segments", count, RESERVE_SEGMENTS)?;
         let percent = self.compact_percent.map_or(*COMPACT_PERCENT.start(), u64::from);
         between("compact_above_percent", percent, COMPACT_PERCENT)
     }
@@ -90,7 +90,7 @@ impl DataWalBuilder {
             .durability(Durability::Written)
             .segment_bytes(SEGMENT_BYTES_DEFAULT)
             .record_bytes_max(RECORD_BYTES_MAX)
-            .reserve_segments(RESERVE_SEGMENTS_DEFAULT)
+            .emergency_segments(RESERVE_SEGMENTS_DEFAULT)
             // A recycled file would be overwritten under a reader that still has it open.
             .recycle_segments(0);
         let options = StoreOptions { engine, delete_missing: false, compact_percent: None };
@@ -136,8 +136,8 @@ impl DataWalBuilder {
         self
     }
 
-    /// The number of segments reserved for deletes and compaction, 0 to 8; 2 by default. On a full
-    /// disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
+    /// The number of emergency segments for deletes and compaction, 0 to 8; 2 by default. On a
+    /// full disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
     /// [`compact`](DataWal::compact) [use these segments]. One is for
     /// compaction only, so with fewer than 2, a full store refuses deletes too.
     ///
@@ -149,7 +149,7 @@ impl DataWalBuilder {
     /// [`Stats::reserve_segments`]: crate::kv::Stats::reserve_segments
     /// [use these segments]: crate::manual::full_disks#a-key-value-store-or-streams
     pub fn reserve_segments(self, count: usize) -> DataWalBuilder {
-        self.engine(|engine| engine.reserve_segments(count))
+        self.engine(|engine| engine.emergency_segments(count))
     }
 
     /// Opens the store, or creates it; see [`DataWal::open`].

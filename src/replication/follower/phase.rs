@@ -43,7 +43,7 @@
 //! - F2 The oldest unsynced update sets the deadline, and only a sync clears it. From then on, each
 //!   update is urgent, and `Lagging` no longer waits for a stream.
 //! - F3 `Gathering` ends, because "has arrived" covers only the messages that were there with the
-//!   first update of their group. A busy leader cannot add to them.
+//!   first update of their group. The leader cannot add to them.
 //! - F4 Without a stream, the follower cannot send while a request is open. But it prefetches only
 //!   what the leader already has, and the time for a transfer counts toward the deadline. So on a
 //!   slow link, it confirms each update before it requests the next.
@@ -188,7 +188,8 @@ mod tests {
                 return true;
             }
             let mut moves = moves(from);
-            // A rewind confirms by itself, F2 rules out a backlog, and F3 an endless group.
+            // A rewind confirms by itself. An overdue update waits for no backlog (F2), and a group
+            // cannot grow for ever (F3).
             moves.retain(|(event, _)| !matches!(event, Rewound | Backlog(_)));
             moves.retain(|&(event, _)| (from, event) != (Gathering, Urgent(Arrived)));
             steps > 0 && !moves.is_empty() && moves.iter().all(|&(_, to)| confirms(to, steps - 1))
