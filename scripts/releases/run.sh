@@ -59,12 +59,12 @@ build() {
 }
 
 # program NAME SOURCE OUTPUT OPTION...: builds scripts/releases/NAME.rs as $work/OUTPUT, with the
-# library in SOURCE.
+# library in SOURCE. FEATURES names further features of the library.
 program() {
     local features="" externs=() serde
     if grep -q '^machine = ' "$2/Cargo.toml"; then features=machine,serde/derive; fi
     CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --no-default-features \
-        --features "$features" --manifest-path "$2/Cargo.toml" --target-dir "$work/target" \
+        --features "$features ${FEATURES:-}" --manifest-path "$2/Cargo.toml" --target-dir "$work/target" \
         --message-format json-render-diagnostics >"$scratch/artifacts"
     if serde=$(grep -o '[^"]*/libserde-[0-9a-f]*\.rlib' "$scratch/artifacts"); then
         externs=(--extern "serde=$serde")
@@ -136,6 +136,17 @@ golden() {
     fi
     # A lock file holds only a process id, and a spare of zeros says nothing.
     find "$target" \( -name '*lock' -o -name '*spare-0*' \) -delete
+}
+
+# A busy log of 0.1.5, the last release whose segments grew. Its spares are part of the subject.
+golden_busy() {
+    local target=$PWD/tests/releases/busy
+    [ ! -e "$target" ] || return 0
+    local commits=([8]=3868c365)
+    FEATURES=sim program busy "$(source_of 8)" busy
+    mkdir "$target"
+    "$work/busy" "$target"
+    find "$target" -name lock -delete
 }
 
 # hold COMMAND DIR ARGUMENT...: starts a writer, and returns once it has acknowledged a record.
@@ -402,6 +413,7 @@ trap '[ -z "$writer" ] || kill -KILL "$writer"; rm -rf "$scratch"' EXIT
 case ${1:-} in
     golden)
         for release in "${!commits[@]}"; do golden "$release"; done
+        golden_busy
         ;;
     check)
         shift

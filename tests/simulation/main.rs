@@ -10,6 +10,7 @@ mod fast_open;
 mod forged;
 mod handover;
 mod kv;
+mod large_segments;
 mod log;
 #[cfg(feature = "machine")]
 mod machine;

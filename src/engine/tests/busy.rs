@@ -36,13 +36,14 @@ fn sizes(disk: &SimDisk, prefix: &str) -> Vec<u64> {
     names.map(|name| disk.open(&name, Access::Read).unwrap().bytes().unwrap()).collect()
 }
 
+/// The simulated disk allocates sectors.
 pub(super) fn used_bytes(disk: &SimDisk) -> u64 {
-    sizes(disk, "").iter().sum()
+    sizes(disk, "").iter().map(|it| it.next_multiple_of(512)).sum()
 }
 
 /// Another program takes every free block.
 pub(super) fn fill(disk: &SimDisk) {
-    disk.set_capacity(Some(sizes(disk, "").iter().map(|it| it.next_multiple_of(512)).sum()));
+    disk.set_capacity(Some(used_bytes(disk)));
 }
 
 /// A log with a spare and 32 recycled files.
@@ -185,7 +186,7 @@ fn a_full_disk_refuses_no_append_while_a_segment_fits() {
         let capacity = used_bytes(&disk) + free_bytes;
         disk.set_capacity(Some(capacity));
         assert!((0..100).any(|_| append(&log, 1).is_ok() && log.metrics().spares_refused > 0));
-        assert!(capacity - used_bytes(&disk) < SEGMENT_BYTES + 512);
+        assert!(capacity - used_bytes(&disk) < SEGMENT_BYTES);
         assert!(matches!(append(&log, 100), Err(Error::NoSpace { .. })));
         settle(&log);
         assert_eq!(sizes(&disk, "spare"), [0; 0]);
@@ -249,7 +250,8 @@ fn a_power_cut_at_any_call_on_a_disk_that_fills_loses_no_acknowledged_record() {
             if !disk.is_off() {
                 kept_from = log.durable_seq();
                 assert!(log.truncate_before(kept_from).is_ok() || disk.is_off());
-                assert!(disk.is_off() || sizes(&disk, "spare").len() > 3);
+                let spares = disk.names().into_iter().filter(|name| name.starts_with("spare"));
+                assert!(disk.is_off() || spares.count() > 3);
             }
             assert!(append(&log, 6).is_ok() || disk.is_off());
         }

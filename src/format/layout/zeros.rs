@@ -16,7 +16,8 @@
 //! Copy-on-write file systems get no zeros. There every write allocates new blocks, so the zeros
 //! would use up the disk space preallocated for records.
 //!
-//! - Z1 No other write starts while a write with zeros is in flight, because they would overlap.
+//! - Z1 No other write starts while one with zeros, or with filler in an open block, is in flight.
+//!   The zeros could otherwise land on the next batch.
 
 use std::ops::Range;
 
