@@ -146,7 +146,7 @@ golden_busy() {
     FEATURES=sim program busy "$(source_of 8)" busy
     mkdir "$target"
     "$work/busy" "$target"
-    find "$target" -name lock -delete
+    find "$target" -name '*lock' -delete
 }
 
 # hold COMMAND DIR ARGUMENT...: starts a writer, and returns once it has acknowledged a record.

@@ -1,5 +1,5 @@
 //! Until 0.1.5, a busy log made its segments four times as large. `tests/releases/busy` has such a
-//! log and its replica, both killed, with their spares and recycled files.
+//! log, with its spare and its recycled files, and its replica. Both were killed.
 
 use ringwal::io::SimDisk;
 use ringwal::replication::{Follower, WalShipper};
@@ -21,7 +21,7 @@ fn load(name: &str) -> SimDisk {
     let disk = SimDisk::new(1);
     let files = support::snapshot(&support::releases::golden(2, &format!("../busy/{name}")));
     support::store_files(&disk, files.iter().map(|(name, bytes)| (&name[..], &bytes[..])));
-    assert!(large_files(&disk, "wal") >= 2 && large_files(&disk, "spare") >= 2);
+    assert!(large_files(&disk, "wal") >= 2);
     disk
 }
 
@@ -53,6 +53,7 @@ fn append(log: &Log) -> Result<Seq, Error> {
 #[test]
 fn a_log_with_large_segments_opens_whole_and_continues_on_a_full_disk() {
     let disk = load("log");
+    assert!(large_files(&disk, "spare") >= 2);
     let first_seq = builder().verify_sim(&disk).unwrap().first_seq;
     assert!(first_seq <= Seq::new(20));
     fill(&disk);
