@@ -16,7 +16,7 @@ pub enum BackendKind {
     Auto,
     /// io_uring. Opening the log fails if it is unavailable.
     Uring,
-    /// Blocking calls of the standard library.
+    /// Blocking system calls, on every platform.
     Std,
 }
 
@@ -130,6 +130,15 @@ impl Backend {
             lock_warning: on.lock_warning.clone(),
             measured: Vec::new(),
             reason: why.to_owned(),
+        }
+    }
+
+    /// The same with direct writes of `unit` bytes, if that is given.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn with_direct_io(self, unit: Option<u64>) -> Backend {
+        match unit {
+            Some(unit_bytes) => Backend { direct_io: true, unit_bytes, ..self },
+            None => self,
         }
     }
 }

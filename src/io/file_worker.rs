@@ -16,6 +16,7 @@
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -24,8 +25,8 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 
 use crate::error::{Error, Result};
 use crate::io::{
-    Access, Blocks, FailureKind, FileId, FileOp, Storage, StorageFile, Wake, ballast, bytes_lost,
-    remove_if_shared,
+    Access, Blocks, CommitFile, FailureKind, FileId, FileOp, Storage, StorageFile, Wake, ballast,
+    bytes_lost, remove_if_shared,
 };
 use crate::sync::plain::Mutex;
 
@@ -53,6 +54,18 @@ enum Work {
 pub(crate) trait Shorten: Send + Sync + std::fmt::Debug {
     /// Truncates the segment to `bytes` and syncs it.
     fn shorten(&self, bytes: u64) -> Result<()>;
+}
+
+/// A segment that a queue has open.
+pub(crate) trait QueueFile: CommitFile + Shorten {
+    /// Writes all of `pieces`, one after the other, at `offset`.
+    fn write(&self, pieces: &[&[u8]], offset: u64) -> Result<()>;
+
+    /// Syncs the data, blocking.
+    fn sync(&self) -> Result<()>;
+
+    /// Sets the path that errors name, once the spare has become a segment.
+    fn renamed(&self, path: PathBuf);
 }
 
 /// The result of a job.

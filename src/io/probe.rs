@@ -1,8 +1,5 @@
-//! The backend probe: sets up a ring, writes a test file in the log's directory, and times each
+//! The probe of io_uring: sets up a ring, writes to the [test file](super::test_file), and times each
 //! strategy unless the disk is slow.
-//!
-//! The file is prefilled with zeros, so that the probe measures overwrites, as commits are. The
-//! file is always removed.
 
 use std::io;
 use std::sync::Arc;
@@ -14,60 +11,47 @@ use strategies::{Choice, TimedWrites, choose, wanted};
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
 use crate::io::backend::{Refusal, fills};
+use crate::io::raw_file::open_for_commits;
 use crate::io::refuse::{RefuseAt, refused_by_test};
-use crate::io::uring::{SetupRefused, UringQueue, open_for_commits};
+use crate::io::test_file::{TEST_BYTES, TestFile, io_error};
+use crate::io::uring::{SetupRefused, UringQueue};
 use crate::io::{
-    Access, AlignedBuf, BUF_ALIGN, Backend, BackendKind, Blocks, FileId, IoQueue, Op, QueueOptions,
+    AlignedBuf, BUF_ALIGN, Backend, BackendKind, Blocks, FileId, IoQueue, Op, QueueOptions,
     Storage, Strategy,
 };
-use crate::sys;
 
 mod advice;
 mod strategies;
 
 /// An io_uring queue and its report, or `None` with the reasons in `refused`.
-///
-/// # Errors
-///
-/// The storage's error if the test file cannot be created.
 pub(super) fn uring(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
     worker_cpu: Option<usize>,
     filesystem: &Filesystem,
     blocks: Blocks,
-    name: &str,
+    file: Option<&TestFile<'_>>,
     refused: &mut Vec<Refusal>,
-) -> Result<Option<(Box<dyn IoQueue>, Backend)>> {
+) -> Option<(Box<dyn IoQueue>, Backend)> {
     let fill = fills(blocks);
     let wanted = wanted(options.strategy, filesystem, fill, refused);
-    let file = match ProbeFile::new(storage, name, options, filesystem, refused) {
-        Ok(file) => file,
-        // The probe is optional, so a lack of space or descriptors does not fail the open.
-        Err(error) if error.is_shortage() => {
-            let advice = "free disk space or descriptors, then reopen the log".to_owned();
-            refused.push(Refusal::new("the test file for io_uring", &io_error(error), advice));
-            return Ok(without_probe(storage, options, worker_cpu, filesystem, blocks, refused));
-        }
-        Err(error) => return Err(error),
+    let Some(file) = file else {
+        return without_probe(storage, options, worker_cpu, filesystem, blocks, refused);
     };
     let mut unit = file.unit;
-    let trial = Trial { wanted: &wanted, name, unit, synced_in: file.synced_in };
+    let trial = Trial { wanted: &wanted, name: file.name, unit, synced_in: file.synced_in };
     let mut found = attempt(storage, options, worker_cpu, trial, refused);
     if found.is_none() && unit.take().is_some() && only_direct_was_refused(refused) {
         found = attempt(storage, options, worker_cpu, Trial { unit: None, ..trial }, refused);
     }
-    drop(file);
-    let Some((queue, Choice { strategy, measured, reason })) = found else { return Ok(None) };
+    let (queue, Choice { strategy, measured, reason }) = found?;
     let backend = Backend {
         strategy,
-        direct_io: unit.is_some(),
-        unit_bytes: unit.unwrap_or_else(|| filesystem.cached_unit()),
         ring_flags: queue.ring_flags(),
         measured,
-        ..Backend::plain(BackendKind::Uring, filesystem, blocks, &reason)
+        ..Backend::plain(BackendKind::Uring, filesystem, blocks, &reason).with_direct_io(unit)
     };
-    Ok(Some((Box::new(queue), backend)))
+    Some((Box::new(queue), backend))
 }
 
 /// Chooses without a test file. Returns `None`, meaning std, unless io_uring is required; then the
@@ -121,101 +105,6 @@ pub(super) fn set_up_refusal(storage: &Arc<dyn Storage>) -> Option<Refusal> {
     Some(Refusal::new(step, &source, advice(&source)))
 }
 
-/// A file of zeros that is removed on drop.
-struct ProbeFile<'a> {
-    storage: &'a Arc<dyn Storage>,
-    name: &'a str,
-    /// The alignment of direct I/O, if that is wanted and works.
-    unit: Option<u64>,
-    /// How long the blocking sync of the zeros took.
-    synced_in: Duration,
-}
-
-impl<'a> ProbeFile<'a> {
-    fn new(
-        storage: &'a Arc<dyn Storage>,
-        name: &'a str,
-        options: &QueueOptions,
-        filesystem: &Filesystem,
-        refused: &mut Vec<Refusal>,
-    ) -> Result<ProbeFile<'a>> {
-        // A crash may have left this file. If it cannot be removed, creating it reports the error.
-        let _absent = storage.remove(name);
-        let file = storage.open(name, Access::Create)?;
-        let mut probe = ProbeFile { storage, name, unit: None, synced_in: Duration::ZERO };
-        if options.direct_io {
-            match fill_direct(storage, filesystem, name) {
-                Ok(unit) => probe.unit = Some(unit),
-                Err((error, advice)) => {
-                    // If this fails too, as on a full disk, direct I/O was not the cause.
-                    file.write_zeros(0, PROBE_BYTES)?;
-                    refused.push(Refusal::new("direct I/O", &error, advice));
-                }
-            }
-        } else {
-            file.write_zeros(0, PROBE_BYTES)?;
-        }
-        let started = Instant::now();
-        file.sync()?;
-        probe.synced_in = started.elapsed();
-        Ok(probe)
-    }
-}
-
-impl Drop for ProbeFile<'_> {
-    fn drop(&mut self) {
-        // A leftover has the name of a spare, so the next open removes it.
-        let _leftover = self.storage.remove(self.name);
-    }
-}
-
-/// Zero-fills the test file with direct I/O. Returns its alignment, or an error with advice.
-fn fill_direct(
-    storage: &Arc<dyn Storage>,
-    filesystem: &Filesystem,
-    name: &str,
-) -> std::result::Result<u64, (Arc<io::Error>, String)> {
-    let buffered = "writes use the page cache and are equally durable".to_owned();
-    let unsupported =
-        |why: String| (io::Error::new(io::ErrorKind::Unsupported, why).into(), buffered.clone());
-    if let Some(source) = refused_by_test(RefuseAt::DirectWrite) {
-        return Err((source.into(), buffered));
-    }
-    let file = match open_for_commits(&**storage, name, true) {
-        Ok(file) => file,
-        Err(Error::Io { source, .. }) => return Err((source, buffered)),
-        Err(other) => return Err(unsupported(other.to_string())),
-    };
-    let mut unit = BUF_ALIGN as u64;
-    match sys::direct_alignment(&file) {
-        _ if filesystem.copy_on_write => {
-            return Err(unsupported(format!("{} is copy-on-write", filesystem.name)));
-        }
-        Some(known) if known.offset == 0 || known.mem == 0 => {
-            return Err(unsupported(format!("{} does not support it here", filesystem.name)));
-        }
-        Some(known) if known.mem as usize > BUF_ALIGN => {
-            let why = format!("it needs memory aligned to {} bytes", known.mem);
-            return Err(unsupported(why));
-        }
-        Some(known) => unit = unit.max(u64::from(known.offset)),
-        None if filesystem.direct_known => {}
-        None => {
-            return Err(unsupported(format!(
-                "{} does not report the required alignment",
-                filesystem.name
-            )));
-        }
-    }
-    if unit > PROBE_BYTES / 2 {
-        return Err(unsupported(format!("its unit of {unit} bytes is too large")));
-    }
-    let zeros = AlignedBuf::zeroed(PROBE_BYTES as usize);
-    std::os::unix::fs::FileExt::write_all_at(&file, &zeros, 0)
-        .map_err(|source| (source.into(), buffered.clone()))?;
-    Ok(unit)
-}
-
 /// The strategies to try on the test file `name`.
 #[derive(Clone, Copy)]
 struct Trial<'a> {
@@ -223,7 +112,7 @@ struct Trial<'a> {
     name: &'a str,
     /// The alignment of direct I/O; `None` for buffered writes.
     unit: Option<u64>,
-    /// See [`ProbeFile::synced_in`].
+    /// See [`TestFile::synced_in`].
     synced_in: Duration,
 }
 
@@ -310,7 +199,7 @@ impl TimedWrites for ProbeWriter<'_> {
             while self.queue.in_flight() < depth
                 && let Some(buf) = buffers.pop()
             {
-                let offset = self.next * self.unit % PROBE_BYTES;
+                let offset = self.next * self.unit % TEST_BYTES;
                 self.next += 1;
                 self.queue
                     .submit(self.next, Op::Write { file: PROBE_FILE, offset, buf, len, sync });
@@ -320,14 +209,6 @@ impl TimedWrites for ProbeWriter<'_> {
         let took = started.elapsed();
         done.into_iter().try_for_each(|completion| completion.result)?;
         Ok(took)
-    }
-}
-
-/// Extracts the I/O error, or wraps another error as one.
-fn io_error(error: Error) -> Arc<io::Error> {
-    match error {
-        Error::Io { source, .. } => source,
-        other => io::Error::other(other.to_string()).into(),
     }
 }
 
@@ -342,4 +223,3 @@ const WRITE_STEP: &str = "an io_uring test write";
 
 /// The id of the test file in the queue. The engine's ids count up from the bottom.
 const PROBE_FILE: FileId = FileId::MAX;
-const PROBE_BYTES: u64 = 1 << 17;

@@ -4,6 +4,7 @@ use std::io;
 
 /// The step at which to inject an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[cfg_attr(not(ringwal_uring), allow(dead_code, reason = "most are steps of a ring"))]
 pub(crate) enum RefuseAt {
     Setup,
     /// The kernel lacks the operation of this name.

@@ -14,6 +14,26 @@ fn a_segment_lives_from_prepare_to_seal() {
     }
 }
 
+#[test]
+fn adjacent_and_separate_writes_each_land_at_their_offset() {
+    for_every_queue(|mut case| {
+        case.prepare(1, Blocks::Reserved);
+        case.prepare(2, Blocks::Reserved);
+        let writes = [(1, 0), (1, 1), (1, 2), (2, 3), (1, 4), (1, 6), (1, 5)];
+        for (file, unit) in writes {
+            case.write(file, unit, None);
+        }
+        for (done, (_, unit)) in case.wait_for(writes.len()).into_iter().zip(writes) {
+            done.result.unwrap();
+            assert_eq!(done.buf.unwrap()[0], unit as u8 + 1, "{}", case.name);
+        }
+        for (file, expected) in [(1, [1, 2, 3, 0, 5, 6, 7]), (2, [0, 0, 0, 4, 0, 0, 0])] {
+            let expected = expected.map(|byte| [byte; 4096]).concat();
+            assert!(case.read(&spare(file)).starts_with(&expected), "{}", case.name);
+        }
+    });
+}
+
 fn live_from_prepare_to_seal(mut case: Case, blocks: Blocks) {
     let sync = Some(case.strategy);
     case.prepare(1, blocks);

@@ -26,6 +26,7 @@ const CALLS: &[(libc::c_long, &str)] = &[
     (libc::SYS_fsync, "fsync"),
     (libc::SYS_fdatasync, "fdatasync"),
     (libc::SYS_pwrite64, "pwrite64"),
+    (libc::SYS_pwritev, "pwritev"),
     (libc::SYS_pwritev2, "pwritev2"),
     (libc::SYS_io_uring_setup, "io_uring_setup"),
     (libc::SYS_io_uring_enter, "io_uring_enter"),

@@ -84,7 +84,10 @@ fn filled(segments: u64) -> SimDisk {
 fn open(disk: SimDisk, retention: Retention) -> (Log, Arc<Counted>) {
     let (listings, unreadable) = (AtomicU64::new(0), Mutex::new(""));
     let storage = Arc::new(Counted { disk, listings, unreadable });
-    let builder = Log::builder("sim").backend(BackendKind::Std).segment_bytes(segment_bytes());
+    let builder = Log::builder("sim")
+        .backend(BackendKind::Std)
+        .direct_io(false)
+        .segment_bytes(segment_bytes());
     let builder = builder.fast_open(true).retention(retention);
     let log =
         builder.skipping(Skip::Everything).open_on(storage.clone(), &mut |_| Ok(()), open_queue);

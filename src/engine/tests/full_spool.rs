@@ -12,7 +12,11 @@ const RECORD: [u8; 15_000] = [7; 15_000];
 
 fn spool(bytes: u64) -> Builder {
     let retention = Retention::new().bytes(bytes).beyond_checkpoint(true).refuse_when_full(true);
-    Log::builder("sim").backend(BackendKind::Std).batch_bytes(16_384).retention(retention)
+    Log::builder("sim")
+        .backend(BackendKind::Std)
+        .direct_io(false)
+        .batch_bytes(16_384)
+        .retention(retention)
 }
 
 fn open(builder: Builder, capacity: Option<u64>) -> (SimDisk, Log, Consumer) {

@@ -1,7 +1,8 @@
 //! [`StdQueue`]: an [`IoQueue`] built on blocking calls, for every platform.
 //!
 //! 1. Writes run inside [`wait`](IoQueue::wait), on the caller's thread, in submission order. Each
-//!    file that needs a sync is then synced once, so queued batches share a sync.
+//!    file that needs a sync is then synced once, so queued batches share a sync. With direct I/O,
+//!    adjacent writes are also one system call, and all get its result.
 //! 2. An [`Op::Sync`] runs on the metadata thread, so that writes continue meanwhile.
 //! 3. A wait never sleeps while there is something to write or return.
 //! 4. Every [`Strategy`] behaves as write-then-sync.
@@ -15,7 +16,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
-use crate::io::file_worker::{Done, FileWorker, Outcome, Shorten};
+use crate::io::file_worker::{Done, FileWorker, Opener, Outcome, QueueFile, Shorten};
+#[cfg(target_os = "linux")]
+use crate::io::raw_file::{RawFile, open_for_commits};
 use crate::io::{
     AlignedBuf, CommitFile, Completion, FileId, IoQueue, Op, Storage, StorageFile, Strategy, Wake,
     timed,
@@ -24,33 +27,48 @@ use crate::io::{
 /// An [`IoQueue`] over any [`Storage`].
 pub struct StdQueue {
     storage: Arc<dyn Storage>,
-    files: HashMap<FileId, Arc<OpenFile>>,
+    files: HashMap<FileId, Arc<dyn QueueFile>>,
     pending: Vec<PendingWrite>,
     failed: Vec<Completion>,
-    file_worker: FileWorker<Box<dyn StorageFile>>,
+    file_worker: FileWorker<Arc<dyn QueueFile>>,
     wake: Arc<StdWake>,
     in_flight: usize,
 }
 
+/// A segment that is written through the page cache.
 #[derive(Debug)]
-struct OpenFile {
+struct BufferedFile {
     /// Its path, which changes when a spare becomes a segment.
     path: Mutex<PathBuf>,
-    io: Arc<dyn StorageFile>,
+    io: Box<dyn StorageFile>,
 }
 
-impl Shorten for OpenFile {
+impl Shorten for BufferedFile {
     fn shorten(&self, bytes: u64) -> Result<()> {
         let cut = self.io.set_bytes(bytes).and_then(|()| self.io.sync());
         cut.map_err(|error| self.named(error))
     }
 }
 
-impl OpenFile {
+impl QueueFile for BufferedFile {
+    fn write(&self, pieces: &[&[u8]], mut offset: u64) -> Result<()> {
+        for piece in pieces {
+            self.io.write_at(piece, offset).map_err(|error| self.named(error))?;
+            offset += piece.len() as u64;
+        }
+        Ok(())
+    }
+
     fn sync(&self) -> Result<()> {
         self.io.sync().map_err(|error| self.named(error))
     }
 
+    fn renamed(&self, path: PathBuf) {
+        *self.path.lock() = path;
+    }
+}
+
+impl BufferedFile {
     fn named(&self, error: Error) -> Error {
         match error {
             Error::Io { op, source, .. } => {
@@ -61,9 +79,9 @@ impl OpenFile {
     }
 }
 
-impl CommitFile for OpenFile {
+impl CommitFile for BufferedFile {
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
-        self.io.write_at(data, offset).map_err(|error| self.named(error))?;
+        self.write(&[data], offset)?;
         match sync {
             Some(_) => timed(|| self.sync()),
             None => Ok(None),
@@ -76,25 +94,50 @@ struct PendingWrite {
     token: u64,
     file: FileId,
     /// Resolved at submission, because a later seal may release the id before the write runs.
-    open: Arc<OpenFile>,
+    open: Arc<dyn QueueFile>,
     sync: bool,
     offset: u64,
     buf: AlignedBuf,
     len: usize,
 }
 
+impl PendingWrite {
+    fn is_continued_by(&self, next: &PendingWrite) -> bool {
+        self.file == next.file && self.offset + self.len as u64 == next.offset
+    }
+}
+
 impl StdQueue {
-    /// A queue for the files of `storage`, with its two background threads.
+    /// A queue for buffered writes to the files of `storage`, with its two background threads.
     ///
     /// # Errors
     ///
     /// If a thread cannot be started.
     pub fn new(storage: Arc<dyn Storage>) -> Result<StdQueue> {
-        let wake = Arc::new(StdWake::default());
-        let opener = {
-            let storage = storage.clone();
-            Box::new(move |name: &str| storage.open_for_commits(name))
+        let theirs = Arc::clone(&storage);
+        let open = move |name: &str| -> Result<Arc<dyn QueueFile>> {
+            let path = Mutex::new(theirs.dir().join(name));
+            Ok(Arc::new(BufferedFile { path, io: theirs.open_for_commits(name)? }))
         };
+        StdQueue::with_opener(storage, Box::new(open))
+    }
+
+    /// A queue whose writes bypass the page cache. The caller has checked that they can.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn direct(storage: Arc<dyn Storage>) -> Result<StdQueue> {
+        let theirs = Arc::clone(&storage);
+        let open = move |name: &str| -> Result<Arc<dyn QueueFile>> {
+            let file = open_for_commits(&*theirs, name, true)?;
+            Ok(Arc::new(RawFile::new(file, theirs.dir().join(name))))
+        };
+        StdQueue::with_opener(storage, Box::new(open))
+    }
+
+    fn with_opener(
+        storage: Arc<dyn Storage>,
+        opener: Opener<Arc<dyn QueueFile>>,
+    ) -> Result<StdQueue> {
+        let wake = Arc::new(StdWake::default());
         let as_wake: Arc<dyn Wake> = wake.clone();
         let file_worker = FileWorker::new(&storage, opener, &as_wake)?;
         Ok(StdQueue {
@@ -116,10 +159,12 @@ impl StdQueue {
     /// Runs the pending writes, and then one sync for each file that needs it.
     fn run(&mut self, done: &mut Vec<Completion>) {
         let pending = std::mem::take(&mut self.pending);
-        let write = |op: &PendingWrite| {
-            op.open.io.write_at(&op.buf[..op.len], op.offset).map_err(|error| op.open.named(error))
-        };
-        let results: Vec<Result<()>> = pending.iter().map(write).collect();
+        let mut results = Vec::with_capacity(pending.len());
+        for run in pending.chunk_by(PendingWrite::is_continued_by) {
+            let pieces: Vec<&[u8]> = run.iter().map(|op| &op.buf[..op.len]).collect();
+            let written = run[0].open.write(&pieces, run[0].offset);
+            results.extend(std::iter::repeat_n(written, run.len()));
+        }
         let mut syncs: HashMap<FileId, Result<Option<Duration>>> = HashMap::new();
         for (op, mut result) in pending.into_iter().zip(results) {
             let mut synced_in = None;
@@ -140,16 +185,14 @@ impl StdQueue {
         while let Some(Outcome { token, result }) = self.file_worker.poll() {
             let mut never_written = None;
             let result = result.map(|outcome| match outcome {
-                Done::Prepared { file, name, opened, never_written: bytes } => {
+                Done::Prepared { file, opened, never_written: bytes, .. } => {
                     never_written = bytes;
-                    let path = Mutex::new(self.storage.dir().join(name));
-                    self.files.insert(file, Arc::new(OpenFile { path, io: opened.into() }));
+                    self.files.insert(file, opened);
                 }
                 Done::Installed { file, name } => {
                     // The file may have been closed while the install was running.
                     if let Some(open) = self.files.get(&file) {
-                        let path = self.storage.dir().join(name);
-                        *open.path.lock() = path;
+                        open.renamed(self.storage.dir().join(name));
                     }
                 }
                 Done::Nothing => {}

@@ -157,16 +157,16 @@ pub(super) fn for_every_queue(test: impl Fn(Case)) {
 pub(super) fn for_every_real_queue(test: impl Fn(Case)) {
     let mut ran = 0;
     for depth in [1, 2, 16] {
-        let std = (BackendKind::Std, Strategy::WriteThenSync, true);
+        let std = [true, false].map(|direct| (BackendKind::Std, Strategy::WriteThenSync, direct));
         let ring = Strategy::ALL.into_iter().flat_map(|strategy| {
             [true, false].map(|direct| (BackendKind::Uring, strategy, direct))
         });
-        for (kind, strategy, direct) in std::iter::once(std).chain(ring) {
+        for (kind, strategy, direct) in std.into_iter().chain(ring) {
             if let Some(case) = Case::new(kind, strategy, depth, direct) {
                 test(case);
                 ran += 1;
             }
         }
     }
-    assert!(ran >= 3, "std runs everywhere");
+    assert!(ran >= 6, "std runs everywhere");
 }

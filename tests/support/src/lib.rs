@@ -33,6 +33,8 @@ pub struct Variant {
     pub strategy: Option<Strategy>,
     /// `None` is the default, the only setting with which batches can share a write.
     pub depth: Option<usize>,
+    /// It writes through the page cache at every level, as macOS and Windows do.
+    pub is_buffered: bool,
 }
 
 impl Variant {
@@ -40,6 +42,9 @@ impl Variant {
         let mut builder = Log::builder(dir).backend(self.backend).strategy(self.strategy);
         if let Some(depth) = self.depth {
             builder = builder.queue_depth(depth);
+        }
+        if self.is_buffered {
+            builder = builder.direct_io(false);
         }
         if self.is_deep() {
             builder = builder.inline(false).gather(false);
@@ -72,25 +77,28 @@ pub fn uring_runs(test: &str) -> bool {
     }
 }
 
-/// The std backend, and io_uring with the default and with every strategy.
+/// The std backend with and without direct I/O, and io_uring with the default and with every
+/// strategy.
 pub fn variants(test: &str) -> Vec<Variant> {
-    let mut variants = vec![
-        Variant { backend: BackendKind::Std, strategy: None, depth: None },
-        Variant { backend: BackendKind::Std, strategy: None, depth: Some(4) },
-    ];
+    let std =
+        Variant { backend: BackendKind::Std, strategy: None, depth: None, is_buffered: false };
+    let mut variants = vec![std, Variant { depth: Some(4), ..std }];
+    if cfg!(target_os = "linux") {
+        variants.insert(0, Variant { is_buffered: true, ..std });
+    }
     if uring_runs(test) {
-        variants.push(Variant { backend: BackendKind::Uring, strategy: None, depth: None });
+        let ring = Variant { backend: BackendKind::Uring, ..std };
+        variants.push(ring);
         for strategy in Strategy::ALL {
             for depth in [1, 2, 16].map(Some) {
-                let backend = BackendKind::Uring;
-                variants.push(Variant { backend, strategy: Some(strategy), depth });
+                variants.push(Variant { strategy: Some(strategy), depth, ..ring });
             }
         }
     }
     variants
 }
 
-/// For a test of what a facade adds to the log: the std backend, io_uring with the default, and a
+/// For a test of what a facade adds to the log: the buffered std backend, io_uring with the default, and a
 /// deep queue of the ring thread. At night, all [`variants`].
 pub fn few_variants(test: &str) -> Vec<Variant> {
     let all = variants(test);

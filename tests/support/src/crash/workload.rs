@@ -171,7 +171,12 @@ impl Writer<'_> {
         let kind = strategy.map_or(BackendKind::Std, |_| BackendKind::Uring);
         // The default mixes linked batches with inline commits.
         let strategy = strategy.filter(|&it| it != Strategy::LinkedFsync || rng.below(2) == 0);
-        let builder = builder_in(&self.life.dir)
+        let mut builder = builder_in(&self.life.dir);
+        // macOS and Windows have only this path.
+        if rng.percent(if kind == BackendKind::Std { 50 } else { 10 }) {
+            builder = builder.direct_io(false);
+        }
+        let builder = builder
             // Each append has a level of its own, so this chooses only the layout.
             .durability(rng.pick(&[Durability::Synced, Durability::Written]))
             .backend(kind)
