@@ -361,6 +361,9 @@ struct Panicking(Box<dyn IoQueue>);
 struct PanickingFile;
 
 impl CommitFile for PanickingFile {
+    fn sync(&self) -> Result<()> {
+        panic!("as the test asks for");
+    }
     fn commit(
         &self,
         _data: &[u8],

@@ -61,9 +61,6 @@ pub(crate) trait QueueFile: CommitFile + Shorten {
     /// Writes all of `pieces`, one after the other, at `offset`.
     fn write(&self, pieces: &[&[u8]], offset: u64) -> Result<()>;
 
-    /// Syncs the data, blocking.
-    fn sync(&self) -> Result<()>;
-
     /// Sets the path that errors name, once the spare has become a segment.
     fn renamed(&self, path: PathBuf);
 }

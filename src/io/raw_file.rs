@@ -55,10 +55,6 @@ impl QueueFile for RawFile {
         sys::write_pieces(&self.file, pieces, offset).map_err(|source| self.failed("write", source))
     }
 
-    fn sync(&self) -> Result<()> {
-        self.file.sync_data().map_err(|source| self.failed(calls::SYNC, source))
-    }
-
     fn renamed(&self, path: PathBuf) {
         *self.path.lock() = path;
     }
@@ -72,6 +68,10 @@ impl Shorten for RawFile {
 }
 
 impl CommitFile for RawFile {
+    fn sync(&self) -> Result<()> {
+        self.file.sync_data().map_err(|source| self.failed(calls::SYNC, source))
+    }
+
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
         if sync == Some(Strategy::Dsync) {
             let written = sys::write_durably(&self.file, data, offset);

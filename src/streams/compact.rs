@@ -289,8 +289,12 @@ impl Shared {
         }
         drop(accounts);
         self.space.record_copies(&self.log.slot_of(place)?, copies.bytes - bytes_before);
-        copies.last = Some(commit);
-        if copies.bytes >= COPIES_BYTES { self.relocate(copies) } else { Ok(()) }
+        let last_seq = copies.last.insert(commit).seq();
+        if copies.bytes >= COPIES_BYTES {
+            self.log.wait_durable(last_seq)?;
+            self.relocate(copies)?;
+        }
+        Ok(())
     }
 
     /// Waits for the copies, and points the streams to them (step 2).

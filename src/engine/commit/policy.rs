@@ -9,6 +9,7 @@
 //! | [`delay`] | when does a batch start later, to gather more appends? |
 //! | [`overlap`] | when does a batch start earlier, during another flush? |
 //! | [`joins`] | when does a batch share the write and sync of the one before? |
+//! | [`sync_delay`] | when does a dense log start the sync of batches that it has written? |
 //! | [`yielding`] | when does a blocked appender go to sleep? |
 //! | [`spin`] | when does the ring thread go to sleep? |
 //! | [`backoff`] | when is one of these tried again after it has not paid off? |
@@ -23,6 +24,7 @@ mod delay;
 pub(crate) mod joins;
 mod overlap;
 pub(super) mod spin;
+pub(super) mod sync_delay;
 #[cfg(test)]
 mod tests;
 pub(super) mod yielding;

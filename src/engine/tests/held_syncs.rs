@@ -144,6 +144,72 @@ fn written_appends_complete_during_a_sync_of_the_std_backend() {
 }
 
 #[test]
+fn written_appends_complete_while_other_callers_wait_for_their_syncs() {
+    for leads in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, holds) = open_slow(quiet(dir.path()).inline(leads), "spare");
+        log.append("first").unwrap();
+        std::thread::scope(|scope| {
+            let mut blocked = None;
+            let release = hold_back(&holds, || {
+                blocked = Some(scope.spawn(|| log.at(Durability::Synced).append("synced")));
+            });
+            let tickets = [0; 3].map(|_| {
+                append_some(&log, Durability::Written);
+                log.at(Durability::Synced).submit("ticket").unwrap()
+            });
+            log.append("blocking").unwrap();
+            assert_eq!(log.durable_seq(), Seq::NONE);
+            assert!(tickets.iter().all(|ticket| !ticket.is_done()));
+
+            let next = hold_back(&holds, || release.send(Ok(())).unwrap());
+            assert_eq!(blocked.unwrap().join().unwrap().unwrap(), log.durable_seq());
+            assert!(tickets.iter().all(|ticket| !ticket.is_done()));
+            next.send(Ok(())).unwrap();
+            assert!(tickets.iter().all(|ticket| ticket.wait().unwrap() <= log.durable_seq()));
+        });
+        assert_eq!(log.metrics().separate_syncs, 2, "the tickets share a sync");
+    }
+}
+
+#[test]
+fn a_rotation_and_a_close_wait_for_the_sync_of_a_leader_and_learn_of_its_failure() {
+    for outcome in [Ok(()), Err(Error::io("sync", "held", ErrorKind::Other.into()))] {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, holds) = open_slow(quiet(dir.path()), "spare");
+        log.append("first").unwrap();
+        std::thread::scope(|scope| {
+            let mut blocked = None;
+            let release = hold_back(&holds, || {
+                blocked = Some(scope.spawn(|| log.at(Durability::Synced).append("synced")));
+            });
+            let closer = scope.spawn(|| log.rotate().and_then(|()| log.close()));
+            spin_until!(log.shared().committer().is_quiescing());
+            release.send(outcome.clone()).unwrap();
+            assert_eq!(blocked.unwrap().join().unwrap().is_ok(), outcome.is_ok());
+            assert_eq!(closer.join().unwrap().is_ok(), outcome.is_ok());
+        });
+    }
+}
+
+#[test]
+fn syncs_start_by_bytes_unless_background_syncs_are_off() {
+    for sync_after in [None, Some(Duration::from_secs(3600))] {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = quiet(dir.path()).first_segment_bytes(4 << 20).sync_after(sync_after);
+        let log = builder.open().unwrap();
+        // Just under and just over a quarter of the space that is left.
+        for (records, is_enough) in [(5, false), (4, true)] {
+            for _ in 0..records {
+                log.append([7; 100_000]).unwrap();
+            }
+            spin_until!(!log.shared().committer().has_segment_io());
+            assert_eq!(log.durable_seq() > Seq::NONE, is_enough && sync_after.is_some());
+        }
+    }
+}
+
+#[test]
 fn a_background_sync_that_fails_poisons_the_log_and_a_close_waits_for_it() {
     for outcome in [Ok(()), Err(Error::io("sync", "held", ErrorKind::Other.into()))] {
         let dir = tempfile::tempdir().unwrap();
@@ -239,7 +305,8 @@ fn a_leader_requests_the_periodic_sync_if_it_keeps_the_ring_thread_from_the_lock
     let log = builder.open().unwrap();
     log.append("first").unwrap();
     let mut committer = log.shared().committer();
-    let due_at = committer.sync_due_at().unwrap();
-    assert!(committer.conclude(log.shared(), due_at), "the ring thread must submit it");
+    let due_at = committer.sync_due_at(std::time::Instant::now()).unwrap();
+    assert!(!committer.has_segment_io());
+    committer.conclude(log.shared(), due_at);
     assert!(committer.has_segment_io());
 }

@@ -111,6 +111,13 @@ impl IoQueue for Blocking {
 struct Slow(Arc<dyn CommitFile>);
 
 impl CommitFile for Slow {
+    fn sync(&self) -> Result<()> {
+        step();
+        let result = self.0.sync();
+        step();
+        result
+    }
+
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
         step();
         let result = self.0.commit(data, offset, sync);

@@ -59,10 +59,6 @@ impl QueueFile for BufferedFile {
         Ok(())
     }
 
-    fn sync(&self) -> Result<()> {
-        self.io.sync().map_err(|error| self.named(error))
-    }
-
     fn renamed(&self, path: PathBuf) {
         *self.path.lock() = path;
     }
@@ -80,6 +76,10 @@ impl BufferedFile {
 }
 
 impl CommitFile for BufferedFile {
+    fn sync(&self) -> Result<()> {
+        self.io.sync().map_err(|error| self.named(error))
+    }
+
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
         self.write(&[data], offset)?;
         match sync {

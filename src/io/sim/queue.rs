@@ -363,6 +363,13 @@ impl CommitFile for SimCommitFile {
         }
         Ok(None)
     }
+
+    fn sync(&self) -> Result<()> {
+        let disk = &self.open.disk;
+        let submitted = disk.state().tick();
+        let covered = |p: &PendingChange| p.completed.is_some_and(|at| at < submitted);
+        disk.finish_sync(&self.open, Call::QueueSync, covered)
+    }
 }
 
 /// Whether a write is durable in one step. Independent of [`Strategy::syncs_file`], so that the
