@@ -49,7 +49,7 @@
 // A macro is visible only in the modules that are declared after it.
 #[macro_use]
 #[cfg(test)]
-mod test_macros;
+mod test_helpers;
 
 #[cfg(feature = "cli-support")]
 #[doc(hidden)]
@@ -149,6 +149,9 @@ pub(crate) use engine::read::slot::Slot;
 pub(crate) use io::FileLock;
 pub(crate) use segment::name::EVENTS_DIR;
 pub(crate) use sys::open_file;
+
+#[cfg(test)]
+use test_helpers::short_or_full;
 
 /// The README's examples, run as doctests.
 #[cfg(all(doctest, feature = "machine"))]

@@ -166,7 +166,7 @@ fn any_mix_of_writes_leaves_what_was_written_last() {
             case.prepare(file, Blocks::Written);
         }
         let waker = case.queue.waker();
-        for _ in 0..support::short_or_full(6, 20) {
+        for _ in 0..crate::short_or_full(6, 20) {
             // The blocks of one round are distinct, because their order is not defined.
             let (mut next, mut submitted) = (random(8), 0);
             while next < SEGMENT / UNIT {

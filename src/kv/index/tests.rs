@@ -114,7 +114,7 @@ fn slots_come_in_the_order_of_their_records() {
 
 #[test]
 fn a_write_of_many_records_is_published_in_order() {
-    let count = support::short_or_full(100_000, 1_000_000);
+    let count = crate::short_or_full(100_000, 1_000_000);
     let index = index();
     let earlier = begin(&index, &[entry(&index, "7", 1, true), entry(&index, "other", 2, true)]);
     let entries: Vec<_> =

@@ -65,13 +65,13 @@ fn many_tasks_on_one_thread_with_next_to_no_room_get_on_beside_threads_and_compa
             for thread in 0..2 {
                 let store = &store;
                 scope.spawn(move || {
-                    for n in 0..support::short_or_full(25_u32, 60) {
+                    for n in 0..crate::short_or_full(25_u32, 60) {
                         store.put(format!("thread {thread} {}", n % 7), n.to_string()).unwrap();
                     }
                 });
             }
             let compacting = scope.spawn(|| store.compact().unwrap());
-            block_on(all((0..support::short_or_full(80_u32, 200)).map(|task| {
+            block_on(all((0..crate::short_or_full(80_u32, 200)).map(|task| {
                 let store = &store;
                 async move {
                     let key = format!("task {}", task % 40);
@@ -93,7 +93,7 @@ fn many_tasks_on_one_thread_with_next_to_no_room_get_on_beside_threads_and_compa
         for thread in 0..2 {
             assert_eq!(
                 number(&store, &format!("thread {thread} 3")),
-                Some(support::short_or_full(24, 59))
+                Some(crate::short_or_full(24, 59))
             );
         }
         store.close().unwrap();

@@ -343,7 +343,7 @@ fn a_segment_that_a_listing_missed_is_no_damage_but_one_that_is_gone_is() {
 
 #[test]
 fn a_log_that_begins_while_a_tail_looks_for_it_is_not_damaged() {
-    for _ in 0..support::short_or_full(10, 30) {
+    for _ in 0..crate::short_or_full(10, 30) {
         let dir = tempfile::tempdir().unwrap();
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| builder(dir.path()).open().unwrap());

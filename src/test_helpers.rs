@@ -1,4 +1,4 @@
-//! Macros for the unit tests of all modules.
+//! Helpers for the unit tests of all modules. Model checks cannot use the package `support`.
 
 /// Reports a skipped test by name. It bypasses the harness, which hides what passing tests print.
 macro_rules! skipped {
@@ -31,4 +31,9 @@ macro_rules! repeat_while {
     ($step:expr) => {{
         rounds!().find(|_| !$step);
     }};
+}
+
+/// The length of a test: `full` if `RINGWAL_FULL_TESTS` is set, as it is at night.
+pub(crate) fn short_or_full<T>(short: T, full: T) -> T {
+    if std::env::var_os("RINGWAL_FULL_TESTS").is_some() { full } else { short }
 }
