@@ -200,7 +200,7 @@ impl Latch {
 
     /// Offers the lead to one of the batch's blocked appenders. There must be one.
     pub(crate) fn offer_lead(&self) {
-        // L4: store the offer first.
+        // Store the offer first, or a woken appender could find none and sleep again (L4).
         self.offer.store(OFFERED, Ordering::SeqCst);
         self.word.raise(LEAD_OFFERED);
         if self.sleepers.load(Ordering::SeqCst) > 0 {
@@ -287,7 +287,7 @@ impl Latch {
         if before >= word {
             return;
         }
-        // L2: read after raising the word.
+        // Read this after raising the word, or a thread could fall asleep between the two (L2).
         if self.sleepers.load(Ordering::SeqCst) > 0 {
             self.word.wake_all();
         }

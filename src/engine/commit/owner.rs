@@ -147,7 +147,7 @@ impl Owner {
         }
     }
 
-    /// Asserts O1, for a queue with these numbers of batches.
+    /// Asserts that a queue with these numbers of batches has an owner or a timer (O1).
     #[inline(always)]
     pub(super) fn assert_live(self, queued: usize, in_flight: usize) {
         let is_live = match self {

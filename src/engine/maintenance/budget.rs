@@ -19,7 +19,7 @@ use crate::seq::Seq;
 /// A file occupies whole blocks of at least this size.
 const BLOCK_BYTES: u64 = 4096;
 
-/// One round of retention frees space for this part of the log: invariant 3.
+/// One round of retention frees space for this part of the log (invariant 3).
 const AHEAD_PART: u64 = 64;
 
 /// Why a quota is used up if nothing prevents freeing. Only a log without a thread reports that.

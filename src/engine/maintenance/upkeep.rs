@@ -10,18 +10,18 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use crate::engine::Log;
 #[cfg(feature = "metrics")]
 use crate::engine::consumer::gauges::ConsumerGauges;
+use crate::engine::housekeeping::StopFirst;
 use crate::engine::maintenance::retention::{Findings, Retained};
 use crate::engine::metrics::trace::trace_retention_obstacle;
 use crate::engine::supply::Supply;
 use crate::engine::supply::gate::Gate;
 use crate::error::{Error, Result};
-use crate::io::LockGuard;
+use crate::sync::{park_timeout, thread};
 use crate::wakers::run_callback;
 
 /// The time between two rounds.
@@ -47,10 +47,7 @@ impl Log {
         if retention.bytes.is_some() {
             self.shared().queue().supply.gate.set_keeper(thread.thread().clone());
         }
-        let mut running = self.inner.running.lock();
-        let lock = running.lock.take();
-        running.lock = Some(Box::new(StopFirst { is_stopped, thread: Some(thread), _lock: lock }));
-        drop(running);
+        StopFirst::wrap(&mut self.inner.running.lock().lock, thread, is_stopped);
         Ok(self)
     }
 }
@@ -81,7 +78,7 @@ impl Upkeep {
         loop {
             // A wait inside the round may have consumed the wake-up, so check both reasons first.
             if !is_stopped.load(Ordering::Acquire) && (pause == SEAL_POLL || !self.is_awaited()) {
-                thread::park_timeout(pause);
+                park_timeout(pause);
             }
             if is_stopped.load(Ordering::Acquire) || self.log.check().is_err() {
                 return;
@@ -156,32 +153,10 @@ impl Upkeep {
 
 impl Drop for Upkeep {
     fn drop(&mut self) {
-        if thread::panicking() {
+        if std::thread::panicking() {
             // Without this thread the gate would never open again.
             self.log.shared().queue().supply.gate = Gate::default();
             self.log.shared().panicked("the upkeep thread");
-        }
-    }
-}
-
-/// Wraps the log's lock: invariant 3.
-#[derive(Debug)]
-struct StopFirst {
-    is_stopped: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-    _lock: Option<Box<dyn LockGuard>>,
-}
-
-impl LockGuard for StopFirst {}
-
-impl Drop for StopFirst {
-    fn drop(&mut self) {
-        self.is_stopped.store(true, Ordering::Release);
-        // A waker that the thread runs may drop the last handle.
-        let thread = self.thread.take().filter(|it| it.thread().id() != thread::current().id());
-        if let Some(thread) = thread {
-            thread.thread().unpark();
-            let _panicked = thread.join();
         }
     }
 }
@@ -229,7 +204,7 @@ mod tests {
         let log = Log::builder(dir.path()).backend(BackendKind::Std).retention(retention);
         let log = log.open().unwrap();
         let state = log.inner.state();
-        thread::scope(|scope| {
+        std::thread::scope(|scope| {
             let writer = scope.spawn(|| (0..30).map(|_| log.append([7; 50_000]).unwrap()).max());
             let is_held_back = || {
                 let committer = log.shared().committer();

@@ -21,7 +21,8 @@ macro_rules! engine_setters {
             backend(kind: $crate::BackendKind);
             /// How a batch is made durable.
             strategy(strategy: Option<$crate::Strategy>);
-            /// Whether io_uring writes bypass the page cache.
+            /// Whether writes bypass the page cache, on Linux. At the level `Written`, `true` also
+            /// gives each batch its own blocks.
             direct_io(direct: bool);
             /// Enables the adaptive commit delay.
             gather(gather: bool);

@@ -1,8 +1,9 @@
 //! The pool: which files of freed segments a log keeps for its next spares.
 //!
 //! If another program fills the disk, space that the log gives up never comes back, and the log can
-//! continue only in the files that it has. So the pool never shrinks below `recycle_segments`,
-//! however full the disk is. Only the extra files of a [busy](super::busy) log come and go.
+//! continue only in the files that it has. So it keeps `recycle_segments` of them however full the
+//! disk is, and only the extra files of a [busy](super::busy) log come and go. A short file, such as
+//! one of the first segments, must grow when it is reused, and is removed if it cannot.
 //!
 //! A file that the log may no longer keep becomes *surplus*. The ring thread removes it.
 
@@ -25,7 +26,7 @@ impl Supply {
         }
     }
 
-    /// Takes a measurement of the free disk space.
+    /// Takes a measurement of the free disk space, once a second and at each truncation.
     pub(crate) fn set_free_bytes(&mut self, free_bytes: u64) {
         let extra_files = self.pool.recycled.len().saturating_sub(self.config.recycled);
         let extra_bytes = extra_files as u64 * self.config.segment_bytes;
@@ -76,8 +77,8 @@ impl Supply {
         self.gate.freed(recycled.iter().map(|it| it.bytes).sum());
         self.pool.recycled.extend(recycled);
         self.limit_pool(0);
-        // Little disk space may be free, so segment sizes start small again. A spare of the refused
-        // size might never fit, because the active segment cannot be freed.
+        // Little disk space may be free, so new files start small again. A spare of the refused size
+        // might never fit beside the active segment.
         if self.has_emergency_segments() {
             if self.refusals.cause.take().is_some() {
                 self.grown_bytes = 0;

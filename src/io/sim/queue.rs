@@ -367,7 +367,7 @@ impl CommitFile for SimCommitFile {
     fn sync(&self) -> Result<()> {
         let disk = &self.open.disk;
         let submitted = disk.state().tick();
-        let covered = |p: &PendingChange| p.completed.is_some_and(|at| at < submitted);
+        let covered = |p: &PendingChange| p.completed < Some(submitted);
         disk.finish_sync(&self.open, Call::QueueSync, covered)
     }
 }

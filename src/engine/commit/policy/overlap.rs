@@ -28,7 +28,7 @@ use crate::engine::commit::policy::average::smoothed;
 use crate::engine::commit::policy::backoff::Backoff;
 
 /// A disk is *fast* if one of its last `FAST_MEMORY` flushes took less than `FAST_FLUSH`. The
-/// typical latency would not show that, because it includes waits for a busy CPU.
+/// typical latency would not show that, because it includes waits for a contended CPU.
 const FAST_FLUSH: Duration = Duration::from_micros(300);
 const FAST_MEMORY: u32 = 64;
 
@@ -131,7 +131,7 @@ impl Overlap {
         self.slow_flushes < FAST_MEMORY
     }
 
-    /// The time between the starts of two flushes in a busy log.
+    /// The time between the starts of two flushes in a log that is never idle.
     pub(super) fn interval(&self) -> Duration {
         self.interval
     }

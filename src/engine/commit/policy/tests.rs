@@ -149,7 +149,7 @@ fn a_lone_appender_leads_on_a_disk_that_overlaps() {
 }
 
 #[test]
-fn a_large_group_is_split_only_on_a_fast_disk_even_if_its_cpus_are_busy() {
+fn a_large_group_is_split_only_on_a_fast_disk_even_if_its_cpus_are_contended() {
     let mut log = Driver::after(8000, 0);
     assert_eq!(log.policy.part_appends, u32::MAX);
     log.flush(600, 0, FLUSH / 10);

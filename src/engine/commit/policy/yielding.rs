@@ -5,7 +5,7 @@
 //! [`YIELDS_MAX`] times first. Its record is usually durable by the time it runs again, so no
 //! wake-up is needed.
 //!
-//! That can double the throughput. But a busy process on the same CPU may get a whole time slice
+//! That can double the throughput. But another process on the same CPU may get a whole time slice
 //! for each yield, which cuts the throughput to a third. The outcome depends on the kernel's
 //! scheduler, so [`YieldTuner`] measures it: it occasionally tries the other mode for one period,
 //! and keeps the faster one.

@@ -26,8 +26,9 @@ impl WriteQueue {
         let role = owner.append(can_lead, || {
             let oldest = self.oldest().expect("a record was just queued");
             // Reading the clock costs more than copying a small record. If only time makes the
-            // batch due, its timer will.
-            self.due(oldest, if can_lead { now() } else { oldest.opened })
+            // batch due, its timer will. An append that has opened the batch has just read it.
+            let is_new = oldest.load.appends == 1;
+            self.due(oldest, if can_lead && !is_new { now() } else { oldest.opened })
         });
         self.owner = owner;
         self.assert_live();
@@ -107,7 +108,7 @@ impl WriteQueue {
     }
 
     /// Removes the oldest batch, which starts this number of `flushes`.
-    fn pop(&mut self, flushes: u32) -> Box<QueuedBatch> {
+    fn pop(&mut self, flushes: u32) -> QueuedBatch {
         if self.batches.len() == 1 {
             self.close_open();
         }
@@ -119,7 +120,7 @@ impl WriteQueue {
         self.in_flight.appends += batch.load.appends;
         self.in_flight.threads += batch.load.threads;
         self.in_flight.flushes += flushes;
-        Box::new(batch)
+        batch
     }
 
     /// Takes back a batch whose write has ended. Returns the latch on which its leader must offer

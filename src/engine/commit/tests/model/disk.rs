@@ -49,7 +49,7 @@ impl Disk {
 /// The work that a disk has accepted.
 #[derive(Default)]
 pub(super) struct Backlog {
-    busy_until: f64,
+    free_at: f64,
     throttled_until: f64,
 }
 
@@ -58,8 +58,8 @@ impl Backlog {
     pub(super) fn flush(&mut self, disk: &Disk, bytes: usize, now: f64, dice: &mut Dice) -> f64 {
         let factor = 1.0 + disk.jitter * (2.0 * dice.uniform() - 1.0);
         self.throttled_until = self.throttled_until.max(now - BURST) + disk.write_gap;
-        let start = now.max(self.throttled_until).max(self.busy_until);
-        self.busy_until = start + bytes as f64 / disk.bytes_per_micro + disk.blocking * factor;
-        self.busy_until + disk.overlapping * factor
+        let start = now.max(self.throttled_until).max(self.free_at);
+        self.free_at = start + bytes as f64 / disk.bytes_per_micro + disk.blocking * factor;
+        self.free_at + disk.overlapping * factor
     }
 }

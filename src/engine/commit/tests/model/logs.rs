@@ -127,8 +127,8 @@ impl Ringwal {
         let mut writes: Vec<Vec<QueuedBatch>> = Vec::new();
         loop {
             match self.queue.take_or_join(&mut open, self.writes + writes.len() < SLOTS, now) {
-                Next::Batch(batch) if batch.load.flushes > 0 => writes.push(vec![*batch]),
-                Next::Batch(batch) => writes.last_mut().unwrap().push(*batch),
+                Next::Batch(batch) if batch.load.flushes > 0 => writes.push(vec![batch]),
+                Next::Batch(batch) => writes.last_mut().unwrap().push(batch),
                 Next::NotBefore(time) => break self.wake_at(time, Event::Timer(self.timer), world),
                 Next::Nothing => break,
             }
@@ -144,7 +144,7 @@ impl Ringwal {
         match self.queue.take(self.now(world), Taker::Leader) {
             Next::Batch(batch) => {
                 self.is_led = true;
-                self.write(vec![*batch], world);
+                self.write(vec![batch], world);
             }
             Next::NotBefore(time) => self.wake_at(time, Event::Leader(first_seq), world),
             Next::Nothing => panic!("a leader was chosen during a flush"),
@@ -165,7 +165,7 @@ impl Ringwal {
             for seq in batch.first_seq..=batch.last_seq() {
                 self.pending[(seq - self.durable_seq - 1) as usize].1 = true;
             }
-            offers_lead = ended(&mut self.queue, Next::Batch(Box::new(batch)), now, now - started);
+            offers_lead = ended(&mut self.queue, Next::Batch(batch), now, now - started);
         }
         while let Some(&(append, true)) = self.pending.front() {
             self.pending.pop_front();

@@ -74,7 +74,7 @@ pub(super) struct World<E> {
     disk_dice: Dice,
     client_dice: Dice,
     /// Acknowledged clients resume one after another, on one CPU.
-    cpu_busy_until: f64,
+    cpu_free_at: f64,
     latencies: Vec<f64>,
     writes: u32,
 }
@@ -97,8 +97,8 @@ impl<E> World<E> {
 
     pub(super) fn acknowledge(&mut self, append: Append) {
         let work = if append.blocks() { 3.0 } else { 0.4 + append.bytes() as f64 / 5000.0 };
-        let resumed = self.cpu_busy_until.max(self.now + WAKE) + work;
-        self.cpu_busy_until = resumed;
+        let resumed = self.cpu_free_at.max(self.now + WAKE) + work;
+        self.cpu_free_at = resumed;
         self.latencies.push(resumed - append.at);
         if !matches!(append.client, Clients::Arrivals(_)) {
             self.pause(append.client, resumed);
@@ -163,7 +163,7 @@ pub(super) fn run(mut log: impl ModelLog, phases: &[Phase<'_>]) -> Figures {
         backlog: Backlog::default(),
         disk_dice: Dice(1),
         client_dice: Dice(2),
-        cpu_busy_until: 0.0,
+        cpu_free_at: 0.0,
         latencies: Vec::new(),
         writes: 0,
     };
