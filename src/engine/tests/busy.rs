@@ -36,14 +36,18 @@ fn sizes(disk: &SimDisk, prefix: &str) -> Vec<u64> {
     names.map(|name| disk.open(&name, Access::Read).unwrap().bytes().unwrap()).collect()
 }
 
-/// The simulated disk allocates sectors.
 pub(super) fn used_bytes(disk: &SimDisk) -> u64 {
+    sizes(disk, "").iter().sum()
+}
+
+/// The same in whole blocks, as a file system counts.
+fn block_bytes(disk: &SimDisk) -> u64 {
     sizes(disk, "").iter().map(|it| it.next_multiple_of(512)).sum()
 }
 
 /// Another program takes every free block.
 pub(super) fn fill(disk: &SimDisk) {
-    disk.set_capacity(Some(used_bytes(disk)));
+    disk.set_capacity(Some(block_bytes(disk)));
 }
 
 /// A log with a spare and 32 recycled files.
@@ -183,10 +187,10 @@ fn a_full_disk_refuses_no_append_while_a_segment_fits() {
     for free_bytes in (0..4 * SEGMENT_BYTES).step_by(3000) {
         let disk = SimDisk::new(free_bytes);
         let log = busy_log(&disk);
-        let capacity = used_bytes(&disk) + free_bytes;
+        let capacity = block_bytes(&disk) + free_bytes;
         disk.set_capacity(Some(capacity));
         assert!((0..100).any(|_| append(&log, 1).is_ok() && log.metrics().spares_refused > 0));
-        assert!(capacity - used_bytes(&disk) < SEGMENT_BYTES);
+        assert!(capacity - used_bytes(&disk) < SEGMENT_BYTES + 512, "an early alert");
         assert!(matches!(append(&log, 100), Err(Error::NoSpace { .. })));
         settle(&log);
         assert_eq!(sizes(&disk, "spare"), [0; 0]);
@@ -206,7 +210,7 @@ fn a_busy_spool_stays_within_its_limit_and_can_use_all_of_it() {
     for record_bytes in [3900, 40_000, 3900] {
         let fill = |_| log.apply_retention().and_then(|_| log.append(vec![7; record_bytes])).err();
         assert!(matches!((0..300).find_map(fill), Some(Error::LogFull { .. })));
-        assert!(limit - used_bytes(&disk) < 2 * record_bytes as u64 + SEGMENT_BYTES);
+        assert!(limit - block_bytes(&disk) < 2 * record_bytes as u64 + SEGMENT_BYTES);
         assert!(!log.shared().queue().supply.gate.allows(record_bytes as u64));
         log.truncate_before(log.durable_seq()).unwrap();
     }
@@ -244,16 +248,20 @@ fn a_power_cut_at_any_call_on_a_disk_that_fills_loses_no_acknowledged_record() {
         disk.set_capacity(Some(used_bytes(&disk) + 18 * SEGMENT_BYTES));
         disk.fail_at(cut_at, SimFault::PowerCut);
         let mut kept_from = Seq::FIRST;
-        for _ in 0..2 {
-            let refused = append(&log, 100);
-            assert!(disk.is_off() || matches!(refused, Err(Error::NoSpace { .. })));
+        let mut truncate = || {
             if !disk.is_off() {
                 kept_from = log.durable_seq();
                 assert!(log.truncate_before(kept_from).is_ok() || disk.is_off());
-                let spares = disk.names().into_iter().filter(|name| name.starts_with("spare"));
-                assert!(disk.is_off() || spares.count() > 3);
             }
+        };
+        for _ in 0..2 {
+            let refused = append(&log, 100);
+            assert!(disk.is_off() || matches!(refused, Err(Error::NoSpace { .. })));
+            truncate();
             assert!(append(&log, 6).is_ok() || disk.is_off());
+            truncate();
+            let spares = disk.names().into_iter().filter(|name| name.starts_with("spare"));
+            assert!(disk.is_off() || spares.count() > 3, "the log is busy again");
         }
         check_space(&log, &disk, Instant::now() + IDLE_AFTER);
         if !disk.is_off() {

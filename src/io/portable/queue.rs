@@ -102,6 +102,10 @@ struct PendingWrite {
 }
 
 impl PendingWrite {
+    fn bytes(&self) -> &[u8] {
+        &self.buf[..self.len]
+    }
+
     fn is_continued_by(&self, next: &PendingWrite) -> bool {
         self.file == next.file && self.offset + self.len as u64 == next.offset
     }
@@ -161,8 +165,11 @@ impl StdQueue {
         let pending = std::mem::take(&mut self.pending);
         let mut results = Vec::with_capacity(pending.len());
         for run in pending.chunk_by(PendingWrite::is_continued_by) {
-            let pieces: Vec<&[u8]> = run.iter().map(|op| &op.buf[..op.len]).collect();
-            let written = run[0].open.write(&pieces, run[0].offset);
+            let PendingWrite { open, offset, .. } = &run[0];
+            let written = match run {
+                [only] => open.commit(only.bytes(), *offset, None).map(drop),
+                _ => open.write(&run.iter().map(PendingWrite::bytes).collect::<Vec<_>>(), *offset),
+            };
             results.extend(std::iter::repeat_n(written, run.len()));
         }
         let mut syncs: HashMap<FileId, Result<Option<Duration>>> = HashMap::new();
