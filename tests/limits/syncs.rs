@@ -8,7 +8,7 @@ use super::*;
 #[test]
 fn a_commit_leader_and_a_directory_sync_call_the_kernel() {
     let case: Case = |dir, backend| {
-        let log = Log::builder(dir).backend(backend).queue_depth(1).open().unwrap();
+        let log = builder(dir, backend).queue_depth(1).open().unwrap();
         // The filter applies to this thread, and not to those that the log has started.
         for call in [libc::SYS_fdatasync, libc::SYS_fsync] {
             let action = libc::SECCOMP_RET_ERRNO | libc::EIO as u32;
@@ -23,5 +23,5 @@ fn a_commit_leader_and_a_directory_sync_call_the_kernel() {
         });
         assert_names(&error.unwrap(), dir, "os error 5");
     };
-    run_case("a_commit_leader_and_a_directory_sync_call_the_kernel", case, None);
+    run_fault_case("a_commit_leader_and_a_directory_sync_call_the_kernel", case, None);
 }

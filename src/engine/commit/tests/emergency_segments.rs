@@ -13,7 +13,7 @@ fn push_for(queue: &mut WriteQueue, purpose: Purpose, bytes: usize) -> Result<Pl
     let arrival = Arrival { purpose, ..of_a_task(bytes) };
     let placed = queue.push(arrival, Instant::now, |place| place.fill(7));
     while let Some(fill) = take(queue) {
-        give_back(queue, *fill);
+        give_back(queue, fill);
     }
     placed
 }

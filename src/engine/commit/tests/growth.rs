@@ -9,7 +9,7 @@ fn begin_next(queue: &mut WriteQueue) {
             return;
         }
         while let Some(batch) = take(queue) {
-            give_back(queue, *batch);
+            give_back(queue, batch);
         }
     }
 }

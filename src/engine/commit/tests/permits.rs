@@ -29,7 +29,7 @@ fn permit_bytes_are_exclusive_and_always_usable() {
         assert!(queue.queued_bytes() <= 32_768, "{}", queue.queued_bytes());
         assert!(matches!(push(&mut queue, 100), Err(Blocked::Capacity)), "all is in flight");
         for batch in in_flight {
-            give_back(&mut queue, *batch);
+            give_back(&mut queue, batch);
         }
         push(&mut queue, 100).unwrap();
     }
