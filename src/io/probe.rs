@@ -1,5 +1,5 @@
-//! The probe of io_uring: sets up a ring, writes to the [test file](super::test_file), and times each
-//! strategy unless the disk is slow.
+//! The probe of io_uring: sets up a ring, writes to the [test file](super::test_file), and times
+//! each strategy unless the disk is slow.
 
 use std::io;
 use std::sync::Arc;

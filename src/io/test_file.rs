@@ -1,4 +1,5 @@
-//! The test file, with which an open on Linux finds out whether direct I/O works, on either backend.
+//! The test file, with which an open on Linux finds out whether direct I/O works, on either
+//! backend.
 //!
 //! A file system may accept `O_DIRECT` and reject only the first write, which would poison the log.
 //! So the file is filled with zeros in that way first. The probe of io_uring then overwrites it, as
@@ -28,8 +29,8 @@ pub(super) struct TestFile<'a> {
 }
 
 impl<'a> TestFile<'a> {
-    /// Creates the file, and tries direct I/O if the options ask for it. Returns `None` if disk space
-    /// or a descriptor is lacking, because a log must open on a full disk.
+    /// Creates the file, and tries direct I/O if the options ask for it. Returns `None` if disk
+    /// space or a descriptor is lacking, because a log must open on a full disk.
     pub(super) fn create(
         storage: &'a dyn Storage,
         name: &'a str,

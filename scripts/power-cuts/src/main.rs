@@ -12,7 +12,8 @@
 //!   everything else, any part.
 //! - `ext4`, `xfs`, `btrfs`: a block device with that file system; it keeps what was flushed, and
 //!   of everything else any part. `xfs-16k` and `xfs-64k` have blocks larger than a page.
-//! - `ext4-busy`, `xfs-busy`: the log recycles files as a busy one does, and the disk fills at times.
+//! - `ext4-busy`, `xfs-busy`: the log recycles files as a busy one does, and the disk fills at
+//!   times.
 //!
 //! One recording gives many moments: half of them right at an acknowledgement, the others anywhere.
 //! Some of the states go on: a writer recovers the log there, appends, and the power is cut again.

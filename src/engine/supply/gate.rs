@@ -2,8 +2,8 @@
 //!
 //! Only a log with a byte limit uses it. The supply closes it, which wakes the upkeep thread. That
 //! thread reads the [`Shortfall`], runs a *round* of retention, reports an [`Allowance`], and opens
-//! the gate, whether or not it could free anything. It also runs a round once a second. A consumer's
-//! commit starts none, but the next blocked append does.
+//! the gate, whether or not it could free anything. It also runs a round once a second. A
+//! consumer's commit starts none, but the next blocked append does.
 //!
 //! A round frees the oldest sealed segments that no consumer and no checkpoint needs, as far as the
 //! limit requires. If the disk is full, it frees about one segment even below the limit. If the

@@ -2,8 +2,8 @@
 //!
 //! If another program fills the disk, space that the log gives up never comes back, and the log can
 //! continue only in the files that it has. So it keeps `recycle_segments` of them however full the
-//! disk is, and only the extra files of a [busy](super::busy) log come and go. A short file, such as
-//! one of the first segments, must grow when it is reused, and is removed if it cannot.
+//! disk is, and only the extra files of a [busy](super::busy) log come and go. A short file, such
+//! as one of the first segments, must grow when it is reused, and is removed if it cannot.
 //!
 //! A file that the log may no longer keep becomes *surplus*. The ring thread removes it.
 
@@ -77,8 +77,8 @@ impl Supply {
         self.gate.freed(recycled.iter().map(|it| it.bytes).sum());
         self.pool.recycled.extend(recycled);
         self.limit_pool(0);
-        // Little disk space may be free, so new files start small again. A spare of the refused size
-        // might never fit beside the active segment.
+        // Little disk space may be free, so new files start small again. A spare of the refused
+        // size might never fit beside the active segment.
         if self.has_emergency_segments() {
             if self.refusals.cause.take().is_some() {
                 self.grown_bytes = 0;

@@ -18,6 +18,10 @@ struct Disk {
 }
 
 impl Disk {
+    fn new(block: usize, file_bytes: usize) -> Disk {
+        Disk { block, bytes: vec![STALE; file_bytes], frames: Vec::new(), durable_blocks: 0 }
+    }
+
     fn write(&mut self, offset: usize, parts: &Parts, buffer_bytes: usize) {
         let mut buf = vec![FRAME; buffer_bytes];
         parts.fill(&mut buf);
@@ -54,7 +58,11 @@ enum Then {
 
 fn batches() -> impl Strategy<Value = Vec<(usize, Then)>> {
     let bytes = prop_oneof![4 => 72..400usize, 2 => 72..9000usize, 1 => 16_000..16_385usize];
-    let then = prop_oneof![4 => Just(Then::Nothing), 1 => Just(Then::Synced), 1 => Just(Then::SeparateSync)];
+    let then = prop_oneof![
+        4 => Just(Then::Nothing),
+        1 => Just(Then::Synced),
+        1 => Just(Then::SeparateSync),
+    ];
     proptest::collection::vec((bytes, then), 1..24)
 }
 
@@ -73,8 +81,8 @@ proptest! {
         let mut queue = Layout::new(block as u64, is_dense);
         let mut committer = queue.clone();
         committer.set_never_written(written_blocks * block as u64..file_bytes as u64);
-        let mut disk = Disk { block, bytes: vec![STALE; file_bytes], frames: vec![], durable_blocks: 0 };
-        let mut copy = Disk { bytes: disk.bytes.clone(), frames: vec![], ..disk };
+        let mut disk = Disk::new(block, file_bytes);
+        let mut copy = Disk::new(block, file_bytes);
         let mut last_write_end = 0;
         let mut last_overlaps = false;
         for (bytes, then) in batches {

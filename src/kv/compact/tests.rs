@@ -4,6 +4,7 @@ use super::*;
 
 use std::sync::atomic::Ordering;
 
+use crate::kv::DataWal;
 use crate::kv::handle::tests::store;
 use crate::kv::index::IndexEntry;
 use crate::kv::record;
@@ -79,4 +80,19 @@ fn a_copy_does_not_replace_a_put_that_came_before_it_was_written() {
     wal.close().unwrap();
     let again = self::store(dir.path());
     assert_eq!(again.get("k").unwrap().unwrap(), b"new");
+}
+
+#[test]
+fn copies_wait_for_the_disk_before_they_are_far_ahead_of_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let wal = DataWal::builder(dir.path()).first_segment_bytes(8 << 20).sync_after(None);
+    let wal = wal.open().unwrap();
+    let store = wal.store();
+    wal.put("k", vec![7; COPIES_BYTES as usize / 2]).unwrap();
+    let mut copies = Copies::default();
+    for is_far_ahead in [false, true] {
+        copies.candidates = group_of(store, "k").candidates;
+        store.copy(&mut copies).unwrap();
+        assert_eq!(store.log.durable_seq() == store.log.appended_seq(), is_far_ahead);
+    }
 }

@@ -98,8 +98,8 @@ pub fn variants(test: &str) -> Vec<Variant> {
     variants
 }
 
-/// For a test of what a facade adds to the log: the buffered std backend, io_uring with the default, and a
-/// deep queue of the ring thread. At night, all [`variants`].
+/// For a test of what a facade adds to the log: the buffered std backend, io_uring with the
+/// default, and a deep queue of the ring thread. At night, all [`variants`].
 pub fn few_variants(test: &str) -> Vec<Variant> {
     let all = variants(test);
     let mut few = vec![all[0]];

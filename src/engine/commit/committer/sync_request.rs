@@ -4,7 +4,7 @@
 //! |---|---|
 //! | a flush, or a wait for the durable watermark | at once |
 //! | synced appends in a dense log | once no sync is pending, and their group is complete |
-//! | unsynced records | after a time, or a number of bytes ([`periodic_sync`](super::periodic_sync)) |
+//! | unsynced records | [after a time, or a number of bytes](super::periodic_sync) |
 //!
 //! No batch of a dense log has a sync of its own. It would hold the file until the sync ends, and
 //! the unsynced appends of other threads would wait 8 ms for what takes them 5 µs.
