@@ -6,6 +6,7 @@
 
 use std::fmt::Debug;
 use std::fs::File;
+use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -30,6 +31,30 @@ pub(crate) trait FileView: Send + Sync + Debug {
 
     /// As [`StorageFile::read_at`].
     fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize>;
+
+    /// As [`StorageFile::read_uncached_at`].
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.inner().drop_cache();
+        self.read(buf, offset)
+    }
+}
+
+/// A file as it is on the disk.
+///
+/// After a failed writeback, Linux keeps the pages and marks them clean. The cache then shows bytes
+/// that no later sync writes, and that a reboot removes. Evicting the file does not suffice,
+/// because a page stays while any process has it mapped.
+#[derive(Debug)]
+pub(crate) struct Uncached<F>(pub(crate) F);
+
+impl<F: Deref<Target = dyn StorageFile> + Send + Sync + Debug> FileView for Uncached<F> {
+    fn inner(&self) -> &dyn StorageFile {
+        &*self.0
+    }
+
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.0.read_uncached_at(buf, offset)
+    }
 }
 
 #[deny(clippy::missing_trait_methods)]
@@ -189,8 +214,7 @@ impl<V: FileView> StorageFile for V {
     }
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        self.drop_cache();
-        self.read(buf, offset)
+        self.read_uncached(buf, offset)
     }
 
     fn next_data(&self, from: u64) -> Result<Option<u64>> {

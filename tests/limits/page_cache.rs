@@ -1,4 +1,7 @@
-//! The eviction of a recycled segment from the page cache.
+//! The page cache: what an open may take from it, and the eviction of a recycled segment.
+
+use ringwal::Durability;
+use support::usage::proc_number;
 
 use super::*;
 
@@ -53,4 +56,85 @@ fn a_failed_writeback_poisons_the_log_and_a_forbidden_one_does_not() {
         }
     };
     run_case("a_failed_writeback_poisons_the_log_and_a_forbidden_one_does_not", case, None);
+}
+
+/// A thin volume: its image is in a tmpfs, which stands for the pool.
+const THIN_EXT4: &str = "mkdir \"$IMAGE.pool\" && mount -t tmpfs -o size=41m pool \"$IMAGE.pool\" \
+    && ln -s \"$IMAGE.pool/image\" \"$IMAGE\" && truncate -s 40M \"$IMAGE\" \
+    && mkfs.ext4 -q -b 4096 \"$IMAGE\" && fallocate -l 40M \"$IMAGE\"";
+
+fn shell(script: &str) {
+    assert!(Command::new("sh").args(["-c", script]).status().unwrap().success(), "{script}");
+}
+
+/// Makes the writes to some later blocks of the log's only segment fail, until the returned file is
+/// removed.
+fn exhaust_pool(dir: &Path) -> PathBuf {
+    let image = fs::canonicalize(std::env::var_os("IMAGE").unwrap()).unwrap();
+    let header = &fs::read(&segments(dir)[0]).unwrap()[..64];
+    let block = fs::read(&image).unwrap().chunks(4096).position(|it| it.starts_with(header));
+    let offset = (block.unwrap() * 4096 + (64 << 10)).next_multiple_of(64 << 10);
+    shell(&format!("fallocate -p -o {offset} -l 64K \"$IMAGE\""));
+    fill(&image)
+}
+
+// Checks promise 5.
+#[test]
+fn an_open_takes_no_record_from_the_mapped_pages_of_a_failed_writeback() {
+    let case: Case = |dir, backend| {
+        // The larger segment is read ahead.
+        for (level, bytes) in [(Durability::Written, 8 << 20), (Durability::Synced, 1 << 20)] {
+            let builder = builder(dir, backend).durability(level).direct_io(false);
+            let builder = builder.segment_bytes(bytes).first_segment_bytes(bytes);
+            let builder = builder.spare_segments(0).preallocate(Some(Blocks::Written));
+            let log = builder.clone().open().unwrap();
+            log.at(Durability::Synced).append(record(1)).unwrap();
+            let filler = exhaust_pool(dir);
+            let appended = (2..30).try_for_each(|seq| log.append(record(seq)).map(drop));
+            if appended.and_then(|()| log.flush()).is_ok() {
+                return skip("no writeback has failed");
+            }
+            let mapping = resource::Mapping::new(&segments(dir)[0], 512 << 10);
+            log.close().unwrap_err();
+            fs::remove_file(filler).unwrap();
+
+            let again = builder.clone().open().unwrap();
+            again.at(Durability::Synced).append("later").unwrap();
+            let records = support::contents(&again);
+            drop((log, again, mapping));
+            shell("umount \"$DISK\" && mount -o loop \"$IMAGE\" \"$DISK\"");
+            assert!(support::contents(&builder.open().unwrap()) == records, "{level:?}");
+            fs::remove_dir_all(dir).unwrap();
+        }
+    };
+    let test = "an_open_takes_no_record_from_the_mapped_pages_of_a_failed_writeback";
+    run_case(test, case, Some(THIN_EXT4));
+}
+
+#[test]
+fn an_open_reads_only_the_last_segment_from_the_disk_if_all_are_cached() {
+    let case: Case = |dir, backend| {
+        let builder = builder(dir, backend).durability(Durability::Written);
+        let builder = builder.segment_bytes(6 << 20).first_segment_bytes(6 << 20).spare_segments(0);
+        let log = builder.clone().open().unwrap();
+        for _ in 0..4 {
+            append(&log, 500);
+            log.rotate().unwrap();
+        }
+        log.close().unwrap();
+        let segment_bytes = segments(dir)[0].metadata().unwrap().len();
+        let read_bytes = || proc_number(std::process::id(), "io", "read_bytes:");
+        let segments_read = || {
+            let before = read_bytes()?;
+            builder.clone().open().unwrap().close().unwrap();
+            Some((read_bytes()? - before) / segment_bytes)
+        };
+        let Some(warm) = segments_read() else { return skip("no I/O counters") };
+        assert_eq!(warm, 1);
+        support::evict(dir);
+        // The first cold open leaves the cache cold.
+        assert_eq!([segments_read(), segments_read()], [Some(4); 2]);
+    };
+    let test = "an_open_reads_only_the_last_segment_from_the_disk_if_all_are_cached";
+    run_case(test, case, Some("mkfs.ext4 -q -b 4096 \"$IMAGE\" 64M"));
 }

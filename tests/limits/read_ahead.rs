@@ -29,6 +29,7 @@ fn readers(dir: &Path, records: u8, threads_max: Option<u64>) -> u64 {
     let mut before = Vec::new();
     let mut threads = 0;
     let mut shown = 0;
+    support::evict(dir);
     let opened = builder(dir, BackendKind::Std).open_replaying(|_, bytes| {
         shown += 1;
         if shown == 1 {

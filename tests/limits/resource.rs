@@ -149,3 +149,26 @@ pub(crate) fn cached_pages(path: &Path) -> io::Result<u64> {
     };
     if done == 0 { Ok(counts[0]) } else { Err(io::Error::last_os_error()) }
 }
+
+/// Maps the start of a file, as a cache warmer does. The kernel then evicts none of those pages.
+pub(crate) struct Mapping(*mut libc::c_void, usize);
+
+impl Mapping {
+    pub(crate) fn new(path: &Path, bytes: usize) -> Mapping {
+        let file = File::open(path).unwrap();
+        let flags = libc::MAP_SHARED | libc::MAP_POPULATE;
+        // SAFETY: the kernel chooses an unused address, and nothing reads through it.
+        let address = unsafe {
+            libc::mmap(std::ptr::null_mut(), bytes, libc::PROT_READ, flags, file.as_raw_fd(), 0)
+        };
+        assert_ne!(address, libc::MAP_FAILED, "{}", io::Error::last_os_error());
+        Mapping(address, bytes)
+    }
+}
+
+impl Drop for Mapping {
+    fn drop(&mut self) {
+        // SAFETY: `new` has mapped this range, and nothing refers to it.
+        unsafe { libc::munmap(self.0, self.1) };
+    }
+}

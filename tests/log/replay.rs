@@ -210,6 +210,7 @@ fn segments_that_are_read_ahead_are_shown_whole_and_a_torn_end_is_cut() {
     // The last batch is torn.
     let file = std::fs::OpenOptions::new().write(true).open(dir.path().join(last)).unwrap();
     file.set_len(file.metadata().unwrap().len() - 10).unwrap();
+    support::evict(dir.path());
     let mut shown = 0;
     let replay = |place: RecordRef, bytes: &[u8]| {
         shown += 1;

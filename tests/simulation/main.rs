@@ -14,6 +14,7 @@ mod large_segments;
 mod log;
 #[cfg(feature = "machine")]
 mod machine;
+mod page_cache;
 mod recycling_replica;
 mod seeds;
 mod shipping;

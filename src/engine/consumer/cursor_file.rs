@@ -22,7 +22,7 @@ use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Trail,
 };
-use crate::io::{Access, LockGuard, Storage, StorageFile, ballast};
+use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
 use crate::segment::name::{ConsumerFile, is_consumer_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -130,10 +130,17 @@ impl CursorDir {
         }
     }
 
-    /// Makes the cursor that was read earlier durable (C3).
-    pub(super) fn sync(&self, name: &str) -> Result<()> {
+    /// Makes `cursor`, which was read earlier, durable (C3). Fails if a failed commit has left it
+    /// only in the page cache.
+    pub(super) fn sync(&self, name: &str, cursor: &Cursor) -> Result<()> {
         // Windows syncs only a file that is open for writing.
-        self.open(name, if cfg!(windows) { Access::Write } else { Access::Read })?.sync()
+        let file = self.open(name, if cfg!(windows) { Access::Write } else { Access::Read })?;
+        file.sync()?;
+        let (stored, _) = self.read(name, &Uncached(&*file))?;
+        if stored == *cursor || stored.generation > cursor.generation {
+            return Ok(());
+        }
+        Err(self.damaged(name))
     }
 
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
@@ -242,9 +249,14 @@ impl CursorFile {
         // A killed owner may have left the file or its name unsynced.
         file.sync()?;
         self.dir.storage.sync_dir()?;
-        let (cursor, slot) = self.dir.read(&self.name, &**file)?;
+        let (cached, _) = self.dir.read(&self.name, &**file)?;
+        let (cursor, slot) = self.dir.read(&self.name, &Uncached(&**file))?;
         self.current = Some(cursor);
         self.slot = slot;
+        if cached != cursor {
+            // Other processes would go on seeing the position of a failed commit.
+            self.write(cursor)?;
+        }
         self.mark_created()?;
         Ok(self.current)
     }

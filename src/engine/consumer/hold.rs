@@ -104,11 +104,14 @@ fn released_by(
         };
         if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
-            relied_on.push(name);
+            relied_on.push((name, cursor));
         }
     }
-    for name in relied_on {
-        if intent == Intent::Free && released.segments > 0 && consumed.dir.sync(name).is_err() {
+    for (name, cursor) in relied_on {
+        if intent == Intent::Free
+            && released.segments > 0
+            && consumed.dir.sync(name, cursor).is_err()
+        {
             released.limit(by_unreadable, name);
         }
     }

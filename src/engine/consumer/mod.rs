@@ -19,7 +19,7 @@
 //!   reads it, so the limits apply when the consumer is dead.
 //! - C2 A truncation keeps every record after the position of a consumer that is within its limits.
 //!   After a cut, it keeps every record after the cut as well.
-//! - C3 A truncation syncs a cursor file before it relies on the position in it.
+//! - C3 A truncation syncs a cursor file, and reads it from the disk, before it relies on it.
 //! - C4 "Lost" is not stored. A consumer is lost if the record after its position was freed.
 //! - C5 A consumer resumes only after its position was compared with the log's history. A cursor
 //!   may have no trail, so a truncation that frees exactly up to its record compares that first.

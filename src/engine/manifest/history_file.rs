@@ -13,7 +13,7 @@ use crate::clock::Clock;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{Epoch, EpochReason, History, LogTime, State};
-use crate::io::{Access, Storage, StorageFile};
+use crate::io::{Access, Storage, StorageFile, Uncached};
 use crate::random::random_bytes;
 use crate::segment::name::{history_name, replaced_history_name, state_name};
 use crate::seq::Seq;
@@ -121,7 +121,8 @@ fn write(storage: &dyn Storage, state: &State, history: &History) -> Result<()> 
     let name = history_name(shard);
     if storage.list()?.contains(&name) {
         let file = storage.open(&name, Access::Write)?;
-        let bytes = read(&*file)?;
+        // If the current slot were only in the cache, this would overwrite the durable one.
+        let bytes = read(&Uncached(&*file))?;
         if let Some((slot, _)) = current(&bytes, state) {
             file.write_at(&history.to_bytes(), ((1 - slot) * SLOT_BYTES) as u64)?;
             return file.sync();
@@ -194,4 +195,35 @@ pub(crate) fn begin(
         storage.sync_dir()?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::{SimDisk, SimFault};
+
+    #[test]
+    fn a_slot_that_is_only_in_the_cache_never_replaces_the_durable_one() {
+        let time = |wall_nanos| {
+            let mut time = LogTime::default();
+            time.noted.wall_nanos = wall_nanos;
+            time
+        };
+        for seed in 0..200 {
+            let disk = SimDisk::new(seed);
+            disk.sync_parent().unwrap();
+            let mut state = StateFile::first_state(ShardId::SINGLE, None, 1).unwrap();
+            let epoch = new_epoch(EpochReason::Open, Seq::NONE, None).unwrap();
+            stage_epoch(&disk, &mut state, epoch, time(1)).unwrap();
+            let before = disk.calls();
+            note_time(&disk, &state, time(2)).unwrap();
+            // The sync is the last call.
+            let calls = disk.calls() - before;
+            for (nanos, fault) in [(3, SimFault::Errno(5)), (4, SimFault::PowerCut)] {
+                disk.fail_at(calls - 1, fault);
+                assert!(note_time(&disk, &state, time(nanos)).is_err());
+            }
+            assert_eq!(load(&disk.crash(), &state).unwrap().id(), epoch.id, "seed {seed}");
+        }
+    }
 }

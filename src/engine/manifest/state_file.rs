@@ -2,9 +2,11 @@
 //!
 //! 1. The current slot is never written. A new state goes into the other slot and becomes current
 //!    once it is synced, so a torn or failed write loses nothing. [`StateFile::settle`] overwrites
-//!    the other slot before any record is replayed, in two cases. If it holds a torn write, a later
-//!    torn write could complete it and revive a state that never took effect. If it predates the
-//!    end of the latest tail truncation, falling back to it would remove records appended since.
+//!    the other slot before any record is replayed, in three cases. If it holds a torn write, a
+//!    later torn write could complete it and revive a state that never took effect. If it predates
+//!    the end of the latest tail truncation, falling back to it would remove records appended
+//!    since. If a failed write has left it only in the page cache, readers would take it for
+//!    current.
 //! 2. The file is created atomically: written under a temporary name, synced and renamed, followed
 //!    by a directory sync. The directory's own name is made durable first.
 //! 3. A writer locks the file before reading it, and holds the lock until the log closes. The
@@ -20,7 +22,7 @@ use crate::format::{
     SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, dense, newest, slot_distance,
     slot_of, state_file, v1,
 };
-use crate::io::{Access, LockGuard, Storage, StorageFile};
+use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached};
 use crate::random::random_bytes;
 use crate::segment::name::{state_name, state_temp_name};
 use crate::segment::reader::Origin;
@@ -58,8 +60,8 @@ pub(crate) enum StateOnDisk {
 }
 
 impl StateFile {
-    /// Opens the shard's `state` file. A writer syncs it before reading, because a killed process
-    /// may have left it unsynced.
+    /// Opens the shard's `state` file. A writer syncs it, because a killed process may have left it
+    /// unsynced, and then reads it from the disk.
     pub(crate) fn open(
         storage: &dyn Storage,
         shard: ShardId,
@@ -77,12 +79,17 @@ impl StateFile {
             file.sync()?;
             file.drop_cache();
         }
-        let mut bytes = vec![0; STATE_BYTES];
-        let len = file.read_at(&mut bytes, 0)?;
-        match newest(&bytes[..len]) {
+        let mut bytes = read(&*file)?;
+        let mut is_cache_wrong = false;
+        if to_write {
+            let stored = read(&Uncached(&*file))?;
+            is_cache_wrong = stored != bytes;
+            bytes = stored;
+        }
+        match newest(&bytes) {
             Ok((current, _)) if current.shard != shard.get() => Ok(StateOnDisk::Unreadable),
             Ok((current, slot)) => {
-                let other = slot_of(&bytes[..len], 1 - slot);
+                let other = slot_of(&bytes, 1 - slot);
                 let (is_torn, is_unsettled) = match State::decode(other) {
                     Ok(other) => (false, is_unsafe_fallback(&current, &other)),
                     Err(_) => {
@@ -95,9 +102,9 @@ impl StateFile {
                     file,
                     current,
                     slot,
-                    distance: slot_distance(&bytes[..len]),
+                    distance: slot_distance(&bytes),
                     is_torn,
-                    is_unsettled,
+                    is_unsettled: is_unsettled || is_cache_wrong,
                     lock,
                 }))
             }
@@ -291,6 +298,13 @@ impl StateFile {
     }
 }
 
+fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
+    let mut bytes = vec![0; STATE_BYTES];
+    let len = file.read_at(&mut bytes, 0)?;
+    bytes.truncate(len);
+    Ok(bytes)
+}
+
 /// Whether falling back from `current` to `other` is unsafe: `other` shows a finished tail
 /// truncation as in progress, or lacks the latest one or the latest epoch, or predates the upgrade.
 fn is_unsafe_fallback(current: &State, other: &State) -> bool {
@@ -319,6 +333,7 @@ fn lock_unreadable(storage: &dyn Storage, shard: ShardId) -> Result<Option<Box<d
 mod tests {
     use super::*;
     use crate::io::mem::Memory;
+    use crate::io::{SimDisk, SimFault};
 
     fn create_new(storage: &dyn Storage, shard: ShardId) -> Result<StateFile> {
         StateFile::create_with(storage, StateFile::first_state(shard, None, 1)?)
@@ -384,6 +399,32 @@ mod tests {
             });
             let came_back = reopen(&memory).current().last_seq == 9;
             assert_eq!(came_back, !settled);
+        }
+    }
+
+    #[test]
+    fn after_a_failed_sync_the_next_writer_and_its_readers_see_what_is_on_the_disk() {
+        let open = |disk: &SimDisk, to_write| match StateFile::open(
+            disk,
+            ShardId::SINGLE,
+            &disk.names(),
+            to_write,
+        )
+        .unwrap()
+        {
+            StateOnDisk::Valid(file) => file,
+            other => panic!("{other:?}"),
+        };
+        for seed in 0..40 {
+            let disk = SimDisk::new(seed);
+            let mut file = create_new(&disk, ShardId::SINGLE).unwrap();
+            disk.fail_at(1, SimFault::Errno(5));
+            assert!(file.write(State { last_seq: 9, ..file.current().clone() }).is_err());
+            let disk = disk.kill();
+            let mut file = open(&disk, true);
+            file.settle().unwrap();
+            assert_eq!(open(&disk, false).current(), file.current(), "seed {seed}");
+            assert_eq!(open(&disk.crash(), false).current(), file.current(), "seed {seed}");
         }
     }
 

@@ -14,7 +14,9 @@
 //!    batch; remove a last segment without batches; record finished cuts and tolerated damage in
 //!    `state`. After a crash between steps, the next recovery produces the same log.
 //! 4. The last segment, `state` and the directory are synced before they are trusted, so a replayed
-//!    record cannot disappear. Earlier segments were durable when the last one was named.
+//!    record cannot disappear. The two files are then read from the disk, because the page cache
+//!    may have bytes that a failed writeback has lost ([`Uncached`](crate::io::Uncached)). Earlier
+//!    segments were durable when the last one was named, so they may come from the cache.
 //! 5. Memory is bounded by one scan window ([`crate::segment::window`]), whatever the files
 //!    contain. Each segment is read and verified once, except for the blocks around a torn or
 //!    damaged end. A fast open leaves out sealed segments ([`skip`]).

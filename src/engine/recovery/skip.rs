@@ -12,11 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::manifest::history_file;
+use crate::engine::manifest::identity::Mode;
 use crate::engine::recovery::recovered::SegmentInfo;
 use crate::engine::recovery::segment_end::checkpoint_seq;
 use crate::error::Result;
 use crate::format::State;
-use crate::io::{Access, Storage};
+use crate::io::{Access, Storage, StorageFile, Uncached};
 use crate::segment::headers::Headers;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
@@ -39,6 +40,7 @@ impl Skip {
         storage: &dyn Storage,
         state: &State,
         live: &[(u64, String)],
+        mode: Mode,
     ) -> Result<usize> {
         let (covered, window) = match self {
             Skip::Nothing => return Ok(0),
@@ -46,7 +48,11 @@ impl Skip {
             Skip::Everything => (u64::MAX, None),
         };
         let [sealed @ .., (last_seq, last)] = live else { return Ok(0) };
-        let file = Arc::from(storage.open(last, Access::Read)?);
+        let mut file: Arc<dyn StorageFile> = Arc::from(storage.open(last, Access::Read)?);
+        if mode == Mode::Repair {
+            // A first batch that is only in the cache would break invariant 1.
+            file = Arc::new(Uncached(file));
+        }
         let scanner = SegmentScanner::new(file, state.shard, Origin::of(state), *last_seq)?;
         let mut scanner = scanner.with_cuts(&state.cuts).looking_ahead(0);
         let is_void = matches!(scanner.next_batch()?, Scan::End(_));

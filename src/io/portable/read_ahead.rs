@@ -23,7 +23,8 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::error::Result;
 use crate::io::{AlignedBuf, FileView, StorageFile};
-use crate::sys::has_memory_limit;
+use crate::random::random_bytes;
+use crate::sys::{self, has_memory_limit};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Shape {
@@ -50,6 +51,9 @@ const CHUNKS: usize = 2;
 
 /// A smaller file is not worth the threads.
 const FILE_BYTES_MIN: u64 = 4 << 20;
+
+/// A file counts as cached if this many evenly spaced pages are.
+const CACHE_SAMPLES: u64 = 8;
 
 /// A file that is read ahead.
 #[derive(Debug)]
@@ -84,11 +88,8 @@ struct Chunk {
 
 impl<F: StorageFile> ReadAhead<F> {
     /// Starts prefetching the first `bytes` of `file` through `direct`, its direct I/O handle.
-    /// `None` if the file is small or a thread cannot be started.
+    /// `None` if a thread cannot be started.
     pub(super) fn new(file: F, direct: &File, bytes: u64) -> Option<ReadAhead<F>> {
-        if bytes < FILE_BYTES_MIN {
-            return None;
-        }
         let direct = Arc::new(direct.try_clone().ok()?);
         let mut stream = Stream::new(bytes);
         for lane in 0..stream.shape.lanes {
@@ -96,6 +97,32 @@ impl<F: StorageFile> ReadAhead<F> {
         }
         Some(ReadAhead { file, stream: Mutex::new(stream) })
     }
+
+    /// Reads from the chunks, and with `read_rest` what they do not serve.
+    fn read_with(
+        &self,
+        read_rest: fn(&F, &mut [u8], u64) -> Result<usize>,
+        buf: &mut [u8],
+        offset: u64,
+    ) -> Result<usize> {
+        let filled = self.stream.lock().read(buf, offset);
+        if filled == buf.len() {
+            return Ok(filled);
+        }
+        Ok(filled + read_rest(&self.file, &mut buf[filled..], offset + filled as u64)?)
+    }
+}
+
+/// Whether a file of `bytes` is large, and not in the page cache, which direct reads would ignore.
+pub(super) fn is_worth_reading_ahead(file: &File, bytes: u64) -> bool {
+    if bytes < FILE_BYTES_MIN {
+        return false;
+    }
+    let step = bytes / CACHE_SAMPLES;
+    // A sample that misses may load its page. At fixed offsets, a few restarts would make a cold
+    // file look cached.
+    let first = random_bytes().map_or(0, u64::from_le_bytes) % step;
+    !(0..CACHE_SAMPLES).all(|index| sys::is_cached(file, first + index * step))
 }
 
 impl Lane {
@@ -212,14 +239,11 @@ impl<F: StorageFile> FileView for ReadAhead<F> {
     }
 
     fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        let mut stream = self.stream.lock();
-        let filled = stream.read(buf, offset);
-        drop(stream);
-        if filled == buf.len() {
-            return Ok(filled);
-        }
-        let rest = self.file.read_at(&mut buf[filled..], offset + filled as u64)?;
-        Ok(filled + rest)
+        self.read_with(F::read_at, buf, offset)
+    }
+
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.read_with(F::read_uncached_at, buf, offset)
     }
 }
 
@@ -237,10 +261,17 @@ mod tests {
         (0..len).map(|at| (at % 251) as u8).collect()
     }
 
+    fn cold_file(storage: &StdStorage, len: usize) -> Box<dyn StorageFile> {
+        let file = storage.open("file", Access::Create).unwrap();
+        file.write_at(&content(len), 0).unwrap();
+        file.sync().unwrap();
+        file.drop_cache();
+        file
+    }
+
     /// A prefetched file, or the plain file if direct I/O is unavailable.
     fn ahead(test: &str, storage: &StdStorage, len: usize) -> Arc<dyn StorageFile> {
-        std::fs::write(storage.dir().join("file"), content(len)).unwrap();
-        let file = storage.open("file", Access::Read).unwrap();
+        let file = cold_file(storage, len);
         file.read_ahead().unwrap_or_else(|| {
             skipped!("{test} ahead: no direct I/O in {}", storage.dir().display());
             Arc::from(file)
@@ -300,9 +331,7 @@ mod tests {
     #[test]
     fn a_file_that_is_read_ahead_cannot_be_changed() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("file"), content(LEN)).unwrap();
-        let storage = StdStorage::new(dir.path());
-        let file = storage.open("file", Access::Write).unwrap();
+        let file = cold_file(&StdStorage::new(dir.path()), LEN);
         let Some(file) = file.read_ahead() else {
             skipped!("a_file_that_is_read_ahead: no direct I/O in {}", dir.path().display());
             return;
@@ -324,8 +353,7 @@ mod tests {
     #[test]
     fn a_small_file_is_not_read_ahead() {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("file"), content(FILE_BYTES_MIN as usize - 1)).unwrap();
-        let storage = StdStorage::new(dir.path());
-        assert!(storage.open("file", Access::Read).unwrap().read_ahead().is_none());
+        let file = cold_file(&StdStorage::new(dir.path()), FILE_BYTES_MIN as usize - 1);
+        assert!(file.read_ahead().is_none());
     }
 }

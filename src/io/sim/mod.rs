@@ -14,7 +14,8 @@
 //! - Late and reordered completions. A sync covers only what the contract guarantees.
 //! - Operations that fail once or permanently with any errno, short writes, and cancelled writes
 //!   and linked syncs. After a failed write or sync, the affected bytes are as after a power cut,
-//!   although a later sync succeeds.
+//!   although a later sync succeeds. The page cache keeps the bytes of a failed sync until the
+//!   power is cut, and a request to evict them may have no effect.
 //! - A busy kernel: `EAGAIN`, `EBUSY` or `EINTR` from `io_uring_enter`.
 //! - A full disk, and a temporary lack of descriptors.
 //! - Deletion of the `lock` file, followed by a second writer.

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::SimDisk;
 use super::fault::{Call, SimFault};
 use super::inode::{Change, Inode};
+use super::rng::Rng;
 use super::state::DiskState;
 use crate::error::{Error, Result, calls};
 use crate::io::file_worker::Shorten;
@@ -229,6 +230,37 @@ impl Shorten for SimFile {
 }
 
 impl SimFile {
+    fn read(&self, buf: &mut [u8], offset: u64, is_direct: bool) -> Result<usize> {
+        let offset = offset as usize;
+        let left = |state: &DiskState| match state.inodes.get(self.inode) {
+            Some(inode) => inode.seen.len().saturating_sub(offset).min(buf.len()),
+            None => 0,
+        };
+        let is_empty = left(&self.disk.state()) == 0;
+        let call = if is_empty { Call::Other } else { Call::Read };
+        let (mut state, struck) = match self.disk.call(calls::READ, &self.name, call) {
+            Ok(state) => (state, None),
+            Err(failed) => match failed.struck.filter(|struck| struck.fault.is_of_read()) {
+                None => return Err(failed.error),
+                read => (failed.state, read),
+            },
+        };
+        let len = left(&state);
+        let once =
+            struck.and_then(|struck| state.misread(self.inode, offset..offset + len, struck));
+        state.inodes[self.inode].read(offset, &mut buf[..len], once, is_direct);
+        *state.bytes_read.entry(self.name.clone()).or_default() += len as u64;
+        Ok(len)
+    }
+
+    fn change_cache(&self, change: fn(&mut Inode, &mut Rng)) {
+        let mut state = self.disk.state();
+        let DiskState { inodes, rng, .. } = &mut *state;
+        if let Some(inode) = inodes.get_mut(self.inode) {
+            change(inode, rng);
+        }
+    }
+
     fn change(&self, op: &'static str, change: Change, end: usize) -> Result<()> {
         let is_write = matches!(change, Change::Write { .. });
         match self.disk.call(op, &self.name, if is_write { Call::Write } else { Call::Other }) {
@@ -266,26 +298,12 @@ impl StorageFile for SimFile {
     }
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        let offset = offset as usize;
-        let left = |state: &DiskState| match state.inodes.get(self.inode) {
-            Some(inode) => inode.seen.len().saturating_sub(offset).min(buf.len()),
-            None => 0,
-        };
-        let is_empty = left(&self.disk.state()) == 0;
-        let call = if is_empty { Call::Other } else { Call::Read };
-        let (mut state, struck) = match self.disk.call(calls::READ, &self.name, call) {
-            Ok(state) => (state, None),
-            Err(failed) => match failed.struck.filter(|struck| struck.fault.is_of_read()) {
-                None => return Err(failed.error),
-                read => (failed.state, read),
-            },
-        };
-        let len = left(&state);
-        let once =
-            struck.and_then(|struck| state.misread(self.inode, offset..offset + len, struck));
-        state.inodes[self.inode].read(offset, &mut buf[..len], once);
-        *state.bytes_read.entry(self.name.clone()).or_default() += len as u64;
-        Ok(len)
+        self.read(buf, offset, false)
+    }
+
+    fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.change_cache(Inode::settle_lost);
+        self.read(buf, offset, true)
     }
 
     fn write_at(&self, data: &[u8], offset: u64) -> Result<()> {
@@ -343,10 +361,6 @@ impl StorageFile for SimFile {
     }
 
     fn drop_cache(&self) {
-        let mut state = self.disk.state();
-        let DiskState { inodes, rng, .. } = &mut *state;
-        if let Some(inode) = inodes.get_mut(self.inode) {
-            inode.drop_cache(rng);
-        }
+        self.change_cache(Inode::drop_cache);
     }
 }

@@ -347,3 +347,24 @@ fn a_fork_goes_its_own_way() {
     assert_eq!(fates(&disk.content("a").unwrap()), "nn");
     assert!(fork.lock("lock").is_ok() && !disk.is_off());
 }
+
+#[test]
+fn the_cache_may_keep_the_bytes_of_a_failed_sync_until_the_power_is_cut() {
+    let mut kept = 0;
+    for seed in 0..40 {
+        let disk = SimDisk::new(seed);
+        let file = disk.open("file", Access::Create).unwrap();
+        file.write_at(&[1; 512], 0).unwrap();
+        file.sync().and_then(|()| disk.sync_dir()).and_then(|()| disk.sync_parent()).unwrap();
+        file.write_at(&[2; 512], 0).unwrap();
+        disk.fail_at(0, SimFault::Errno(5));
+        assert!(file.sync().is_err() && file.sync().is_ok());
+        let mut stored = [0; 512];
+        file.read_uncached_at(&mut stored, 0).unwrap();
+        assert_eq!(disk.content("file").unwrap(), [2; 512]);
+        file.drop_cache();
+        kept += usize::from(disk.content("file").unwrap() != stored);
+        assert_eq!(disk.crash().content("file").unwrap(), stored);
+    }
+    assert!(kept > 0);
+}

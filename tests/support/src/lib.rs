@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
-use ringwal::io::{Access, Storage};
+use ringwal::io::{Access, StdStorage, Storage};
 use ringwal::replication::{Follower, InProcessTransport, Progress, WalShipper};
 use ringwal::{Backend, BackendKind, Builder, Log, Seq, Strategy};
 
@@ -192,6 +192,16 @@ pub fn files(dir: &Path) -> Vec<String> {
 pub fn segments(dir: &Path) -> Vec<PathBuf> {
     let names = files(dir).into_iter().filter(|name| name.ends_with(".seg"));
     names.map(|name| dir.join(name)).collect()
+}
+
+/// Asks the system to evict the segments of a closed log from the page cache.
+pub fn evict(dir: &Path) {
+    let storage = StdStorage::new(dir);
+    for name in files(dir).iter().filter(|name| name.ends_with(".seg")) {
+        let file = storage.open(name, Access::Write).unwrap();
+        file.sync().unwrap();
+        file.drop_cache();
+    }
 }
 
 /// `path`, and then everything below it, sorted.

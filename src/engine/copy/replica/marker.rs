@@ -60,7 +60,8 @@ impl Replica {
     pub fn is_named(&self, name: &str) -> Result<bool> {
         self.opened()?;
         let mut stored = [0; 1 + CONSUMER_NAME_BYTES_MAX];
-        self.marker(Access::Read)?.read_at(&mut stored, 0)?;
+        // A follower does not store the name again if it finds it, so it must be on the disk.
+        self.marker(Access::Read)?.read_uncached_at(&mut stored, 0)?;
         Ok(stored == *marker_bytes(name))
     }
 
@@ -129,6 +130,31 @@ impl Replica {
             && marker.write_at(end.encode().as_flattened(), LEADER_END_AT).is_ok()
         {
             self.stored_end = Some(end);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::io::{SimDisk, SimFault};
+    use crate::{Log, Seq};
+
+    #[test]
+    fn a_name_that_is_only_in_the_cache_does_not_count() {
+        let builder = || Log::builder("sim").segment_bytes(64 << 10);
+        let identity =
+            builder().open_sim(&SimDisk::new(0)).unwrap().consumers().identity().unwrap();
+        let is_named = |disk: &SimDisk| builder().replica_sim(disk).unwrap().is_named("b").unwrap();
+        for seed in 0..20 {
+            let disk = SimDisk::new(seed);
+            let mut replica = builder().replica_sim(&disk).unwrap();
+            replica.create(identity, Seq::FIRST).unwrap();
+            replica.set_name("a").unwrap();
+            // After the open and the write.
+            disk.fail_at(2, SimFault::Errno(5));
+            assert!(replica.set_name("b").is_err() && disk.struck()[0].contains("sync"));
+            let disk = disk.kill();
+            assert_eq!(is_named(&disk), is_named(&disk.crash()), "seed {seed}");
         }
     }
 }

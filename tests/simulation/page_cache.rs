@@ -1,0 +1,131 @@
+//! A program that continues after a failed sync, while the page cache has bytes that the disk
+//! lacks. Nothing that it then relies on may change at the next power cut.
+
+use std::time::Duration;
+
+use ringwal::Durability::{Queued, Synced, Written};
+use ringwal::replication::Replica;
+use ringwal::{Builder, ConsumerOptions, Log, Result, Seq, SimDisk, SimFault};
+use support::contents;
+
+use crate::seeds;
+
+const EIO: SimFault = SimFault::Errno(5);
+/// Whether the disk lacks a page, and whether the cache keeps it, depends on the seed.
+const SEEDS: u64 = 24;
+
+fn builder() -> Builder {
+    Log::builder("sim").segment_bytes(64 << 10).spare_segments(0)
+}
+
+/// Runs `work` with a fault at each of its calls, and passes the disk as the next process finds it
+/// to `check`.
+fn after_each_fault<T>(
+    seed: u64,
+    prepare: impl Fn(&SimDisk) -> T,
+    work: impl Fn(&mut T) -> Result<()>,
+    check: impl Fn(&SimDisk),
+) {
+    for call in support::rounds() {
+        let disk = SimDisk::new(seed << 16 | call);
+        let mut subject = prepare(&disk);
+        disk.fail_at(call, EIO);
+        let outcome = work(&mut subject);
+        if disk.struck().is_empty() {
+            return outcome.unwrap();
+        }
+        check(&disk.kill());
+    }
+}
+
+// Checks promise 5.
+#[test]
+fn a_log_recovers_no_record_that_is_only_in_the_cache() {
+    seeds::assert_each_seed(SEEDS, |seed| {
+        let level = [Synced, Written, Queued][seed as usize % 3];
+        let builder = || builder().durability(level).fast_open(seed % 2 == 0);
+        let work = |log: &mut Log| {
+            for _ in 0..2 {
+                log.append([1; 700])?;
+                log.flush()?;
+                log.append([2; 700])?;
+                log.rotate()?;
+            }
+            Ok(())
+        };
+        let check = |disk: &SimDisk| {
+            let log = builder().open_sim(disk).unwrap();
+            let unverified = log.recovery().unverified_before;
+            assert!(unverified <= Some(log.durable_seq()), "the last record was not read");
+            log.at(Synced).append("later").unwrap();
+            let records = contents(&log);
+            assert_eq!(contents(&builder().open_sim(&disk.crash()).unwrap()), records);
+        };
+        after_each_fault(seed, |disk| builder().open_sim(disk).unwrap(), work, check);
+    });
+}
+
+// Checks promise 28.
+#[test]
+fn a_replica_confirms_no_record_that_is_only_in_the_cache() {
+    seeds::assert_each_seed(SEEDS, |seed| {
+        let level = [Synced, Written][seed as usize % 2];
+        let log = builder().durability(level).open_sim(&SimDisk::new(seed)).unwrap();
+        let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+        let updates = [1, 2, 3].map(|byte| {
+            log.at(Synced).append([byte; 700]).unwrap();
+            feed.next(Duration::ZERO).unwrap().batches.unwrap()
+        });
+        let prepare = |disk: &SimDisk| {
+            let mut replica = builder().replica_sim(disk).unwrap();
+            replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
+            replica
+        };
+        let work = |replica: &mut Replica| {
+            replica.adopt_history(feed.history(), Seq::NONE)?;
+            for batches in &updates {
+                replica.append(batches)?;
+                replica.publish()?;
+            }
+            replica.rewind(Seq::new(2))
+        };
+        let found = |disk: &SimDisk| {
+            let replica = builder().replica_sim(disk).unwrap();
+            let shown = (replica.position(), replica.consumers().history().unwrap());
+            (replica, shown)
+        };
+        let check = |disk: &SimDisk| {
+            let (_replica, shown) = found(disk);
+            assert_eq!(found(&disk.crash()).1, shown);
+        };
+        after_each_fault(seed, prepare, work, check);
+    });
+}
+
+// Checks promise 25.
+#[test]
+fn no_record_is_freed_for_a_commit_that_is_only_in_the_cache() {
+    seeds::assert_each_seed(SEEDS, |seed| {
+        let prepare = |disk: &SimDisk| {
+            let log = builder().open_sim(disk).unwrap();
+            let mut consumer = log.consumer("billing").unwrap();
+            log.append("first").unwrap();
+            log.rotate().unwrap();
+            log.append("second").unwrap();
+            let position = consumer.next_timeout(Duration::ZERO).unwrap().unwrap().position();
+            (consumer, position, log)
+        };
+        let committed = |log: &Log| log.consumer("billing").unwrap().committed();
+        let check = |disk: &SimDisk| {
+            let log = builder().open_sim(disk).unwrap();
+            let resumed = if seed % 2 == 0 { Some(committed(&log)) } else { None };
+            if let Some(position) = resumed {
+                assert_eq!(log.consumers().list().unwrap()[0].committed, Some(position));
+            }
+            log.truncate_before(Seq::new(2)).unwrap();
+            let position = committed(&builder().open_sim(&disk.crash()).unwrap());
+            assert!(resumed.is_none_or(|resumed| resumed == position));
+        };
+        after_each_fault(seed, prepare, |(consumer, at, _)| consumer.commit(*at), check);
+    });
+}
