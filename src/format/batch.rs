@@ -69,6 +69,10 @@ pub fn seal(frame: &mut [u8], place: Option<&Place>, header: &BatchHeader, heads
 /// includes the gap after a dense frame if `bytes` reach the next header, which lies within 64 KiB
 /// of the frame's end. Otherwise the next call fails at the gap with [`BatchError::Magic`].
 ///
+/// The walk ends with [`BatchError::Blank`], or at the end of the file: the last frame includes any
+/// filler that reaches the end of `bytes`. A live writer may still overwrite that filler, so
+/// continue such a walk later by decoding its last batch again.
+///
 /// # Errors
 ///
 /// The first defect.
@@ -82,8 +86,11 @@ pub fn decode<'a>(bytes: &'a [u8], place: Option<&Place>) -> Result<VerifiedBatc
     let header = &mut batch.header;
     if header.is_dense()
         && let Some(rest) = bytes.get(to_index(header.frame_bytes())..)
-        && let Some(gap) = gap_bytes(rest, header.salt, header.last_seq().saturating_add(1))
     {
+        // The next call could not tell the end of a file from a gap of which it is given a part.
+        let last_filler = if dense::filler_bytes(rest) == rest.len() { rest.len() } else { 0 };
+        let next_seq = header.last_seq().saturating_add(1);
+        let gap = gap_bytes(rest, header.salt, next_seq).unwrap_or(last_filler);
         header.payload_bytes = header.payload_bytes.saturating_add(gap as u32);
     }
     Ok(batch)

@@ -8,7 +8,7 @@ use std::time::Duration;
 use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, InProcessTransport, ShardId, WalShipper};
 use ringwal::streams::Streams;
-use ringwal::{BackendKind, Builder, ConsumerOptions, Error, Log, Seq, TailFrom};
+use ringwal::{BackendKind, Builder, ConsumerOptions, Durability, Error, Log, Seq, TailFrom};
 use support::releases::{edit, segment};
 use support::{contents, files, poll_until, snapshot};
 
@@ -240,6 +240,26 @@ fn recovery_copies_a_segment_to_cut_a_torn_tail_but_not_to_cut_zeros() {
             assert_eq!(last.metadata().unwrap().nlink(), links);
         });
     }
+}
+
+#[test]
+fn a_dense_replica_copies_no_segment_to_cut_its_filler() {
+    let parent = tempfile::tempdir().unwrap();
+    let log = builder(&parent.path().join("log")).durability(Durability::Written).open().unwrap();
+    for _ in 0..3 {
+        append(&log, 2);
+        log.rotate().unwrap();
+    }
+    let dir = parent.path().join("replica");
+    let shipper = WalShipper::new(log.consumers());
+    support::catch_up(&mut Follower::open(&dir, "copy").unwrap(), &shipper).unwrap();
+    let segments = support::segments(&dir);
+    assert!(segments.iter().all(|it| fs::read(it).unwrap().ends_with(b"~")));
+    link(&dir, "links");
+    assert_eq!(builder(&dir).replica().unwrap().promote().unwrap().get(), 6);
+    assert_eq!(contents(&builder(&dir).open().unwrap()).len(), 6);
+    let links: Vec<_> = segments.iter().map(|it| it.metadata().unwrap().nlink()).collect();
+    assert_eq!(links, [2; 3]);
 }
 
 #[test]

@@ -239,6 +239,26 @@ fn a_replica_has_the_layout_of_its_leader() {
     }
 }
 
+#[test]
+fn a_walk_of_a_replica_crosses_its_last_filler_and_takes_no_gap_for_the_end() {
+    let (log, disk) = (dense().open_sim(&SimDisk::new(1)).unwrap(), SimDisk::new(2));
+    let (mut feed, mut replica) = replica_of(&log, &disk);
+    for _ in 0..2 {
+        append(&log, 3);
+        log.flush().unwrap();
+        copy(&mut feed, &mut replica).unwrap();
+    }
+    drop(replica);
+    assert_eq!(disk.content(SEGMENT).unwrap().last(), Some(&b'~'));
+    // No bytes are left, as at the end of a padded segment.
+    let end = decode(&[], None).unwrap_err();
+    for read_bytes in [FRAME, FRAME + HEADER_SIZE, 1024, 4096, usize::MAX] {
+        let (offsets, error) = walk(&disk, read_bytes);
+        let is_complete = offsets.len() == 6 && error == end;
+        assert!(is_complete || read_bytes < usize::MAX && error == BatchError::Magic, "{error}");
+    }
+}
+
 // Checks promise 27.
 #[test]
 fn a_dense_replica_keeps_what_it_has_confirmed_at_any_power_cut() {

@@ -7,7 +7,7 @@ use super::torn::TornTail;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
-use crate::format::{STATE_BYTES, State};
+use crate::format::{STATE_BYTES, State, dense};
 use crate::io::{Access, Storage, ballast};
 use crate::segment::name::{is_emergency, is_spare, parse_segment, state_name};
 use crate::segment::reader::Origin;
@@ -157,7 +157,7 @@ pub(crate) fn carry_out(
     storage.sync_dir()?;
     for (name, bytes) in &plan.trim {
         if storage.is_shared(name) && is_blank_from(storage, name, *bytes)? {
-            // A segment may end in zeros, and this trim would copy the file.
+            // A segment may end in filler and zeros, and this trim would copy the file.
             continue;
         }
         let file = storage.open(name, Access::Write)?;
@@ -178,7 +178,7 @@ pub(crate) fn carry_out(
     Ok(())
 }
 
-/// Whether the file has only zeros from `offset` on.
+/// Whether the file has only filler and zeros from `offset` on.
 pub(crate) fn is_blank_from(storage: &dyn Storage, name: &str, mut offset: u64) -> Result<bool> {
     let file = storage.open(name, Access::Read)?;
     let mut buf = vec![0; 64 << 10];
@@ -187,7 +187,7 @@ pub(crate) fn is_blank_from(storage: &dyn Storage, name: &str, mut offset: u64) 
         if len == 0 {
             break;
         }
-        if buf[..len].iter().any(|&byte| byte != 0) {
+        if buf[..len].iter().any(|&byte| byte != 0 && byte != dense::FILLER) {
             return Ok(false);
         }
         offset = data + len as u64;

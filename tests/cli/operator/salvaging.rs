@@ -303,6 +303,43 @@ fn a_batch_behind_damage_is_found_by_its_record() {
 }
 
 #[test]
+fn a_dense_segment_is_inspected_in_one_pass_and_its_filler_is_named() {
+    let (_parent, dir) = new_dir();
+    let builder = Log::builder(&dir).durability(ringwal::Durability::Written).sync_after(None);
+    let log = builder.first_segment_bytes(2 << 20).open().unwrap();
+    for seq in 1..=1000 {
+        log.append([7; 100]).unwrap();
+        if seq % 250 == 0 {
+            log.flush().unwrap();
+        }
+    }
+    log.close().unwrap();
+    let segment = segments(&dir).remove(0);
+    let name = segment.file_name().unwrap().to_str().unwrap();
+    let gap = (batch_offset(&dir, 251) - 64).to_string();
+    let shown = stdout(&run(&["inspect", "--segment", name, "--offset", &gap], &dir));
+    assert!(shown.contains("in the log: no: the bytes are filler"), "{shown}");
+
+    let last = json(&run(&["inspect", "--seq", "1000", "--json"], &dir));
+    let mut bytes = fs::read(&segment).unwrap();
+    bytes[batch_offset(&dir, 5)..][..64].fill(0);
+    fs::write(&segment, &bytes).unwrap();
+    assert_eq!(json(&run(&["inspect", "--seq", "1000", "--json"], &dir))["batch"], last["batch"]);
+    #[cfg(target_os = "linux")]
+    {
+        // A shell's counters include those of its finished children.
+        let script = r#""$0" inspect "$1" --seq 1000 >/dev/null && grep rchar /proc/$$/io; true"#;
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", script, env!("CARGO_BIN_EXE_ringwal")]).arg(&dir);
+        let counter = stdout(&shell.output().unwrap());
+        let Some(read) = counter.strip_prefix("rchar:") else {
+            return support::skipped!("a_dense_segment_is_inspected_in_one_pass: no I/O counters");
+        };
+        assert!(read.trim().parse::<usize>().unwrap() < 32 * bytes.len(), "{counter}");
+    }
+}
+
+#[test]
 fn a_damaged_batch_and_its_surroundings_are_there_as_json() {
     let (_parent, dir) = new_dir();
     raw_log(&dir, 9);

@@ -1,11 +1,13 @@
 //! Reads one batch, which may be damaged, and determines whether it is part of the log.
 
 use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
+use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use ringwal::format::v1::{decode_either, is_v1, parse_either};
-use ringwal::format::{BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State};
+use ringwal::format::{
+    BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State, dense,
+};
 use ringwal::replication::ShardId;
 use ringwal::{Island, Log, LostRecords, Salvage};
 
@@ -62,23 +64,15 @@ impl Batch {
         let Some(island) = found.islands.iter().find(has_it) else {
             return Err(Failure::Request(why_absent(&found, dir, seq)));
         };
-        let mut offset = island.offset;
-        while offset < island.end {
-            let mut batch = Batch::read(dir, shard, island.path.clone(), offset)?;
-            let Ok((header, _)) = parse_either(&batch.bytes) else {
-                // Between valid batches, this is a gap of a dense segment.
-                offset += HEADER_SIZE as u64;
-                continue;
-            };
-            if header.last_seq() >= seq {
-                // The file may have been renamed, so its name is not trusted.
-                batch.segment = Some(island.segment.get());
-                batch.is_after_damage = true;
-                return Ok(batch);
-            }
-            offset += header.frame_bytes();
-        }
-        Err(Failure::Request(format!("no batch has record {seq}: the log has changed; try again")))
+        let path = island.path.clone();
+        let offset = offset_in(island, seq).map_err(|error| Failure::Raw(path.clone(), error))?;
+        let Some(offset) = offset else {
+            let why = format!("no batch has record {seq}: the log has changed; try again");
+            return Err(Failure::Request(why));
+        };
+        let batch = Batch::read(dir, shard, path, offset)?;
+        // The file may have been renamed, so its name is not trusted.
+        Ok(Batch { segment: Some(island.segment.get()), is_after_damage: true, ..batch })
     }
 
     /// Reads the batch at `offset`, or just one header's worth of bytes if there is none.
@@ -133,6 +127,9 @@ impl Batch {
 
     /// Returns why the bytes are not a valid batch at this position.
     pub(super) fn defect(&self) -> Option<String> {
+        if dense::filler_bytes(&self.bytes) > 0 {
+            return Some("the bytes are filler, which takes the unused end of a block".to_owned());
+        }
         let place = self
             .segment
             .map(|segment| Place { log: self.state.as_ref().map(State::log_tag), segment });
@@ -171,6 +168,25 @@ impl Batch {
             false => format!("only up to record {cut}, where the end of the log was cut off"),
         })
     }
+}
+
+/// The offset of the batch that contains record `seq`, from the headers of an island.
+fn offset_in(island: &Island, seq: u64) -> io::Result<Option<u64>> {
+    let mut file = BufReader::new(File::open(&island.path)?);
+    let mut offset = file.seek(SeekFrom::Start(island.offset))?;
+    while offset < island.end {
+        let mut bytes = [0; HEADER_SIZE];
+        file.read_exact(&mut bytes)?;
+        let step = match parse_either(&bytes) {
+            Ok((header, _)) if header.last_seq() >= seq => return Ok(Some(offset)),
+            Ok((header, _)) => header.frame_bytes(),
+            // Between valid batches, this is a gap of a dense segment.
+            Err(_) => HEADER_SIZE as u64,
+        };
+        file.seek_relative((step - HEADER_SIZE as u64) as i64)?;
+        offset += step;
+    }
+    Ok(None)
 }
 
 /// Explains whether record `seq` is lost or outside the log's range.
