@@ -3,6 +3,7 @@
 use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 
@@ -23,6 +24,10 @@ pub(crate) const BULK_SEGMENT_BYTES: u64 = 32 << 20;
 /// The kind, the length of the key, the key, and the payload.
 const RECORD_BYTES_MAX: usize = 1 + 2 + KEY_BYTES_MAX + VALUE_BYTES_MAX;
 
+/// About when Linux writes back the files of the crate datawal. Each sync ends a block, so with the
+/// engine's default, every put of a slow writer would take 4 KiB.
+const SYNC_AFTER: Duration = Duration::from_secs(30);
+
 /// The temporary directory used to create a log in a directory that holds other files.
 const BEGUN_NAME: &str = "ringwal-begun.partial";
 
@@ -33,6 +38,7 @@ pub(crate) fn builder(dir: &Path, backend: BackendKind) -> Builder {
         // Use the key-value kind. `kv` rejects the records that it cannot represent.
         .kind(Some(Kind::Kv))
         .durability(Durability::Written)
+        .sync_after(Some(SYNC_AFTER))
         .segment_bytes(SEGMENT_BYTES)
         .record_bytes_max(RECORD_BYTES_MAX)
         .recycle_segments(0)

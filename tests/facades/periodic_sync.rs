@@ -33,15 +33,36 @@ fn an_idle_writer_of_every_kind_reaches_other_processes_with_default_options() {
     let wal = WalHandle::open(WalConfig { dir: path("events"), ..WalConfig::default() }).unwrap().0;
     let event = SignalEvent { entity_id: 1, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
     wal.at(Durability::Written).append(event).unwrap();
-    #[cfg(feature = "datawal")]
-    let _compatible = {
-        let mut compatible = ringwal::datawal::DataWal::open(&path("datawal")).unwrap();
-        compatible.put(b"key", b"value").unwrap();
-        assert_arrives(&path("datawal"));
-        compatible
-    };
     ["written", "queued", "store", "streams"].map(path).iter().for_each(|it| assert_arrives(it));
     assert_arrives(wal.log_dir());
+}
+
+#[cfg(feature = "datawal")]
+#[test]
+fn a_trickle_of_datawal_takes_no_more_space_than_a_burst() {
+    let dir = tempfile::tempdir().unwrap();
+    let other = Log::builder(dir.path().join("other")).durability(Durability::Written).open();
+    let other = other.unwrap();
+    let segment_bytes = |name: &str, pause: &dyn Fn()| {
+        let mut store = ringwal::datawal::DataWal::open(&dir.path().join(name)).unwrap();
+        for key in 0..4 {
+            store.put(&[key], &[7; 100]).unwrap();
+            pause();
+        }
+        drop(store);
+        support::segments(&dir.path().join(name))[0].metadata().unwrap().len()
+    };
+    let start = std::time::Instant::now();
+    let burst = segment_bytes("burst", &|| ());
+    // Each pause lasts until a log with the default options has synced in the background.
+    let trickle = segment_bytes("trickle", &|| {
+        let seq = other.append("tick").unwrap();
+        poll_until(|| other.durable_seq() == seq);
+    });
+    if start.elapsed() >= Duration::from_secs(30) {
+        return support::skipped!("a_trickle_of_datawal: a background sync was due");
+    }
+    assert_eq!(trickle, burst);
 }
 
 #[test]
