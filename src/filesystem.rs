@@ -213,6 +213,14 @@ mod platform {
                 "{name} keeps locks within one mount unless its server implements them, so they \
                  may not {EFFECT}; write to the log only through this mount"
             )),
+            NINE_P => Some(format!(
+                "{name} keeps locks within one machine if its server is QEMU, so they may not \
+                 {EFFECT}; write to the log only from this machine"
+            )),
+            BEEGFS => Some(format!(
+                "{name} keeps locks local unless `tuneUseGlobalFileLocks` is set, so they may not \
+                 {EFFECT}; set that on every client, or write to the log only from this machine"
+            )),
             CIFS | SMB2 if version(release).is_some_and(|found| found < [5, 5]) => Some(format!(
                 "{name} keeps locks local before Linux 5.5, so they may not {EFFECT}; upgrade the \
                  kernel, or write to the log only from this machine"
@@ -269,6 +277,7 @@ mod platform {
 
     const FUSE: u32 = 0x6573_5546;
     const NINE_P: u32 = 0x0102_1997;
+    const BEEGFS: u32 = 0x1983_0326;
     pub(super) const XFS: u32 = 0x5846_5342;
     pub(super) const NFS: u32 = 0x6969;
     const CIFS: u32 = 0xff53_4d42;
@@ -293,7 +302,7 @@ mod platform {
         (0x00c3_6400, "ceph", Class::Remote),
         (0x0bd0_0bd0, "lustre", Class::Remote),
         (0x4750_4653, "gpfs", Class::Remote),
-        (0x1983_0326, "beegfs", Class::Remote),
+        (BEEGFS, "beegfs", Class::Remote),
         (0x2003_0528, "orangefs", Class::Remote),
         (0x5346_414f, "afs", Class::Remote),
         (0x6b41_4653, "afs", Class::Remote),
@@ -420,9 +429,11 @@ mod tests {
 
     #[cfg(target_os = "linux")]
     #[test]
-    fn fuse_and_old_smb_clients_may_keep_locks_local_without_an_option() {
+    fn some_file_systems_may_keep_locks_local_without_an_option() {
         for (magic, release, warns) in [
             (0x6573_5546, "6.1.0", true),              // fuse
+            (0x0102_1997, "6.1.0", true),              // 9p
+            (0x1983_0326, "6.1.0", true),              // beegfs
             (0xff53_4d42, "4.19.0", true),             // cifs
             (0xfe53_4d42, "5.4.0-42-generic\n", true), // smb2
             (0xfe53_4d42, "5.5.0", false),

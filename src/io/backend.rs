@@ -102,9 +102,10 @@ pub struct Backend {
     /// `fsync_mode=nobarrier`, `checkpoint=disable`, `journal_flush_disabled` and `nostrictsync`.
     /// Detected only on Linux, with `/proc` mounted.
     pub warnings: Vec<String>,
-    /// Why the log's lock may not keep out a writer on another machine: FUSE, SMB before Linux
-    /// 5.5, or one of the mount options `nolock`, `local_lock=all`, `local_lock=flock`, `nobrl`,
-    /// `localflock` and `localflocks`. Detected only on Linux, with `/proc` mounted.
+    /// Why the log's lock may not keep out a writer on another machine: BeeGFS, 9p, FUSE, SMB
+    /// before Linux 5.5, or one of the mount options `nolock`, `local_lock=all`,
+    /// `local_lock=flock`, `nobrl`, `localflock` and `localflocks`. Detected only on Linux, with
+    /// `/proc` mounted.
     pub lock_warning: Option<String>,
     /// The median latency of a small durable write, for each strategy that was measured.
     pub measured: Vec<(Strategy, Duration)>,
