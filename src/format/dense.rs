@@ -9,8 +9,9 @@
 //! A dense frame has version 5 and a unit of 64 bytes, and is otherwise one of version 2. All
 //! frames of a segment are dense, or none is. `layout.rs` places them.
 //!
-//! - G1 No write touches a block with a durable record. So a sync leaves the rest of its block
-//!   unused, as a *gap*: a multiple of 64 bytes, and less than 64 KiB.
+//! - G1 No write of the log touches a block with a durable record. So a sync leaves the rest of its
+//!   block unused, as a *gap*: a multiple of 64 bytes, and less than 64 KiB. A kernel that writes
+//!   back whole large folios still [rewrites such blocks][storage], with the same bytes.
 //! - G2 A header lies in one sector, so no torn write changes only its durable watermark.
 //! - G3 Bytes are a gap only if the next header of the segment continues the batch before them.
 //!   Their content proves nothing, and no checksum covers it.
@@ -18,6 +19,8 @@
 //!   never reads the block first, and no program takes a gap for the blank end of the file.
 //! - G5 `state` has version 5 before the first dense frame is written, and while one may be live.
 //!   Releases that cannot read these frames therefore refuse the log.
+//!
+//! [storage]: crate::manual::durability#assumptions-about-storage
 
 use crate::format::HEADER_SIZE;
 
