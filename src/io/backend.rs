@@ -93,6 +93,8 @@ pub struct Backend {
     pub copy_on_write: bool,
     /// The file system's name.
     pub filesystem: String,
+    /// Whether a server stores the files, as with NFS or FUSE.
+    pub(crate) is_remote: bool,
     /// A description of the io_uring setup flags; empty for the std backend.
     pub ring_flags: String,
     /// The features that were tried and are unavailable.
@@ -125,6 +127,7 @@ impl Backend {
             fill: fills(blocks),
             copy_on_write: on.copy_on_write,
             filesystem: on.name.clone(),
+            is_remote: on.is_remote,
             ring_flags: String::new(),
             refused: Vec::new(),
             warnings: on.warning.iter().cloned().collect(),

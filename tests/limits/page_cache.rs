@@ -1,4 +1,4 @@
-//! The page cache: what an open may take from it, and the eviction of a recycled segment.
+//! The page cache: what an open or a tail may take from it, and the eviction of a recycled segment.
 
 use ringwal::Durability;
 use support::usage::proc_number;
@@ -137,4 +137,41 @@ fn an_open_reads_only_the_last_segment_from_the_disk_if_all_are_cached() {
     };
     let test = "an_open_reads_only_the_last_segment_from_the_disk_if_all_are_cached";
     run_case(test, case, Some("mkfs.ext4 -q -b 4096 \"$IMAGE\" 64M"));
+}
+
+#[test]
+fn a_tail_on_fuse_reads_its_backlog_from_the_server_once() {
+    let case: Case = |dir, backend| {
+        let below = dir.with_extension("below");
+        fs::create_dir(&below).and_then(|()| fs::create_dir(dir)).unwrap();
+        let Ok(mut server) = Command::new("bindfs").arg("-f").args([&below, dir]).spawn() else {
+            return skip("no bindfs");
+        };
+        fs::write(below.join("mounted"), "").unwrap();
+        let is_mounted = || dir.join("mounted").exists();
+        support::poll_until(|| is_mounted() || server.try_wait().unwrap().is_some());
+        if !is_mounted() {
+            return skip("no FUSE");
+        }
+        let backlog_bytes = 600 * RECORD_BYTES as u64;
+        let read_bytes = || proc_number(server.id(), "io", "rchar:");
+        let measured = std::panic::catch_unwind(|| {
+            let builder = builder(&dir.join("log"), backend).spare_segments(0);
+            let builder = builder.segment_bytes(7 << 20).first_segment_bytes(7 << 20);
+            let log = builder.durability(Durability::Written).open().unwrap();
+            append(&log, 600);
+            log.rotate().unwrap();
+            log.append("small").and_then(|_| log.flush()).unwrap();
+            let before = read_bytes()?;
+            for record in log.tail(ringwal::TailFrom::First).unwrap().take(600) {
+                // Pacing lasts only while appends run.
+                log.append(record.unwrap().seq().to_string()).unwrap();
+            }
+            Some(read_bytes()? - before)
+        });
+        server.kill().and_then(|()| server.wait()).unwrap();
+        let Some(bytes) = measured.unwrap() else { return skip("no I/O counters") };
+        assert!(bytes < backlog_bytes * 3 / 2, "{bytes} of {backlog_bytes}");
+    };
+    run_case("a_tail_on_fuse_reads_its_backlog_from_the_server_once", case, Some(EXT4));
 }

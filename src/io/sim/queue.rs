@@ -113,6 +113,7 @@ impl SimQueue {
             refused: Vec::new(),
             warnings: Vec::new(),
             lock_warning: None,
+            is_remote: false,
             measured: Vec::new(),
             reason: "simulated".to_owned(),
         };

@@ -17,7 +17,7 @@ use crate::shard::ShardId;
 
 pub(super) enum Source {
     /// Open in this process. The tail holds no `Log` handle, so the log can close.
-    InProcess { shared: Arc<Shared>, files: Arc<FileCache>, shard: ShardId },
+    InProcess { shared: Arc<Shared>, files: Arc<FileCache>, shard: ShardId, is_paced: bool },
     /// Read through its files; another process may be writing it.
     Files { proof: Box<Proof>, storage: Arc<dyn Storage>, shard: ShardId, watcher: Watcher },
 }
@@ -46,12 +46,14 @@ impl Source {
     /// A reader at `next` that accounts for all cuts so far.
     pub(super) fn reader(&self, next: Seq) -> Reader {
         match self {
-            Source::InProcess { shared, files, shard } => {
+            Source::InProcess { shared, files, shard, is_paced } => {
                 let segments = Segments::Live(Arc::clone(shared));
                 let mark = segments.mark();
                 let end = Seq::new(shared.watermarks.durable()).min(segments.left_since(mark));
                 let mut reader = Reader::new(Arc::clone(files), *shard, segments, next, end, mark);
-                reader.pacer = Some(Pacer::new(shared, &files.storage));
+                if *is_paced {
+                    reader.pacer = Some(Pacer::new(shared, &files.storage));
+                }
                 reader.uses_last_frames = true;
                 reader
             }
