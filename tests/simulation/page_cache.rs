@@ -115,15 +115,16 @@ fn no_record_is_freed_for_a_commit_that_is_only_in_the_cache() {
             let position = consumer.next_timeout(Duration::ZERO).unwrap().unwrap().position();
             (consumer, position, log)
         };
-        let committed = |log: &Log| log.consumer("billing").unwrap().committed();
+        let committed =
+            |disk: &SimDisk| builder().consumers_sim(disk).open("billing").unwrap().committed();
         let check = |disk: &SimDisk| {
+            let resumed = if seed % 2 == 0 { Some(committed(disk)) } else { None };
             let log = builder().open_sim(disk).unwrap();
-            let resumed = if seed % 2 == 0 { Some(committed(&log)) } else { None };
-            if let Some(position) = resumed {
-                assert_eq!(log.consumers().list().unwrap()[0].committed, Some(position));
+            if resumed.is_some() {
+                assert_eq!(log.consumers().list().unwrap()[0].committed, resumed);
             }
             log.truncate_before(Seq::new(2)).unwrap();
-            let position = committed(&builder().open_sim(&disk.crash()).unwrap());
+            let position = committed(&disk.crash());
             assert!(resumed.is_none_or(|resumed| resumed == position));
         };
         after_each_fault(seed, prepare, |(consumer, at, _)| consumer.commit(*at), check);

@@ -76,6 +76,18 @@ impl Consumers {
         Ok(all)
     }
 
+    /// Makes sure that the leader's cursors are durable as they read now. A failed or killed
+    /// session may have left one only in the page cache, and an unchanged one is not stored again.
+    pub(crate) fn settle_leader_cursors(&self) -> Result<()> {
+        let dir = self.of_leader();
+        for (name, cursor) in dir.read_all()? {
+            if cursor.is_ok_and(|cursor| dir.sync(&name, &cursor).is_err()) {
+                dir.unlocked(&name)?.load_or_replace()?;
+            }
+        }
+        Ok(())
+    }
+
     /// Durably replaces the leader's cursors. One that the leader cannot read keeps its position.
     /// After [`Error::NoSpace`], only cursors that had none yet are missing. A cursor without a
     /// position counts as damaged, so that a promotion does not make its consumer a new one.

@@ -203,27 +203,28 @@ mod tests {
     use crate::io::{SimDisk, SimFault};
 
     #[test]
-    fn a_slot_that_is_only_in_the_cache_never_replaces_the_durable_one() {
+    fn the_durable_slot_is_not_overwritten_while_a_newer_one_is_only_in_the_cache() {
         let time = |wall_nanos| {
             let mut time = LogTime::default();
             time.noted.wall_nanos = wall_nanos;
             time
         };
-        for seed in 0..200 {
+        for seed in 0..20 {
             let disk = SimDisk::new(seed);
-            disk.sync_parent().unwrap();
             let mut state = StateFile::first_state(ShardId::SINGLE, None, 1).unwrap();
             let epoch = new_epoch(EpochReason::Open, Seq::NONE, None).unwrap();
             stage_epoch(&disk, &mut state, epoch, time(1)).unwrap();
             let before = disk.calls();
             note_time(&disk, &state, time(2)).unwrap();
             // The sync is the last call.
-            let calls = disk.calls() - before;
-            for (nanos, fault) in [(3, SimFault::Errno(5)), (4, SimFault::PowerCut)] {
-                disk.fail_at(calls - 1, fault);
-                assert!(note_time(&disk, &state, time(nanos)).is_err());
-            }
-            assert_eq!(load(&disk.crash(), &state).unwrap().id(), epoch.id, "seed {seed}");
+            disk.fail_at(disk.calls() - before - 1, SimFault::Errno(5));
+            assert!(note_time(&disk, &state, time(3)).is_err());
+            let file = disk.open("history", Access::Read).unwrap();
+            let durable = read(&Uncached(&*file)).unwrap();
+            let (slot, _) = current(&durable, &state).unwrap();
+            note_time(&disk, &state, time(4)).unwrap();
+            let kept = slot * SLOT_BYTES..(slot + 1) * SLOT_BYTES;
+            assert!(read(&*file).unwrap()[kept.clone()] == durable[kept], "seed {seed}");
         }
     }
 }

@@ -43,6 +43,9 @@ impl Retention {
         if let Some(selected) = self.filter.select(replica, cursors, point) {
             self.cursors = Some(selected);
         }
+        if !self.has_begun {
+            replica.consumers().settle_leader_cursors()?;
+        }
         // A full disk ends the session, and the first update of the next one has the point again.
         let may_defer = self.has_begun && replica.is_complete();
         self.has_begun = true;
@@ -116,7 +119,35 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::io::{SimDisk, SimFault};
     use crate::{ConsumerOptions, Log};
+
+    #[test]
+    fn a_session_stores_a_cursor_again_that_is_only_in_the_cache() {
+        let builder = || Log::builder("sim").segment_bytes(64 << 10);
+        let log = builder().open_sim(&SimDisk::new(0)).unwrap();
+        log.append("one").unwrap();
+        let mut consumer = log.consumer("billing").unwrap();
+        let old = log.consumers().cursors_for("copy").unwrap();
+        let record = consumer.next_timeout(Duration::ZERO).unwrap().unwrap();
+        consumer.commit(record.position()).unwrap();
+        let new = log.consumers().cursors_for("copy").unwrap();
+        let session = |replica: &mut Replica, cursors: &Cursors| {
+            Retention::default().defer(replica, Some(cursors.clone()), None, Seq::NONE)
+        };
+        for seed in 0..400 {
+            let disk = SimDisk::new(seed);
+            let mut replica = builder().replica_sim(&disk).unwrap();
+            replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
+            session(&mut replica, &old).unwrap();
+            disk.fail_at(seed % 50, SimFault::Errno(5));
+            let _may_fail = session(&mut replica, &new);
+            disk.heal();
+            session(&mut replica, &new).unwrap();
+            let stored = builder().consumers_sim(&disk.crash()).cursors_for("other").unwrap();
+            assert_eq!(stored["billing"].unwrap().seq, 1, "seed {seed}");
+        }
+    }
 
     #[test]
     fn a_point_waits_for_the_cursors_before_it_and_an_update_does_not() {
