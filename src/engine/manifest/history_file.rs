@@ -199,16 +199,21 @@ pub(crate) fn begin(
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+    use crate::clock::Reading;
     use crate::io::{SimDisk, SimFault};
 
     #[test]
     fn the_durable_slot_is_not_overwritten_while_a_newer_one_is_only_in_the_cache() {
         let time = |wall_nanos| {
             let mut time = LogTime::default();
-            time.noted.wall_nanos = wall_nanos;
+            let now = Reading { wall_nanos, ..Reading::default() };
+            time.resume(now, Seq::NONE, None, Duration::ZERO);
             time
         };
+        let mut misleading = 0;
         for seed in 0..20 {
             let disk = SimDisk::new(seed);
             let mut state = StateFile::first_state(ShardId::SINGLE, None, 1).unwrap();
@@ -222,9 +227,12 @@ mod tests {
             let file = disk.open("history", Access::Read).unwrap();
             let durable = read(&Uncached(&*file)).unwrap();
             let (slot, _) = current(&durable, &state).unwrap();
+            let (cached_slot, _) = current(&read(&*file).unwrap(), &state).unwrap();
+            misleading += usize::from(cached_slot != slot);
             note_time(&disk, &state, time(4)).unwrap();
             let kept = slot * SLOT_BYTES..(slot + 1) * SLOT_BYTES;
             assert!(read(&*file).unwrap()[kept.clone()] == durable[kept], "seed {seed}");
         }
+        assert!(misleading > 0);
     }
 }

@@ -404,16 +404,10 @@ mod tests {
 
     #[test]
     fn after_a_failed_sync_the_next_writer_and_its_readers_see_what_is_on_the_disk() {
-        let open = |disk: &SimDisk, to_write| match StateFile::open(
-            disk,
-            ShardId::SINGLE,
-            &disk.names(),
-            to_write,
-        )
-        .unwrap()
-        {
-            StateOnDisk::Valid(file) => file,
-            other => panic!("{other:?}"),
+        let open = |disk: &SimDisk, to_write| {
+            let found = StateFile::open(disk, ShardId::SINGLE, &disk.names(), to_write).unwrap();
+            let StateOnDisk::Valid(file) = found else { panic!("{found:?}") };
+            file
         };
         for seed in 0..40 {
             let disk = SimDisk::new(seed);
