@@ -287,8 +287,8 @@ fn a_leader_that_is_early_gets_a_deadline_and_one_that_is_late_does_nothing() {
     log.flush().unwrap();
     let early = log.submit("is held").unwrap();
     let wakes = log.shared().ring_wakes();
-    assert_eq!(log.shared().lead(late.latch()), None);
-    assert!(log.shared().lead(early.latch()).is_some() || early.is_done());
+    assert_eq!(log.shared().lead(late.latch(), true), None);
+    assert!(log.shared().lead(early.latch(), true).is_some() || early.is_done());
     assert_eq!(log.shared().ring_wakes(), wakes);
 }
 
