@@ -1,9 +1,10 @@
-//! The cost of waiting for a follower, relative to the [`limit`]. After each round the replica is
-//! promoted, and must have exactly the confirmed records.
+//! The cost of waiting for a follower, relative to the [`limit`] with as many appenders. After each
+//! round the replica is promoted, and must have exactly the confirmed records.
 //!
 //! The leader's segment is zero-filled, as the limit's files are. A replica has no such option, so
 //! the growth of its files counts against ringwal.
 
+mod appenders;
 mod limit;
 mod network;
 
@@ -18,24 +19,19 @@ use ringwal::{Log, Seq, TailFrom};
 
 use crate::files::prepared_log;
 use crate::records::{RECORD_BYTES, numbered};
-use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave, interleave_for};
+use crate::rounds::{Bound, Figure, Outcome, ROUNDS, Samples, Setup, interleave, interleave_for};
 use crate::shipping::{LONG, PROGRAM};
 
+use appenders::{Acknowledged, LATENCY_FILE_BYTES, THREADS_FILE_BYTES, TIME};
+
 const NAME: &str = "standby";
-/// The length of one variant in one round.
-const TIME: Duration = Duration::from_millis(400);
 /// The number of rounds of the cases that vary little or take long.
 const FEW_ROUNDS: usize = 5;
 const ROUND_TRIP: Duration = Duration::from_millis(40);
-const THREADS: u64 = 16;
 const TASKS: u64 = 1000;
-const LATENCY_FILE_BYTES: usize = 16 << 20;
 const TASKS_FILE_BYTES: usize = 128 << 20;
 const BULK_BYTES: usize = 128 << 20;
 const BULK_RECORD_BYTES: usize = 16 << 10;
-
-/// Each acknowledged record's sequence number, with the number that it was made from.
-type Acknowledged = Vec<(Seq, u64)>;
 
 /// Appends, and waits for the follower if there is one. Returns a result, and the records.
 type Load = fn(&Log, Option<&WalShipper>) -> Outcome<(f64, Acknowledged)>;
@@ -49,10 +45,6 @@ enum Link {
     Tcp(Duration),
     /// `ringwal follow` starts `ringwal ship`.
     Commands,
-}
-
-fn micros(since: Instant) -> f64 {
-    since.elapsed().as_secs_f64() * 1e6
 }
 
 fn confirm(shipper: Option<&WalShipper>, seq: Seq) -> Outcome<()> {
@@ -126,39 +118,18 @@ fn with_commands<T>(leader: &Path, replica: &Path, run: impl FnOnce() -> Outcome
     result
 }
 
-/// Appends and waits in a loop, as appender `first` of `count`. Returns each time in microseconds.
-fn appender(
-    log: &Log,
-    shipper: Option<&WalShipper>,
-    (first, count): (u64, u64),
-) -> Outcome<(Vec<f64>, Acknowledged)> {
-    let (start, mut times, mut acknowledged) = (Instant::now(), Vec::new(), Vec::new());
-    while times.is_empty() || start.elapsed() < TIME {
-        let (number, begun) = (first + count * times.len() as u64, Instant::now());
-        let seq = log.append(numbered::<RECORD_BYTES>(number))?;
-        confirm(shipper, seq)?;
-        times.push(micros(begun));
-        acknowledged.push((seq, number));
-    }
-    Ok((times, acknowledged))
+fn append_confirmed(log: &Log, shipper: Option<&WalShipper>, record: &[u8]) -> Outcome<Seq> {
+    let seq = log.append(record)?;
+    confirm(shipper, seq)?;
+    Ok(seq)
 }
 
 fn median_of_one(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {
-    let (times, acknowledged) = appender(log, shipper, (0, 1))?;
-    Ok((Samples(times).median(), acknowledged))
+    appenders::median_of_one(|record| append_confirmed(log, shipper, record))
 }
 
 fn mean_of_threads(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {
-    std::thread::scope(|scope| {
-        let spawn = |first| scope.spawn(move || appender(log, shipper, (first, THREADS)));
-        let (mut sum, mut all) = (0.0, Vec::new());
-        for thread in (0..THREADS).map(spawn).collect::<Vec<_>>() {
-            let (times, acknowledged) = thread.join().map_err(|_| "a panic")??;
-            sum += times.iter().sum::<f64>();
-            all.extend(acknowledged);
-        }
-        Ok((sum / all.len() as f64, all))
-    })
+    appenders::mean_of_threads(|record| append_confirmed(log, shipper, record))
 }
 
 /// Appends per second. Each task waits for its record before it appends the next.
@@ -205,32 +176,38 @@ fn report(name: &str, unit: &str, [baseline, own]: &[Samples; 2]) -> f64 {
     ratio.median()
 }
 
-/// The latency of the limit, which has one appender, and that of `load`.
-fn latencies(setup: &Setup, link: Link, load: Load) -> Outcome<[Samples; 2]> {
-    let round_trip = if let Link::Tcp(round_trip) = link { round_trip } else { Duration::ZERO };
-    let limit = |_| limit::latency(setup, round_trip);
-    let own = |_| measure::<RECORD_BYTES>(setup, LATENCY_FILE_BYTES, link, load);
-    match link {
-        Link::Tcp(Duration::ZERO) => interleave([&limit, &own]),
-        _ => interleave_for(FEW_ROUNDS, [&limit, &own]),
-    }
+/// The median latency of one appender: with the limit, and with ringwal.
+fn latencies_of_one(setup: &Setup, rounds: usize, link: Link) -> Outcome<[Samples; 2]> {
+    let own = |_| measure::<RECORD_BYTES>(setup, LATENCY_FILE_BYTES, link, median_of_one);
+    interleave_for(rounds, [&|_| limit::latency(setup), &own])
+}
+
+/// The mean latency of many appenders: with the limit, and with ringwal.
+fn latencies_of_threads(
+    setup: &Setup,
+    rounds: usize,
+    round_trip: Duration,
+) -> Outcome<[Samples; 2]> {
+    let link = Link::Tcp(round_trip);
+    let own = |_| measure::<RECORD_BYTES>(setup, THREADS_FILE_BYTES, link, mean_of_threads);
+    interleave_for(rounds, [&|_| limit::threads::latency(setup, round_trip), &own])
 }
 
 pub(crate) fn latency(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency of one confirmed appender, of the limit";
-    let times = latencies(setup, Link::Tcp(Duration::ZERO), median_of_one)?;
+    let times = latencies_of_one(setup, ROUNDS, Link::Tcp(Duration::ZERO))?;
     Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(1.95))])
 }
 
 pub(crate) fn threads(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "mean latency of 16 confirmed threads, of the limit";
-    let times = latencies(setup, Link::Tcp(Duration::ZERO), mean_of_threads)?;
-    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(3.5))])
+    let times = latencies_of_threads(setup, ROUNDS, Duration::ZERO)?;
+    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(1.4))])
 }
 
 pub(crate) fn distant(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "mean latency of 16 confirmed threads at 40 ms, of the limit";
-    let times = latencies(setup, Link::Tcp(ROUND_TRIP), mean_of_threads)?;
+    let times = latencies_of_threads(setup, FEW_ROUNDS, ROUND_TRIP)?;
     Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(1.01))])
 }
 
@@ -246,7 +223,7 @@ pub(crate) fn bulk(setup: &Setup) -> Outcome<Vec<Figure>> {
 
 pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency of one appender through `ringwal ship`";
-    let times = latencies(setup, Link::Commands, median_of_one)?;
+    let times = latencies_of_one(setup, FEW_ROUNDS, Link::Commands)?;
     let name = format!("{name}, of the limit");
     let ratio = report(&name, "µs", &times);
     Ok(vec![Figure::new(name, ratio, Bound::Cost(9.85))])

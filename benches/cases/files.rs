@@ -32,7 +32,7 @@ pub(crate) fn prepared_file(dir: &Path, name: &str, bytes: usize) -> Outcome<Pat
 }
 
 /// Evicts a log from the page cache, where that is possible.
-#[cfg(ringwal_uring)]
+#[cfg(target_os = "linux")]
 pub(crate) fn evict(dir: &Path) -> Outcome<()> {
     let storage = StdStorage::new(dir);
     for name in storage.list()? {

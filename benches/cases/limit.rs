@@ -186,7 +186,7 @@ fn compare(setup: &Setup, runtime: &Runtime, tasks: u64) -> Outcome<f64> {
 }
 
 pub(crate) fn limit(setup: &Setup) -> Outcome<Vec<Figure>> {
-    if setup.skips_without_ring("limit")? {
+    if setup.skips_without_ring("limit")? || setup.skips_without_direct_io("limit")? {
         return Ok(Vec::new());
     }
     let runtime = tokio::runtime::Builder::new_multi_thread().build()?;

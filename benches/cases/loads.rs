@@ -1,8 +1,9 @@
 //! Latency under the loads of a service, on both backends, relative to a writer thread.
 //!
 //! The unit of time is a *sync*: the median time of one direct write and `fdatasync` on this disk.
-//! In every round, the three logs get new files, alternate in time slices with the same random
-//! pauses, and are closed and verified. Rounds repeat until the load's time is used up.
+//! In every round, the logs get new files, alternate in time slices with the same random pauses,
+//! and are closed and verified. Rounds repeat until the load's time is used up. Where there is no
+//! io_uring, only the std backend runs.
 //!
 //! | module | content |
 //! |---|---|
@@ -27,11 +28,11 @@ use std::time::{Duration, Instant};
 
 use ringwal::BackendKind;
 
-use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, turns};
 
 use load::{Load, Plan, SLICES};
 use subject::Subject;
-use table::{Results, Row, Slice};
+use table::{Row, Slice};
 
 /// The disks with published figures: a fast local one, and two profiles of
 /// `scripts/slow-disk/run.sh`.
@@ -39,7 +40,8 @@ const DISKS: [&str; 3] = ["local", "gp3", "4ms"];
 
 /// The default loads, and the figure of io_uring on each disk: the mean latency relative to the
 /// writer thread, or for ingest the relative rate. The local disk's stalls decide the mean of
-/// arrivals, so those two figures are for the median.
+/// arrivals, so those two figures are for the median. Both backends ingest with direct writes, so
+/// that figure also bounds the std backend.
 const EXPECTED: [(&str, [f64; 3]); 7] = [
     ("threads:16:0", [1.05, 0.77, 0.77]),
     ("threads:16:1", [0.98, 0.81, 1.02]),
@@ -50,9 +52,6 @@ const EXPECTED: [(&str, [f64; 3]); 7] = [
     ("ingest:1024", [0.88, 0.96, 0.76]),
 ];
 
-/// The relative rate of the default ingest on the std backend.
-const EXPECTED_STD_INGEST: [f64; 3] = [0.41, 0.98, 0.57];
-
 pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut names: Vec<&str> = setup.loads.iter().map(String::as_str).collect();
     if names.is_empty() {
@@ -60,17 +59,22 @@ pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {
     }
     let loads = names.iter().map(|name| name.parse()).collect::<Result<Vec<Load>, _>>()?;
     let time = time_per_load()?;
-    if setup.skips_without_ring("loads")? {
+    if setup.skips_without_direct_io("loads")? {
         return Ok(Vec::new());
     }
+    let backends: &[BackendKind] = if setup.skips_without_ring("the ring's part of loads")? {
+        &[BackendKind::Std]
+    } else {
+        &[BackendKind::Uring, BackendKind::Std]
+    };
     let dir = setup.new_dir()?;
     let sync = hand_written::sync_time(dir.path())?;
 
-    table::print_header(&setup.disk, sync);
+    table::print_header(&setup.disk, sync, backends);
     let mut rows = Vec::new();
     let mut figures = Vec::new();
     for (name, load) in names.into_iter().zip(loads) {
-        let row = measure(setup, Plan { load, sync }, time)?;
+        let row = measure(setup, Plan { load, sync }, backends, time)?;
         println!("{row}");
         figures.extend(bounded(name, &setup.disk, &row).unwrap_or_default());
         rows.push(row);
@@ -92,29 +96,35 @@ fn time_per_load() -> Outcome<Duration> {
 fn bounded(name: &str, disk: &str, row: &Row) -> Option<Vec<Figure>> {
     let (_, by_disk) = EXPECTED.iter().find(|(known, _)| *known == name)?;
     let at = DISKS.iter().position(|known| *known == disk)?;
-    let figure = |what, ratio: &Samples, bound| {
-        Figure::new(format!("{name}: {what}, of a writer thread"), ratio.median(), bound)
-    };
-    let [on_uring, on_std] = row.ratios();
-    Some(match row.plan.load {
-        Load::Ingest { .. } => vec![
-            figure("rate", &on_uring, Bound::Speed(by_disk[at])),
-            figure("rate on std", &on_std, Bound::Speed(EXPECTED_STD_INGEST[at])),
-        ],
-        Load::Arrivals { .. } if disk == "local" => {
-            let [on_uring, _] = row.median_ratios();
-            vec![figure("median latency", &on_uring, Bound::Cost(by_disk[at]))]
-        }
-        _ => vec![figure("mean latency", &on_uring, Bound::Cost(by_disk[at]))],
-    })
+    let mut figures = Vec::new();
+    for (&backend, log) in row.backends.iter().zip(&row.logs) {
+        let figure = |what, ratio: Samples, bound| {
+            let name = format!("{name}: {what} on {backend}, of a writer thread");
+            Figure::new(name, ratio.median(), bound)
+        };
+        figures.push(match row.plan.load {
+            Load::Ingest { .. } => figure("rate", row.ratio(log), Bound::Speed(by_disk[at])),
+            _ if backend == BackendKind::Std => continue,
+            Load::Arrivals { .. } if disk == "local" => {
+                figure("median latency", row.median_ratio(log), Bound::Cost(by_disk[at]))
+            }
+            _ => figure("mean latency", row.ratio(log), Bound::Cost(by_disk[at])),
+        });
+    }
+    Some(figures)
 }
 
 /// Runs as many rounds as fit in `time`, and at least one.
-fn measure(setup: &Setup, plan: Plan, time: Duration) -> Outcome<Row> {
+fn measure(
+    setup: &Setup,
+    plan: Plan,
+    backends: &'static [BackendKind],
+    time: Duration,
+) -> Outcome<Row> {
     let start = Instant::now();
-    let mut row = Row { plan, rounds: 0, logs: Default::default() };
+    let mut row = Row::new(plan, backends);
     loop {
-        round(setup, plan, row.rounds, &mut row.logs)?;
+        round(setup, &mut row)?;
         row.rounds += 1;
         if start.elapsed() / row.rounds * (row.rounds + 1) > time {
             return Ok(row);
@@ -122,19 +132,24 @@ fn measure(setup: &Setup, plan: Plan, time: Duration) -> Outcome<Row> {
     }
 }
 
-fn round(setup: &Setup, plan: Plan, round: u32, results: &mut [Results; 3]) -> Outcome<()> {
-    let subjects = [
-        Subject::ringwal(setup, plan, BackendKind::Uring)?,
-        Subject::ringwal(setup, plan, BackendKind::Std)?,
-        Subject::hand_written(setup, plan)?,
-    ];
-    let [uring, std, hand_written] = subjects.each_ref().map(|subject| {
-        move |nth: usize| slice(setup, subject, plan, (round as usize * SLICES + nth) as u64)
-    });
-    let slices = interleave_for(SLICES, [&uring, &std, &hand_written])?;
-    for ((subject, slices), results) in subjects.into_iter().zip(slices).zip(results) {
-        results.slices.extend(slices.0.into_iter().skip(1));
-        results.verified.push(subject.close_and_verify(plan)?);
+fn round(setup: &Setup, row: &mut Row) -> Outcome<()> {
+    let mut subjects = Vec::new();
+    for &backend in row.backends {
+        subjects.push(Subject::ringwal(setup, row.plan, backend)?);
+    }
+    subjects.push(Subject::hand_written(setup, row.plan)?);
+    for nth in 0..SLICES {
+        let seed = (row.rounds as usize * SLICES + nth) as u64;
+        for at in turns(nth, subjects.len()) {
+            let slice = slice(setup, &subjects[at], row.plan, seed)?;
+            // The first is a warm-up.
+            if nth > 0 {
+                row.logs[at].slices.push(slice);
+            }
+        }
+    }
+    for (subject, results) in subjects.into_iter().zip(&mut row.logs) {
+        results.verified.push(subject.close_and_verify(row.plan)?);
     }
     Ok(())
 }

@@ -25,13 +25,13 @@ mod files;
 mod large;
 #[cfg(ringwal_uring)]
 mod limit;
-#[cfg(ringwal_uring)]
+#[cfg(target_os = "linux")]
 mod loads;
 mod machine;
 mod process;
 mod reads;
 mod records;
-#[cfg(ringwal_uring)]
+#[cfg(target_os = "linux")]
 mod replay;
 mod rounds;
 mod shipping;
@@ -42,15 +42,23 @@ use std::env;
 use std::path::Path;
 use std::process::ExitCode;
 
-use rounds::{Figure, Outcome, Setup};
 #[cfg(ringwal_uring)]
-use {limit::limit, loads::backlog::backlog, loads::loads, replay::replay};
-#[cfg(not(ringwal_uring))]
-use {skip as backlog, skip as limit, skip as loads, skip as replay};
+use limit::limit;
+use rounds::{Figure, Outcome, Setup};
+#[cfg(target_os = "linux")]
+use {loads::backlog::backlog, loads::loads, replay::replay};
+#[cfg(not(target_os = "linux"))]
+use {skip as backlog, skip as loads, skip as replay};
 
 #[cfg(not(ringwal_uring))]
+fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
+    println!("SKIPPED limit: this build has no io_uring");
+    Ok(Vec::new())
+}
+
+#[cfg(not(target_os = "linux"))]
 fn skip(_: &Setup) -> Outcome<Vec<Figure>> {
-    println!("SKIPPED backlog, limit, loads and replay: this build has no io_uring");
+    println!("SKIPPED backlog, loads and replay: they need the direct I/O of Linux");
     Ok(Vec::new())
 }
 

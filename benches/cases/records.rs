@@ -8,6 +8,9 @@ use ringwal::{Durability, Log, Record, Seq, TailFrom};
 use crate::rounds::Outcome;
 
 pub(crate) const RECORD_BYTES: usize = 100;
+/// Ingest keeps this many bytes in flight, and waits for this many of their records.
+pub(crate) const INGEST_WINDOW_BYTES: usize = 16 << 20;
+pub(crate) const INGEST_TICKETS: usize = 64;
 
 /// A small record for a log with several appenders.
 pub(crate) fn record(thread: u8, nth: u64) -> [u8; RECORD_BYTES] {

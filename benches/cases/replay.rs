@@ -19,7 +19,7 @@ use crate::rounds::{Bound, Figure, Outcome, Setup, interleave, seconds};
 const MIB: usize = 1 << 20;
 
 pub(crate) fn replay(setup: &Setup) -> Outcome<Vec<Figure>> {
-    if setup.skips_without_ring("replay")? {
+    if setup.skips_without_direct_io("replay")? {
         return Ok(Vec::new());
     }
     let logs =

@@ -19,7 +19,7 @@ pub(crate) struct Setup {
     /// The size of a log that is read.
     pub(crate) log_bytes: u64,
     /// The loads that the command line names.
-    #[cfg_attr(not(ringwal_uring), expect(dead_code, reason = "their case needs io_uring"))]
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "their case needs Linux"))]
     pub(crate) loads: Vec<String>,
 }
 
@@ -27,15 +27,31 @@ impl Setup {
     pub(crate) fn new_dir(&self) -> Outcome<tempfile::TempDir> {
         Ok(tempfile::tempdir_in(&self.dir)?)
     }
+}
 
-    /// Returns whether a log here lacks io_uring or direct I/O, and then reports `case` as skipped.
-    #[cfg(ringwal_uring)]
+#[cfg(target_os = "linux")]
+impl Setup {
+    /// Returns whether a log here lacks io_uring, and then reports `case` as skipped.
     pub(crate) fn skips_without_ring(&self, case: &str) -> Outcome<bool> {
+        self.skips_without(case, "io_uring", |backend| backend.kind == ringwal::BackendKind::Uring)
+    }
+
+    /// The same for direct I/O.
+    pub(crate) fn skips_without_direct_io(&self, case: &str) -> Outcome<bool> {
+        self.skips_without(case, "direct I/O", |backend| backend.direct_io)
+    }
+
+    fn skips_without(
+        &self,
+        case: &str,
+        need: &str,
+        has: fn(&ringwal::Backend) -> bool,
+    ) -> Outcome<bool> {
         let dir = self.new_dir()?;
         let backend = ringwal::Log::open(dir.path())?.backend().clone();
-        let skips = backend.kind != ringwal::BackendKind::Uring || !backend.direct_io;
+        let skips = !has(&backend);
         if skips {
-            println!("SKIPPED {case}: it needs io_uring and direct I/O; here: {backend}");
+            println!("SKIPPED {case}: it needs {need}; here: {backend}");
         }
         Ok(skips)
     }
@@ -84,11 +100,16 @@ pub(crate) fn interleave_for<T, const N: usize>(
 ) -> Outcome<[Samples<T>; N]> {
     let mut samples = [const { Samples(Vec::new()) }; N];
     for round in 0..rounds {
-        for variant in (0..N).map(|turn| (round + turn) % N) {
+        for variant in turns(round, N) {
             samples[variant].0.push(variants[variant](round)?);
         }
     }
     Ok(samples)
+}
+
+/// The order of the variants in a round.
+pub(crate) fn turns(round: usize, variants: usize) -> impl Iterator<Item = usize> {
+    (0..variants).map(move |turn| (round + turn) % variants)
 }
 
 pub(crate) fn seconds(work: impl FnOnce() -> Outcome<()>) -> Outcome<f64> {

@@ -1,16 +1,42 @@
 //! The cost of consumers and retention.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringwal::{Consumer, Log, Retention, Seq};
 
 use crate::process::cpu_seconds;
-use crate::records::{RECORD_BYTES, check, checked, fill, numbered};
+use crate::records::{
+    INGEST_TICKETS, INGEST_WINDOW_BYTES, RECORD_BYTES, check, checked, fill, numbered,
+};
 use crate::rounds::{Bound, Figure, Outcome, Setup, interleave_for, seconds};
 
 const MIB: u64 = 1 << 20;
 /// The consumer commits after this many records.
 const COMMIT_EVERY: u64 = 16_384;
+
+/// Appends numbered records of 1 KiB up to `last`, at the default level, with a window in flight.
+///
+/// [`fill`] would not suit a consumer. Its `Queued` records are synced so late that the memory for
+/// tails is full before the consumer may read them, so it would read them from the disk.
+fn ingest(log: &Log, last: u64) -> Outcome<()> {
+    const BYTES: usize = 1024;
+    const RECORDS_PER_TICKET: u64 = (INGEST_WINDOW_BYTES / INGEST_TICKETS / BYTES) as u64;
+    let mut in_flight = VecDeque::new();
+    for seq in 1..=last {
+        let commit = log.submit(numbered::<BYTES>(seq))?;
+        if seq.is_multiple_of(RECORDS_PER_TICKET) || seq == last {
+            in_flight.push_back(commit);
+        }
+        if in_flight.len() == INGEST_TICKETS {
+            in_flight.pop_front().expect("the window is full").wait()?;
+        }
+    }
+    for commit in in_flight {
+        commit.wait()?;
+    }
+    Ok(())
+}
 
 /// Checks the records up to `last`, and commits as it goes.
 fn consume(consumer: &mut Consumer, last: Seq) -> Outcome<()> {
@@ -30,7 +56,7 @@ pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
     let plain = |_| {
         let dir = setup.new_dir()?;
         let log = Log::open(dir.path())?;
-        let time = seconds(|| Ok(fill(&log, last).map(drop)?))?;
+        let time = seconds(|| ingest(&log, last))?;
         log.close()?;
         check(dir.path(), last).map(|()| time)
     };
@@ -45,7 +71,7 @@ pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
         let mut consumer = log.consumer("sink")?;
         let time = seconds(|| {
             let sink = std::thread::spawn(move || consume(&mut consumer, Seq::new(last)));
-            fill(&log, last)?;
+            ingest(&log, last)?;
             sink.join().expect("the records are intact")
         })?;
         log.close()?;
@@ -55,7 +81,7 @@ pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "ingest with a consumer, of a plain log";
     let ratio = plain.over(&consumed);
     println!("{name}: {ratio}, at {:.0} MiB/s", (setup.log_bytes / MIB) as f64 / consumed.median());
-    let expected = if setup.disk == "gp3" { 0.93 } else { 0.41 };
+    let expected = if setup.disk == "gp3" { 0.93 } else { 0.72 };
     Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(expected))])
 }
 

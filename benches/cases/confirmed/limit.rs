@@ -1,53 +1,27 @@
 //! The least work that confirms a write: sync locally, send, sync there, and reply. Both sides
 //! overwrite a zero-filled file, so no sync has to store metadata.
+//!
+//! One appender does all of the leader's work itself. [`threads`] is the limit for many.
+
+mod disk;
+pub(super) mod threads;
 
 use std::fs::File;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
+use super::BULK_BYTES;
+use super::appenders::{LATENCY_FILE_BYTES, TIME, micros};
 use super::network::connect;
-use super::{BULK_BYTES, LATENCY_FILE_BYTES, RECORD_BYTES, TIME, micros};
-use crate::files::prepared_file;
-use crate::records::numbered;
+use crate::records::{RECORD_BYTES, numbered};
 use crate::rounds::{Outcome, Samples, Setup};
 
-const BLOCK_BYTES: usize = 4096;
+use disk::{BLOCK_BYTES, Disk};
+
 /// One appender stops early if it has written this many blocks.
 const BLOCKS_MAX: usize = LATENCY_FILE_BYTES / BLOCK_BYTES;
 const BULK_WRITE_BYTES: usize = 2 << 20;
-
-/// A file that is written in units of one size, each with its own sync.
-struct Disk {
-    file: File,
-    /// Holds a unit at an address that direct I/O accepts.
-    buf: Vec<u8>,
-}
-
-impl Disk {
-    fn zeroed(dir: &Path, name: &str, unit_bytes: usize, units: usize) -> Outcome<Disk> {
-        let path = prepared_file(dir, name, unit_bytes * units)?;
-        let file = File::options().write(true).open(&path)?;
-        // Some file systems have no direct I/O.
-        #[cfg(target_os = "linux")]
-        let file = {
-            use std::os::unix::fs::OpenOptionsExt;
-            File::options().write(true).custom_flags(libc::O_DIRECT).open(path).unwrap_or(file)
-        };
-        Ok(Disk { file, buf: vec![0; unit_bytes + BLOCK_BYTES] })
-    }
-
-    /// Lets `fill` prepare the next unit, and makes that durable.
-    fn commit(&mut self, fill: impl FnOnce(&mut [u8]) -> Outcome<()>) -> Outcome<&[u8]> {
-        let (start, len) = (self.buf.as_ptr().align_offset(BLOCK_BYTES), self.buf.len());
-        let unit = &mut self.buf[start..][..len - BLOCK_BYTES];
-        fill(unit)?;
-        self.file.write_all(unit)?;
-        self.file.sync_data()?;
-        Ok(unit)
-    }
-}
 
 struct Leader {
     disk: Disk,
@@ -98,9 +72,9 @@ fn run(
     Ok(result)
 }
 
-/// The median time of one confirmed write, in microseconds.
-pub(super) fn latency(setup: &Setup, round_trip: Duration) -> Outcome<f64> {
-    run(setup, round_trip, [RECORD_BYTES, BLOCK_BYTES, BLOCKS_MAX], |leader| {
+/// The median time of a confirmed write of one appender, in microseconds.
+pub(super) fn latency(setup: &Setup) -> Outcome<f64> {
+    run(setup, Duration::ZERO, [RECORD_BYTES, BLOCK_BYTES, BLOCKS_MAX], |leader| {
         let (start, mut times) = (Instant::now(), Vec::new());
         while times.is_empty() || start.elapsed() < TIME && times.len() < BLOCKS_MAX {
             let begun = Instant::now();

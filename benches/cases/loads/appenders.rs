@@ -8,17 +8,15 @@ use std::sync::{OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::loads::load::{INGEST_WINDOW_BYTES, Load, Plan};
+use crate::loads::load::{Load, Plan};
 use crate::loads::subject::{FILLER, Subject, Ticket};
-use crate::records::RECORD_BYTES;
+use crate::records::{INGEST_TICKETS, INGEST_WINDOW_BYTES, RECORD_BYTES};
 use crate::rounds::Outcome;
 
 use random::exponential;
 
 /// A task's own work between two appends.
 const TASK_WORK: Duration = Duration::from_nanos(300);
-/// Ingest waits for, and times, this many records of its window.
-const INGEST_TICKETS: usize = 64;
 const TRUNCATE_EVERY: Duration = Duration::from_millis(50);
 
 /// Returns the latencies.

@@ -10,10 +10,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use ringwal::Log;
-use ringwal::io::{Access, StdStorage, Storage};
 
 use crate::loads::appenders;
 use crate::loads::hand_written::HandWritten;
+use crate::loads::hand_written::files::{FIRST_FILE, preallocate};
 use crate::loads::subject::{FILL_STEP_BYTES, Subject, Wal};
 use crate::records::checked;
 use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for, seconds};
@@ -41,7 +41,7 @@ struct Round {
 }
 
 pub(crate) fn backlog(setup: &Setup) -> Outcome<Vec<Figure>> {
-    if setup.skips_without_ring("backlog")? {
+    if setup.skips_without_direct_io("backlog")? {
         return Ok(Vec::new());
     }
     let mut figures = Vec::new();
@@ -83,10 +83,8 @@ impl Backlog {
         let dir = setup.new_dir()?;
         let file_bytes =
             (self.bytes + NEWER_BYTES) as u64 + SECONDS_MAX * self.appended_bytes_per_second;
-        StdStorage::new(dir.path()).open("log", Access::Create)?.reserve(file_bytes)?;
-        let path = dir.path().join("log");
-        let mut file = File::open(&path)?;
-        let log = HandWritten::open(path, usize::MAX)?;
+        let mut file = File::open(preallocate(dir.path(), FIRST_FILE, file_bytes)?)?;
+        let log = HandWritten::with_one_file(dir.path())?;
         self.measure(Subject::empty(Wal::HandWritten(log), dir), round, move || {
             let mut buffer = vec![0; 1 << 20];
             for _ in 0..self.bytes / buffer.len() {

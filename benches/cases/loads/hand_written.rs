@@ -4,13 +4,16 @@
 //! nothing for a record, so it can also ingest at the speed of the disk.
 //!
 //! ```text
-//! batch: | bytes u32 | length u32 | crc32c u32 | record | length | ... | padding to a block |
+//! batch: | bytes u32 | first seq u64 | length u32 | crc32c u32 | record | ... | padding |
 //! ```
+//!
+//! The sequence number tells a batch from the stale ones in a reused file.
+
+pub(super) mod files;
 
 use std::fs::File;
-use std::io::{self, Read};
 use std::mem;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::{self, JoinHandle};
@@ -19,19 +22,23 @@ use std::time::Duration;
 use ringwal::io::AlignedBuf;
 
 use crate::files::prepared_file;
-use crate::loads::load::{BLOCK_BYTES, INGEST_WINDOW_BYTES};
+use crate::loads::load::BLOCK_BYTES;
+use crate::records::INGEST_WINDOW_BYTES;
 use crate::rounds::{Outcome, Samples, seconds};
 
-const HEADER_BYTES: usize = 4;
+use files::{FILE_BYTES, FIRST_FILE, Output, Recycler, open_direct, write_and_sync};
+
+const HEADER_BYTES: usize = 12;
 const FRAME_BYTES: usize = 8;
 /// There is no backpressure, so a buffer holds all that any load has in flight.
 const BUFFER_BYTES: usize = INGEST_WINDOW_BYTES + (4 << 20);
 
 pub(super) struct HandWritten {
     shared: Arc<Shared>,
-    /// Returns the offset after its last write.
-    writer: JoinHandle<usize>,
-    path: PathBuf,
+    writer: JoinHandle<()>,
+    /// `None` if the log has one file.
+    recycler: Option<Recycler>,
+    dir: PathBuf,
 }
 
 struct Shared {
@@ -45,14 +52,24 @@ struct State {
     batch_bytes: usize,
     submitted_seq: u64,
     durable_seq: u64,
-    failure: Option<io::Error>,
+    failure: Option<String>,
     is_closed: bool,
 }
 
 impl HandWritten {
-    /// A batch that would end after `wrap_bytes` goes to the start of the file.
-    pub(super) fn open(path: PathBuf, wrap_bytes: usize) -> Outcome<HandWritten> {
-        let file = open_direct(&path)?;
+    /// A log that cannot be truncated. The caller has prepared its [`FIRST_FILE`].
+    pub(super) fn with_one_file(dir: &Path) -> Outcome<HandWritten> {
+        Ok(HandWritten::start(dir, Output::open(dir, None)?, None))
+    }
+
+    /// A log that preallocates its files, and reuses those that a truncation frees.
+    pub(super) fn with_reused_files(dir: &Path) -> Outcome<HandWritten> {
+        files::preallocate(dir, FIRST_FILE, FILE_BYTES)?;
+        let (recycler, spares) = Recycler::start(dir);
+        Ok(HandWritten::start(dir, Output::open(dir, Some(spares))?, Some(recycler)))
+    }
+
+    fn start(dir: &Path, output: Output, recycler: Option<Recycler>) -> HandWritten {
         let state = Mutex::new(State {
             batch: resident_buffer(),
             batch_bytes: HEADER_BYTES,
@@ -63,8 +80,8 @@ impl HandWritten {
         });
         let shared = Arc::new(Shared { state, submitted: Condvar::new(), synced: Condvar::new() });
         let for_writer = Arc::clone(&shared);
-        let writer = thread::spawn(move || for_writer.write_batches(&file, wrap_bytes));
-        Ok(HandWritten { shared, writer, path })
+        let writer = thread::spawn(move || for_writer.write_batches(output));
+        HandWritten { shared, writer, recycler, dir: dir.to_owned() }
     }
 
     /// Returns the record's sequence number.
@@ -88,34 +105,64 @@ impl HandWritten {
         let mut state = self.shared.lock();
         while state.durable_seq < seq {
             if let Some(error) = &state.failure {
-                return Err(format!("{}: {error}", self.path.display()).into());
+                return Err(format!("{}: {error}", self.dir.display()).into());
             }
             state = self.shared.synced.wait(state).expect("no thread panics");
         }
         Ok(())
     }
 
-    /// Passes the records since the last wrap to `each`, and returns their size in the file.
+    /// Frees the files before that of the last durable record, and returns that record's number.
+    pub(super) fn truncate(&self) -> Outcome<u64> {
+        let recycler = self.recycler.as_ref().expect("only a log with reused files is truncated");
+        let seq = self.shared.lock().durable_seq;
+        recycler.free_before(&self.dir, seq)?;
+        Ok(seq)
+    }
+
+    /// Passes the records that remain to `each`, and returns their size in the files. Like a
+    /// recovery, this finds them from the directory alone.
     pub(super) fn close_and_read(self, mut each: impl FnMut(&[u8])) -> Outcome<usize> {
         self.shared.lock().is_closed = true;
         self.shared.submitted.notify_one();
-        let mut bytes = vec![0; self.writer.join().expect("the writer does not panic")];
-        File::open(&self.path)?.read_exact(&mut bytes)?;
-        let word = |at: usize| u32::from_le_bytes(*bytes[at..].first_chunk().expect("it is whole"));
-        let mut at = 0;
-        while at < bytes.len() {
-            let batch_end = at + word(at) as usize;
-            at += HEADER_BYTES;
-            while at < batch_end {
-                let record = &bytes[at + FRAME_BYTES..][..word(at) as usize];
-                assert_eq!(crc32c::crc32c(record), word(at + 4));
-                each(record);
-                at += FRAME_BYTES + record.len();
-            }
-            at = at.next_multiple_of(BLOCK_BYTES);
+        self.writer.join().expect("the writer does not panic");
+        if let Some(recycler) = self.recycler {
+            recycler.join();
         }
-        Ok(bytes.len())
+        let mut bytes = 0;
+        for first_seq in files::first_seqs(&self.dir)? {
+            bytes += read_batches(&files::path(&self.dir, first_seq), first_seq, &mut each)?;
+        }
+        Ok(bytes)
     }
+}
+
+/// Passes a file's records to `each`, and returns the offset after its last batch.
+fn read_batches(path: &Path, mut next_seq: u64, mut each: impl FnMut(&[u8])) -> Outcome<usize> {
+    let word = |bytes: &[u8]| u32::from_le_bytes(*bytes.first_chunk().expect("it is whole"));
+    let file = File::open(path)?;
+    let file_bytes = file.metadata()?.len() as usize;
+    let mut batch = Vec::new();
+    let mut offset = 0;
+    while offset < file_bytes {
+        let mut header = [0; HEADER_BYTES];
+        file.read_exact_at(&mut header, offset as u64)?;
+        if header[4..] != next_seq.to_le_bytes() {
+            break;
+        }
+        batch.resize(word(&header) as usize, 0);
+        file.read_exact_at(&mut batch, offset as u64)?;
+        let mut frames = &batch[HEADER_BYTES..];
+        while !frames.is_empty() {
+            let (record, rest) = frames[FRAME_BYTES..].split_at(word(frames) as usize);
+            assert_eq!(crc32c::crc32c(record), word(&frames[4..]));
+            each(record);
+            next_seq += 1;
+            frames = rest;
+        }
+        offset += batch.len().next_multiple_of(BLOCK_BYTES);
+    }
+    Ok(offset)
 }
 
 impl Shared {
@@ -123,32 +170,28 @@ impl Shared {
         self.state.lock().expect("no thread panics")
     }
 
-    fn write_batches(&self, file: &File, wrap_bytes: usize) -> usize {
+    fn write_batches(&self, mut output: Output) {
         let is_idle = |state: &mut State| state.batch_bytes == HEADER_BYTES && !state.is_closed;
         let mut batch = resident_buffer();
-        let mut offset = 0;
         loop {
             let mut state =
                 self.submitted.wait_while(self.lock(), is_idle).expect("no thread panics");
             if state.is_closed || state.failure.is_some() {
-                return offset;
+                return;
             }
             mem::swap(&mut state.batch, &mut batch);
             let bytes = mem::replace(&mut state.batch_bytes, HEADER_BYTES);
+            let first_seq = state.durable_seq + 1;
             let last_seq = state.submitted_seq;
             drop(state);
 
-            batch[..HEADER_BYTES].copy_from_slice(&(bytes as u32).to_le_bytes());
-            let padded = &batch[..bytes.next_multiple_of(BLOCK_BYTES)];
-            if offset + padded.len() > wrap_bytes {
-                offset = 0;
-            }
-            match write_and_sync(file, padded, offset) {
+            batch[..4].copy_from_slice(&(bytes as u32).to_le_bytes());
+            batch[4..HEADER_BYTES].copy_from_slice(&first_seq.to_le_bytes());
+            match output.commit(&batch[..bytes.next_multiple_of(BLOCK_BYTES)], first_seq) {
                 Ok(()) => self.lock().durable_seq = last_seq,
-                Err(error) => self.lock().failure = Some(error),
+                Err(error) => self.lock().failure = Some(error.to_string()),
             }
             self.synced.notify_all();
-            offset += padded.len();
         }
     }
 }
@@ -158,18 +201,9 @@ pub(super) fn sync_time(dir: &Path) -> Outcome<Duration> {
     const BLOCKS: usize = 201;
     let file = open_direct(&prepared_file(dir, "syncs", BLOCKS * BLOCK_BYTES)?)?;
     let block = &resident_buffer()[..BLOCK_BYTES];
-    let time = |nth| seconds(|| Ok(write_and_sync(&file, block, nth * BLOCK_BYTES)?));
+    let time = |nth| seconds(|| Ok(write_and_sync(&file, block, (nth * BLOCK_BYTES) as u64)?));
     let times = Samples((0..BLOCKS).map(time).collect::<Outcome<_>>()?);
     Ok(Duration::from_secs_f64(times.median()))
-}
-
-fn open_direct(path: &Path) -> io::Result<File> {
-    File::options().write(true).custom_flags(libc::O_DIRECT).open(path)
-}
-
-fn write_and_sync(file: &File, bytes: &[u8], offset: usize) -> io::Result<()> {
-    file.write_all_at(bytes, offset as u64)?;
-    file.sync_data()
 }
 
 /// A buffer that causes no page faults during the measurement.

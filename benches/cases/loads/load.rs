@@ -10,7 +10,6 @@ use crate::records::RECORD_BYTES;
 /// The time slices of each log in a round. The first is a warm-up.
 pub(super) const SLICES: usize = 6;
 pub(super) const BLOCK_BYTES: usize = 4096;
-pub(super) const INGEST_WINDOW_BYTES: usize = 16 << 20;
 
 /// A slice of small records ends early after this many, so that the files stay small.
 const SLICE_RECORDS_MAX: usize = 100_000;
@@ -23,7 +22,7 @@ pub(super) enum Load {
     Arrivals { per_sync: f64 },
     /// One thread keeps these records in flight, as that many tasks would.
     Window { records: usize },
-    /// One thread keeps [`INGEST_WINDOW_BYTES`] in flight, while another truncates the log.
+    /// One thread keeps `INGEST_WINDOW_BYTES` in flight, while another truncates the log.
     Ingest { record_bytes: usize },
 }
 
@@ -119,13 +118,10 @@ impl Plan {
         ((per_sync * self.slice_syncs()) as usize + 100).min(SLICE_RECORDS_MAX)
     }
 
-    /// The size of a file for one round. Only ingest needs more, and overwrites its file.
+    /// The size of a file that lasts for one round of small records.
     pub(super) fn file_bytes(self) -> usize {
         const FRAMED_BYTES: usize = RECORD_BYTES + 16;
         const BATCHES_PER_SYNC: f64 = 4.0;
-        if self.load.is_ingest() {
-            return 4 * INGEST_WINDOW_BYTES;
-        }
         let records = self.slice_records();
         let batches = records.min((BATCHES_PER_SYNC * self.slice_syncs()) as usize);
         (SLICES * (records * FRAMED_BYTES + batches * BLOCK_BYTES)).next_multiple_of(1 << 20)

@@ -1,8 +1,8 @@
 //! One of the compared logs: prepares its files, numbers its records, and verifies them.
 //!
 //! For small records, each log gets one zero-filled file that lasts for the round. Ingest includes
-//! rotation and truncation, so ringwal has its default options there, and all logs ingest
-//! [`WARM_UP_BYTES`] before the first slice.
+//! rotation and truncation, so there ringwal has its default options, the hand-written log reuses
+//! its files, and all logs ingest [`WARM_UP_BYTES`] before the first slice.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -11,19 +11,23 @@ use tempfile::TempDir;
 
 use crate::files::{prepared_builder, prepared_file};
 use crate::loads::hand_written::HandWritten;
-use crate::loads::load::{INGEST_WINDOW_BYTES, Load, Plan};
+use crate::loads::hand_written::files::FIRST_FILE;
+use crate::loads::load::{Load, Plan};
+use crate::records::INGEST_WINDOW_BYTES;
 use crate::rounds::{Outcome, Setup};
 
 /// A record is its number, from 1, and then this byte.
 pub(super) const FILLER: u8 = 7;
 
-/// After these bytes, ringwal's segments have their full size and are being recycled.
+/// After these bytes, ringwal's segments have their full size, and all logs reuse their files.
 const WARM_UP_BYTES: usize = 192 << 20;
 pub(super) const FILL_STEP_BYTES: usize = INGEST_WINDOW_BYTES / 2;
 
 pub(super) struct Subject {
     wal: Wal,
     records: AtomicU64,
+    /// The first record that no truncation was allowed to free.
+    kept_seq: AtomicU64,
     dir: TempDir,
 }
 
@@ -67,13 +71,17 @@ impl Subject {
 
     pub(super) fn hand_written(setup: &Setup, plan: Plan) -> Outcome<Subject> {
         let dir = setup.new_dir()?;
-        let path = prepared_file(dir.path(), "log", plan.file_bytes())?;
-        let wrap_bytes = if plan.load.is_ingest() { plan.file_bytes() } else { usize::MAX };
-        Subject::new(Wal::HandWritten(HandWritten::open(path, wrap_bytes)?), dir, plan)
+        let log = if plan.load.is_ingest() {
+            HandWritten::with_reused_files(dir.path())?
+        } else {
+            prepared_file(dir.path(), FIRST_FILE, plan.file_bytes())?;
+            HandWritten::with_one_file(dir.path())?
+        };
+        Subject::new(Wal::HandWritten(log), dir, plan)
     }
 
     pub(super) fn empty(wal: Wal, dir: TempDir) -> Subject {
-        Subject { wal, records: AtomicU64::new(0), dir }
+        Subject { wal, records: AtomicU64::new(0), kept_seq: AtomicU64::new(1), dir }
     }
 
     fn new(wal: Wal, dir: TempDir, plan: Plan) -> Outcome<Subject> {
@@ -125,11 +133,17 @@ impl Subject {
         }
     }
 
-    /// Frees the durable records. The hand-written log just overwrites them.
+    /// Frees the records before the last durable one.
     pub(super) fn truncate(&self) -> Outcome<()> {
-        if let Wal::Ringwal(log) = &self.wal {
-            log.truncate_before(log.durable_seq())?;
-        }
+        let seq = match &self.wal {
+            Wal::Ringwal(log) => {
+                let seq = log.durable_seq();
+                log.truncate_before(seq)?;
+                seq.get()
+            }
+            Wal::HandWritten(log) => log.truncate()?,
+        };
+        self.kept_seq.store(seq, Ordering::Relaxed);
         Ok(())
     }
 
@@ -157,15 +171,16 @@ impl Subject {
     }
 
     /// Checks that the files contain every acknowledged record once, byte for byte, and in order if
-    /// one thread has submitted them. After ingest, the oldest records are gone; the rest must
-    /// reach the last acknowledged one without a gap.
+    /// one thread has submitted them. Only the oldest records may be gone, and only if they were
+    /// truncated.
     pub(super) fn close_and_verify(self, plan: Plan) -> Outcome<Verified> {
         let acknowledged = self.records();
+        let kept_seq = self.kept_seq.load(Ordering::Relaxed);
         let (mut numbers, written_bytes) = self.close_and_read(plan.load.record_bytes())?;
         if let Load::Threads { .. } = plan.load {
             numbers.sort_unstable();
         }
-        let first = if plan.load.is_ingest() { numbers[0] } else { 1 };
+        let first = kept_seq.min(numbers[0]);
         assert!(numbers.iter().copied().eq(first..=acknowledged), "records are lost or misplaced");
         let is_outgrown = !plan.load.is_ingest() && written_bytes > plan.file_bytes();
         Ok(Verified { acknowledged, compared: numbers.len() as u64, is_outgrown })

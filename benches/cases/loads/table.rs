@@ -6,6 +6,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use ringwal::BackendKind;
+
 use crate::loads::load::Plan;
 use crate::loads::subject::Verified;
 use crate::rounds::Samples;
@@ -52,52 +54,60 @@ impl Results {
     }
 }
 
-pub(super) fn print_header(disk: &str, sync: Duration) {
+pub(super) fn print_header(disk: &str, sync: Duration, backends: &[BackendKind]) {
+    let names: Vec<String> = backends.iter().map(BackendKind::to_string).collect();
+    let names = names.join(" / ");
     println!(
-        "Disk: {disk}; one sync takes {sync:.2?}. The first two figures are the mean latency\n\
+        "Disk: {disk}; one sync takes {sync:.2?}. The first figures are the mean latency\n\
          relative to a writer thread; for ingest, they are the relative rate. Then comes the\n\
-         relative median latency of both. The others are for io_uring / std / writer thread.\n\n\
-         | load | io_uring | std | median | mean, in syncs | p99, in syncs | device writes/s |\n\
-         |---|---|---|---|---|---|---|"
+         relative median latency. The others are for {names} / writer thread.\n\n\
+         | load | {names} | median | mean, in syncs | p99, in syncs | device writes/s |\n\
+         |---|---|---|---|---|---|"
     );
 }
 
 pub(super) struct Row {
     pub(super) plan: Plan,
     pub(super) rounds: u32,
-    /// ringwal on io_uring, ringwal on the std backend, and the hand-written log.
-    pub(super) logs: [Results; 3],
+    pub(super) backends: &'static [BackendKind],
+    /// ringwal on each of the backends, and then the hand-written log.
+    pub(super) logs: Vec<Results>,
 }
 
 impl Row {
-    /// Both backends relative to the hand-written log, slice by slice.
-    pub(super) fn ratios(&self) -> [Samples; 2] {
+    pub(super) fn new(plan: Plan, backends: &'static [BackendKind]) -> Row {
+        let logs = (0..=backends.len()).map(|_| Results::default()).collect();
+        Row { plan, rounds: 0, backends, logs }
+    }
+
+    /// A log's mean latency or rate of ingest, relative to the hand-written log, slice by slice.
+    pub(super) fn ratio(&self, log: &Results) -> Samples {
         let is_rate = self.plan.load.is_ingest();
-        self.relative(if is_rate { Results::records_per_second } else { Results::mean_seconds })
+        let figure = if is_rate { Results::records_per_second } else { Results::mean_seconds };
+        figure(log).over(&figure(self.hand_written()))
     }
 
     /// The same for the median latency.
-    pub(super) fn median_ratios(&self) -> [Samples; 2] {
-        self.relative(Results::median_seconds)
+    pub(super) fn median_ratio(&self, log: &Results) -> Samples {
+        log.median_seconds().over(&self.hand_written().median_seconds())
     }
 
-    fn relative(&self, figure: fn(&Results) -> Samples) -> [Samples; 2] {
-        let [uring, std, hand_written] = self.logs.each_ref().map(figure);
-        [uring.over(&hand_written), std.over(&hand_written)]
+    fn on_backends(&self) -> &[Results] {
+        &self.logs[..self.backends.len()]
     }
 
-    fn cell(&self, figure: impl Fn(&Results) -> String) -> String {
-        self.logs.each_ref().map(figure).join(" / ")
+    fn hand_written(&self) -> &Results {
+        &self.logs[self.backends.len()]
     }
 
     pub(super) fn print_details(&self) {
         let verified = || self.logs.iter().flat_map(|log| &log.verified);
-        let [on_uring, _] = self.ratios();
         println!(
-            "{}: io_uring {on_uring} in {} slices; {} records/s; verified {} of {} records",
+            "{}: {} in {} slices; {} records/s; verified {} of {} records",
             self.plan.load,
-            on_uring.0.len(),
-            self.cell(|log| format!("{:.0}", log.records_per_second().median())),
+            cell(self.on_backends(), |log| self.ratio(log).to_string()),
+            self.hand_written().slices.len(),
+            cell(&self.logs, |log| format!("{:.0}", log.records_per_second().median())),
             verified().map(|round| round.compared).sum::<u64>(),
             verified().map(|round| round.acknowledged).sum::<u64>(),
         );
@@ -107,18 +117,24 @@ impl Row {
     }
 }
 
+fn cell(logs: &[Results], figure: impl Fn(&Results) -> String) -> String {
+    let figures: Vec<String> = logs.iter().map(figure).collect();
+    figures.join(" / ")
+}
+
 impl fmt::Display for Row {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sync = self.plan.sync.as_secs_f64();
-        let [uring, std] = self.ratios().map(|ratio| ratio.median());
-        let median = self.median_ratios().map(|ratio| format!("{:.2}", ratio.median())).join(" / ");
-        let mean = self.cell(|log| format!("{:.2}", log.mean_seconds().median() / sync));
-        let p99 = self.cell(|log| format!("{:.1}", log.p99_seconds() / sync));
-        let writes = self.cell(|log| match log.writes_per_second() {
+        let ratio = cell(self.on_backends(), |log| format!("{:.2}", self.ratio(log).median()));
+        let median =
+            cell(self.on_backends(), |log| format!("{:.2}", self.median_ratio(log).median()));
+        let mean = cell(&self.logs, |log| format!("{:.2}", log.mean_seconds().median() / sync));
+        let p99 = cell(&self.logs, |log| format!("{:.1}", log.p99_seconds() / sync));
+        let writes = cell(&self.logs, |log| match log.writes_per_second() {
             Some(rates) => format!("{:.0}", rates.median()),
             None => "-".to_owned(),
         });
         let load = self.plan.load;
-        write!(f, "| {load} | {uring:.2} | {std:.2} | {median} | {mean} | {p99} | {writes} |")
+        write!(f, "| {load} | {ratio} | {median} | {mean} | {p99} | {writes} |")
     }
 }
