@@ -11,7 +11,7 @@
 //! time: every stored line arrives exactly once.
 //!
 //! The forwarder can also be a thread of the producer, with `log.consumer` and `log.tail_after`. It
-//! then sees each line as soon as it is durable.
+//! then gets each line from memory, as soon as it is durable.
 
 use std::io::{self, BufRead, Write};
 use std::path::Path;
@@ -28,6 +28,7 @@ mod sink;
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const CONSUMER: &str = "sink";
+/// The spool keeps the default level. It is fast because these requests share their syncs.
 const REQUESTS_MAX: usize = 1000;
 /// Far below the spool's size. A line that can never fit would be refused like any on a full spool.
 const LINE_BYTES_MAX: usize = 64 << 10;

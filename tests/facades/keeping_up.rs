@@ -161,3 +161,31 @@ fn a_tail_that_lags_by_more_than_twice_the_queue_reads_the_disk_until_it_has_cau
     };
     assert_eq!([4, 5, 4].map(&mut reads_disk), [false, true, false]);
 }
+
+/// The advice of `docs/spools.md` for a high rate.
+#[test]
+fn a_consumer_of_a_fast_spool_reads_from_memory_at_the_default_level_but_not_at_queued() {
+    let reads_disk = |level| {
+        let disk = SimDisk::new(1);
+        let spool = Retention::new().bytes(256 << 20).beyond_checkpoint(true);
+        let builder = Log::builder("sim").retention(spool.refuse_when_full(true));
+        // The writer is so fast that no background sync comes in time.
+        let builder = builder.batch_bytes(4096).queue_bytes(8192).sync_after(None);
+        let log = builder.open_sim(&disk).unwrap();
+        let mut consumer = log.consumer("sink").unwrap();
+        let mut consume = || {
+            let next = || consumer.next_timeout(Duration::ZERO).unwrap();
+            std::iter::from_fn(next).count()
+        };
+        let mut consumed = consume();
+        for nth in 0..10 {
+            log.at(level).append([nth; 3500]).unwrap();
+            consumed += consume();
+        }
+        log.flush().unwrap();
+        assert_eq!(consumed + consume(), 10);
+        segment_reads(&disk) > 0
+    };
+    assert!(!reads_disk(Durability::default()));
+    assert!(reads_disk(Durability::Queued));
+}
