@@ -49,7 +49,7 @@ const EXPECTED: [(&str, [f64; 3]); 7] = [
     ("arrivals:2", [1.62, 0.84, 1.03]),
     ("arrivals:10", [1.7, 0.87, 1.02]),
     ("window:1000", [1.21, 0.68, 0.58]),
-    ("ingest:1024", [0.88, 0.96, 0.76]),
+    ("ingest:1024", [0.88, 0.96, 0.77]),
 ];
 
 pub(crate) fn loads(setup: &Setup) -> Outcome<Vec<Figure>> {

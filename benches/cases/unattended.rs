@@ -81,7 +81,7 @@ pub(crate) fn ingest_with_consumer(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "ingest with a consumer, of a plain log";
     let ratio = plain.over(&consumed);
     println!("{name}: {ratio}, at {:.0} MiB/s", (setup.log_bytes / MIB) as f64 / consumed.median());
-    let expected = if setup.disk == "gp3" { 0.93 } else { 0.72 };
+    let expected = if setup.disk == "gp3" { 0.93 } else { 0.78 };
     Ok(vec![Figure::new(name, ratio.median(), Bound::Speed(expected))])
 }
 

@@ -10,7 +10,7 @@ use crate::rounds::{Outcome, Samples};
 /// The length of one variant in one round.
 pub(super) const TIME: Duration = Duration::from_millis(400);
 pub(super) const THREADS: u64 = 16;
-/// The prepared space for one appender, and for [`THREADS`], whose batches follow each other sooner.
+/// The prepared space for one appender, and for [`THREADS`], which write more batches.
 pub(super) const LATENCY_FILE_BYTES: usize = 16 << 20;
 pub(super) const THREADS_FILE_BYTES: usize = 32 << 20;
 
