@@ -46,6 +46,7 @@ declare -A commands=(
     [interface]="scripts/interface.sh --complete"
     [kills]="env RINGWAL_KILL_SEED=$seed RINGWAL_KILL_CYCLES=$(scaled 3000) cargo test --locked --all-features --test kill killed_writers -- --nocapture"
     [machine-crates]="env VALUES=$(scaled 10000) SEED=$seed scripts/machine-crates.sh"
+    [probe]="scripts/probe-beside-fio.sh"
     [releases]="scripts/releases.sh check"
     [space]="cargo test --locked --all-features --test cli space::followed_logs -- --ignored --nocapture"
     [spool]="env RINGWAL_SPOOL_KILLS=$(scaled 2000) cargo test --locked --all-features --example spool"

@@ -56,6 +56,9 @@ jobs:
       - name: Install the emulator
         if: contains(matrix.command, 'old-kernels')
         run: sudo apt-get update && sudo apt-get install -y qemu-system-x86 debian-archive-keyring
+      - name: Install fio
+        if: contains(matrix.command, 'probe')
+        run: sudo apt-get update && sudo apt-get install -y fio
       - if: ${{ !contains(matrix.command, 'power-cut') && !contains(matrix.command, 'file-systems') }}
         run: ${{ matrix.command }}
       - name: Run as root, for FUSE and loop devices

@@ -371,6 +371,7 @@ fn the_method_of_dropping_caches_is_reported() {
         let output =
             run(&[&mode[..], &short, &["--json", json.to_str().unwrap()]].concat(), parent.path());
         assert_exit(&output, 0);
+        let is_announced = stderr(&output).contains("drops the caches of the whole system");
         let table = String::from_utf8(output.stdout).unwrap();
         let results: Value = serde_json::from_slice(&fs::read(&json).unwrap()).unwrap();
         let (name, words) = match dropped {
@@ -378,6 +379,7 @@ fn the_method_of_dropping_caches_is_reported() {
             false => ("posix_fadvise", "before each open: the system was advised to drop"),
         };
         assert!(results["cold_by"] == name && table.contains(words), "{table}");
+        assert_eq!(is_announced, dropped);
     }
 }
 

@@ -219,7 +219,7 @@ const LOGS: [&str; 12] = [
 ];
 
 /// Further command lines whose exit code is recorded. `locked` is open in this process.
-const OTHER_COMMANDS: [&str; 19] = [
+const OTHER_COMMANDS: [&str; 20] = [
     "--version",
     "no-such-command",
     "append raw --no-such-option",
@@ -230,6 +230,7 @@ const OTHER_COMMANDS: [&str; 19] = [
     "append kv --backend std --generate 1",
     "append damaged --backend std --generate 1",
     "append locked --backend std --generate 1",
+    "probe empty --require raft=fast",
     "verify locked",
     "dump raw --shard 9",
     "recover torn --backend std",

@@ -5,7 +5,7 @@ use std::fs;
 
 #[cfg(unix)]
 use crate::command::Writer;
-use crate::command::{assert_exit, run, stderr};
+use crate::command::{assert_exit, memory_dir, run, stderr};
 use crate::lab;
 use serde_json::Value;
 
@@ -18,6 +18,7 @@ fn a_probe_ends_in_a_verdict_and_leaves_nothing_behind() {
     for what in ["for a Raft log: ", "for an OLTP log: ", "for an event store: "] {
         assert_eq!(text.matches(what).count(), 1, "{what}: {text}");
     }
+    assert_eq!(text.matches("This grades ").count(), 3, "{text}");
     // The first line is as long as the path of the directory.
     assert!(text.lines().skip(1).all(|line| line.chars().count() <= 110), "{text}");
 }
@@ -50,13 +51,109 @@ fn assert_is_complete(found: &Value, dir: &str) {
         }
     }
     let for_raft = writes.iter().find(|it| it["bytes"] == 2300).unwrap();
-    assert_eq!(for_raft["files"], "growing");
+    assert_eq!(for_raft["files"], "preallocated");
+    assert_eq!(for_raft["sync"]["count"], for_raft["count"]);
+    assert!(for_raft["sync"]["mean_micros"].as_f64() < for_raft["mean_micros"].as_f64());
     assert_eq!(for_raft["few_samples"], for_raft["count"].as_u64().unwrap() < 1000);
     let logs = found["log"].as_array().unwrap();
     let appenders: Vec<_> = logs.iter().map(|it| it["appenders"].as_u64().unwrap()).collect();
     assert_eq!(appenders, [1, 16, 256, 1000]);
     assert!(logs.iter().all(|it| it["records_compared"].as_u64() >= it["count"].as_u64()));
     assert_eq!(found["verdict"]["uses"].as_array().unwrap().len(), 3);
+}
+
+/// Delays the first `pwrite` of 64 KiB of data, which is in neither the row for Raft nor a log.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+const STALL: &str = r#"
+    #define _GNU_SOURCE
+    #include <dlfcn.h>
+    #include <stdio.h>
+    #include <unistd.h>
+
+    ssize_t pwrite64(int fd, const void *data, size_t bytes, off64_t offset) {
+        static int has_stalled;
+        if (bytes == 65536 && *(const int *)data != 0 && !has_stalled) {
+            has_stalled = 1;
+            fputs("injected\n", stderr);
+            usleep(1100000);
+        }
+        ssize_t (*next)(int, const void *, size_t, off64_t) = dlsym(RTLD_NEXT, "pwrite64");
+        return next(fd, data, bytes, offset);
+    }
+"#;
+
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+#[test]
+fn an_injected_stall_is_named_and_fails_a_requirement_for_raft() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::write(dir.path().join("stall.c"), STALL).unwrap();
+    let mut cc = std::process::Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-o", "stall.so", "stall.c", "-ldl"]).current_dir(&dir);
+    if !cc.status().is_ok_and(|status| status.success()) {
+        support::skipped!("an_injected_stall_is_named: it needs a C compiler");
+        return;
+    }
+    let args = ["probe", "--secs", "0.1", "--json", "--require", "raft=usable"];
+    let mut probe = crate::command::ringwal(&args, dir.path());
+    let mut preloaded = std::env::var_os("LD_PRELOAD").unwrap_or_default();
+    preloaded.push(" ./stall.so");
+    let output = probe.current_dir(&dir).env("LD_PRELOAD", preloaded).output().unwrap();
+    let messages = stderr(&output);
+    if messages.contains("cannot be preloaded") {
+        support::skipped!("an_injected_stall_is_named: {messages}");
+        return;
+    }
+    assert!(messages.contains("injected"), "{messages}");
+    assert_exit(&output, 1);
+    let verdict = &serde_json::from_slice::<Value>(&output.stdout).unwrap()["verdict"];
+    assert!(verdict["warnings"].to_string().contains("A write stalled for "), "{verdict}");
+    if verdict["uses"][0]["grade"] == "not durable" {
+        support::skipped!("an_injected_stall_is_named: its grade needs a durable TMPDIR");
+        return;
+    }
+    assert!(messages.contains("raft=usable is not met: this disk is too slow"), "{messages}");
+}
+
+#[test]
+fn exactly_the_missed_requirements_are_named_and_decide_the_exit_code() {
+    for dir in [tempfile::tempdir().unwrap(), memory_dir()] {
+        let line = "probe --secs 0.1 --json --require oltp=usable --require events=usable";
+        let output = run(&Vec::from_iter(line.split(' ')), dir.path());
+        let report: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let mut missed = Vec::new();
+        for judged in &report["verdict"]["uses"].as_array().unwrap()[1..] {
+            if judged["grade"] != "good" && judged["grade"] != "usable" {
+                missed.push(judged["name"].as_str().unwrap());
+            }
+        }
+        if report["io"]["filesystem"] == "tmpfs" {
+            assert_eq!(missed, ["oltp", "events"]);
+        }
+        assert_exit(&output, i32::from(!missed.is_empty()));
+        let messages = stderr(&output);
+        assert_eq!(messages.matches("is not met").count(), missed.len(), "{messages}");
+        for name in missed {
+            assert!(messages.contains(&format!("--require {name}=usable is not")), "{messages}");
+        }
+    }
+}
+
+#[test]
+fn an_unknown_use_or_grade_is_refused_before_any_measurement() {
+    let dir = tempfile::tempdir().unwrap();
+    let page = dir.path().join("page.html");
+    for (value, advice) in [
+        ("etcd=good", "raft, oltp, events"),
+        ("raft=fast", "good or usable"),
+        ("raft=not durable", "good or usable"),
+        ("raft", "such as raft=good"),
+    ] {
+        let args = ["probe", "--html", page.to_str().unwrap(), "--require", value];
+        let output = run(&args, dir.path());
+        assert_exit(&output, 2);
+        assert!(stderr(&output).contains(advice), "{}", stderr(&output));
+        assert!(output.stdout.is_empty() && !page.exists());
+    }
 }
 
 #[cfg(unix)]

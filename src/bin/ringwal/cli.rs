@@ -51,7 +51,7 @@ Exit codes, the same for every command:
      reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;
      salvage lost records, even if it created the new log; a consumer is in use or cannot resume;
      a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol;
-     history found that two logs differ.
+     history found that two logs differ; a disk missed a requirement of probe --require.
   2  Invalid request; nothing was changed: an unknown option or a value out of range; not a log;
      a missing shard; a log of a newer version or, for append, of a kind other than raw; a
      missing or unreadable path; a target directory that is not empty; a bad or unknown consumer
@@ -106,7 +106,7 @@ pub(crate) enum Command {
     Demote(DemoteArgs),
     /// Show when a log was opened, cut, restored or promoted, or compare two logs (read-only).
     History(HistoryArgs),
-    /// Measure a disk for about 20 seconds, and recommend uses and settings.
+    /// Measure a disk for about 20 seconds, and grade it for three uses.
     Probe(ProbeArgs),
     /// Benchmark a log against file system baselines, and verify every acknowledged record.
     Bench(Box<BenchArgs>),

@@ -43,7 +43,7 @@ use crate::lab::measure::setting::Setting;
 use crate::lab::report::result_file::ResultFile;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say_also};
 use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::BenchArgs;
@@ -65,6 +65,13 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let open = |path: &Option<PathBuf>| path.as_deref().map(ResultFile::open).transpose();
     let (json, html) = (open(&args.json)?, open(&args.html)?);
     let cache_drop = CacheDrop::best(args.drop_caches);
+    let has_cold_opens = !recoveries.is_empty() || !plans.is_empty();
+    if has_cold_opens && cache_drop == CacheDrop::WholeSystem {
+        say_also(
+            "ringwal: this run drops the caches of the whole system, which slows other programs; \
+             to drop only the log's files, use --drop-caches false",
+        );
+    }
     let (engine, duration, prepare) = (&args.engine, args.secs, args.prepare);
     let setting = Setting::new(engine, &device, &stop, duration);
     let setting = Setting { slice: args.slice(), cache_drop, prepare, ..setting };

@@ -85,7 +85,7 @@ impl<'a> Bench<'a> {
         let size = most(|case| case.size);
         let left_out = &mut self.results.left_out;
         let mut ring = |strategy, baseline: Baseline| -> Result<_, Failure> {
-            let ring = Ring::new(dir, strategy, depth, size)?;
+            let ring = Ring::new(&files.direct, strategy, depth)?;
             if let Err(reason) = &ring
                 && !left_out.iter().any(|(name, _)| *name == baseline.name())
             {
@@ -239,7 +239,7 @@ impl<'a> Bench<'a> {
             Baseline::Linked { depth, size } => (&mut raw.linked, depth, size),
             _ => return raw.files.measure(setting, baseline).map(Some),
         };
-        ring.as_mut().map(|ring| ring.measure(setting, depth, size)).transpose()
+        ring.as_mut().map(|ring| ring.measure(setting, &raw.files.direct, depth, size)).transpose()
     }
 
     /// Measures the cases of one load, interleaved with their baselines.

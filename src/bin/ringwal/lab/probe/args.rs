@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use ringwal::cli_support::parse::parse_secs;
 
+use crate::lab::probe::verdict::Requirement;
+
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  ringwal probe /var/lib/myservice --html probe.html\n\n\
 The probe uses up to 512 MiB in a temporary directory in DIR, which it removes at the end, even \
@@ -23,4 +25,8 @@ pub(crate) struct ProbeArgs {
     /// Also write an HTML report to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
+    /// After the report, exit 1 unless the disk has at least this grade. USE is raft, oltp or
+    /// events, and GRADE is good or usable, as in raft=good. May be repeated.
+    #[arg(long, value_name = "USE=GRADE", value_delimiter = ',', value_parser = Requirement::parse)]
+    pub(crate) require: Vec<Requirement>,
 }

@@ -29,6 +29,13 @@ pub(crate) struct Findings {
     pub(crate) steal: CpuSteal,
 }
 
+impl Findings {
+    /// The row of etcd's job, and the time of its syncs alone.
+    pub(crate) fn raft(&self) -> Option<(&DurableWrites, Times)> {
+        self.writes.iter().find_map(|row| Some((row, row.sync?)))
+    }
+}
+
 /// The I/O configuration that a log gets in this directory.
 #[derive(Clone, Debug)]
 pub(crate) struct Io {
@@ -97,12 +104,14 @@ impl Times {
 }
 
 /// The files that durable writes go to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Files {
     /// All blocks were written in advance.
     Prepared,
     /// Each write extends the file.
     Growing,
+    /// The blocks were allocated in advance, but not written.
+    Preallocated,
 }
 
 impl Files {
@@ -110,6 +119,7 @@ impl Files {
         match self {
             Files::Prepared => "prepared",
             Files::Growing => "growing",
+            Files::Preallocated => "preallocated",
         }
     }
 }
@@ -138,15 +148,24 @@ impl Method {
     }
 }
 
-/// Durable writes of one kind.
-#[derive(Clone, Debug)]
-pub(crate) struct DurableWrites {
+/// A kind of durable write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Job {
     pub(crate) files: Files,
     pub(crate) method: Method,
     pub(crate) size: usize,
     /// The writes in flight.
     pub(crate) depth: usize,
+}
+
+/// The measurement of one job.
+#[derive(Clone, Debug)]
+pub(crate) struct DurableWrites {
+    pub(crate) job: Job,
+    /// The time of a write and its sync.
     pub(crate) times: Times,
+    /// The time of `fdatasync` alone, which is measured only for Raft.
+    pub(crate) sync: Option<Times>,
     pub(crate) per_second: f64,
     /// See [`late_share`].
     pub(crate) late_share: f64,

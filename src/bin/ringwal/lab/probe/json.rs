@@ -49,7 +49,9 @@ pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
         "verdict": {
             "summary": verdict.summary,
             "uses": verdict.uses.iter().map(|it| json!({
+                "name": it.name,
                 "use": it.what,
+                "about": it.about,
                 "grade": it.grade.to_string(),
                 "reason": it.reason,
                 "source": it.source,
@@ -90,14 +92,15 @@ fn with_times(times: &Times, mut object: Value) -> Value {
 
 fn write(row: &DurableWrites) -> Value {
     let object = json!({
-        "files": row.files.name(),
-        "method": row.method.name(),
-        "bytes": row.size,
-        "at_once": row.depth,
+        "files": row.job.files.name(),
+        "method": row.job.method.name(),
+        "bytes": row.job.size,
+        "at_once": row.job.depth,
         "per_second": row.per_second,
         "late_share": row.late_share,
         "unexplained": row.unexplained,
         "merged_share": row.merged_share,
+        "sync": row.sync.map(|sync| with_times(&sync, json!({}))),
     });
     with_times(&row.times, object)
 }

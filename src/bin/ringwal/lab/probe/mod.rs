@@ -1,4 +1,4 @@
-//! `ringwal probe`: grades a disk for typical workloads and suggests settings, in about 20 s.
+//! `ringwal probe`: grades a disk for typical workloads, in about 20 s.
 //!
 //! ```text
 //! the kernel's facts ─► findings ─► verdict (pure) ─► text, JSON, a page
@@ -15,6 +15,7 @@ mod findings;
 mod json;
 mod logs;
 mod page;
+mod raft;
 mod text;
 mod verdict;
 mod writes;
@@ -40,10 +41,10 @@ use crate::lab::probe::findings::{Findings, Io, Times};
 use crate::lab::report::quantity::Bytes;
 use crate::lab::report::result_file::ResultFile;
 use crate::options::engine::EngineArgs;
-use crate::output::exit::Failure;
+use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::progress::Progress;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say_also};
 use crate::util::signal::{Stop, stop_on_signals};
 use crate::util::system::available_bytes;
 
@@ -74,7 +75,14 @@ pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
         file.replace(&page::page(&findings, &verdict).html()?)?;
     }
     printed?;
-    Ok(ExitCode::SUCCESS)
+    let mut code = ExitCode::SUCCESS;
+    for requirement in &args.require {
+        if let Some(why) = requirement.missed_by(&verdict) {
+            say_also(format_args!("ringwal: {requirement} is not met: {why}"));
+            code = ExitCode::from(FAILED);
+        }
+    }
+    Ok(code)
 }
 
 /// Fails if the disk is known to have too little free space.
@@ -100,7 +108,8 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
         bytes_max: LOG_BYTES_MAX,
         ..Setting::new(&engine, &device, stop, args.secs.mul_f64(of).max(Duration::from_millis(1)))
     };
-    let progress = Progress::of_measurements(u64::from(writes::COUNT) + logs::LOADS.len() as u64);
+    let steps = writes::SIZES.len() * writes::DEPTHS.len() + 1 + logs::LOADS.len();
+    let progress = Progress::of_measurements(steps as u64);
     let steal = StealMark::now();
     let (at, storage) = (SystemTime::now(), Arc::new(StdStorage::new(dir)));
     let (queue, backend) = open_queue(storage, &QueueOptions::default(), "raw-auto")?;
@@ -111,7 +120,8 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
         || Failure::Request("wake-up latency could not be measured: raise --secs".to_owned());
     let wake_up = Times::of(&wake_up).ok_or_else(missing)?;
     let measured = writes::measure(&share(WRITE_SHARE), dir, &progress).and_then(|mut writes| {
-        writes.measure_for_raft(&share(RAFT_SHARE), dir, &progress)?;
+        writes.measured.push(raft::measure(&share(RAFT_SHARE), dir)?);
+        progress.add(1);
         Ok((writes, logs::measure(&share(LOG_SHARE), dir, &progress)?))
     });
     progress.clear();

@@ -6,13 +6,13 @@ use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Card, Chart, Content, Page, Section, Table, run_facts, with_options};
 use crate::lab::probe::args::ProbeArgs;
-use crate::lab::probe::findings::{DurableWrites, Files, Findings, LATE, LogLoad};
+use crate::lab::probe::findings::{DurableWrites, Files, Findings, LATE, LogLoad, Times};
 use crate::lab::probe::json::to_json;
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::text::{
     facts, few_samples_note, log_cells, rate_cell, write_cells, write_notes,
 };
-use crate::lab::probe::verdict::{Grade, Verdict};
+use crate::lab::probe::verdict::{Grade, KEEP_DEFAULTS, Verdict};
 use crate::lab::probe::writes::SIZES;
 use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
 
@@ -41,7 +41,7 @@ fn judged(verdict: &Verdict) -> Section {
         label: it.grade.to_string(),
         title: format!("For {}", it.what),
         text: it.reason.clone(),
-        small: it.source.to_owned(),
+        small: format!("{}. {}.", it.about, it.source),
     };
     let warnings = verdict.warnings.iter().map(|it| ("Warning".to_owned(), it.clone()));
     let mut content = vec![Content::Cards(verdict.uses.iter().map(card).collect())];
@@ -56,30 +56,33 @@ fn judged(verdict: &Verdict) -> Section {
     Section { finding, note: String::new(), content }
 }
 
-/// Synced write latency: a chart per size and file state, with a row per method.
+/// Synced write latency: a chart for Raft, and one per size and file state with a row per method.
 fn writes(findings: &Findings) -> Option<Section> {
     let rows = &findings.writes;
-    let small = rows.iter().filter(|it| it.size == SIZES[0] && it.depth == 1);
+    let small = rows.iter().filter(|it| it.job.size == SIZES[0] && it.job.depth == 1);
     let best = small.clone().min_by(|a, b| a.times.p50.total_cmp(&b.times.p50))?;
     let worst = small.max_by(|a, b| a.times.p50.total_cmp(&b.times.p50))?;
     let finding = format!(
         "The median latency of a synced 4 KiB write ranges from {} ({}, {} file) to {} ({}, {} \
          file)",
         Micros(best.times.p50),
-        best.method.name(),
-        best.files.name(),
+        best.job.method.name(),
+        best.job.files.name(),
         Micros(worst.times.p50),
-        worst.method.name(),
-        worst.files.name(),
+        worst.job.method.name(),
+        worst.job.files.name(),
     );
-    let values = rows.iter().flat_map(|it| [it.times.p50, it.times.max]);
+    let values = rows.iter().flat_map(|it| [it.sync.unwrap_or(it.times).p50, it.times.max]);
     let least = values.clone().fold(f64::INFINITY, f64::min);
     let scale = Scale::log(least, values.fold(0.0, f64::max).max(LATE.as_secs_f64() * 1e6));
-    let chart = |size: usize, files: Files| {
-        let rows = rows.iter().filter(|it| it.size == size && it.files == files).map(write_row);
-        let title = format!("{} KiB, {} file", size / 1024, files.name());
+    let bars = |rows: Vec<Row>| {
         let limits = vec![(LATE.as_secs_f64() * 1e6, Micros(LATE.as_secs_f64() * 1e6).to_string())];
-        (title, Chart::Bars(Bars { x: Axis::new("", scale, micros), rows: rows.collect(), limits }))
+        Chart::Bars(Bars { x: Axis::new("", scale, micros), rows, limits })
+    };
+    let chart = |size: usize, files: Files| {
+        let rows = rows.iter().filter(|it| it.job.size == size && it.job.files == files);
+        let title = format!("{} KiB, {} file", size / 1024, files.name());
+        (title, bars(rows.map(write_row).collect()))
     };
     let pair = |size| vec![chart(size, Files::Prepared), chart(size, Files::Growing)];
     let note = "The dot is the median, the bar extends to p99, and the thin line to the maximum. \
@@ -87,7 +90,13 @@ fn writes(findings: &Findings) -> Option<Section> {
         ms.";
     let heading = ["files", "bytes", "method", "depth", "p50", "p99", "max", "writes/s", "late"];
     let cells = rows.iter().map(|it| write_cells(it, micros));
-    let mut content = Vec::from(SIZES.map(|size| Content::Charts(pair(size))));
+    let mut content = Vec::new();
+    if let Some((raft, sync)) = findings.raft() {
+        let title = format!("Raft: {} bytes, preallocated file", Count(raft.job.size as f64));
+        let sync = times_row("fdatasync alone".to_owned(), &sync, String::new());
+        content.push(Content::Charts(vec![(title, bars(vec![write_row(raft), sync]))]));
+    }
+    content.extend(SIZES.map(|size| Content::Charts(pair(size))));
     let notes = write_notes(findings);
     if !notes.is_empty() {
         content.push(Content::List(notes));
@@ -97,11 +106,14 @@ fn writes(findings: &Findings) -> Option<Section> {
 }
 
 fn write_row(row: &DurableWrites) -> Row {
-    let times = &row.times;
-    let name = match row.depth {
-        1 => row.method.name().to_owned(),
-        depth => format!("{}, depth {depth}", row.method.name()),
+    let name = match row.job.depth {
+        1 => row.job.method.name().to_owned(),
+        depth => format!("{}, depth {depth}", row.job.method.name()),
     };
+    times_row(name, &row.times, format!("{}/s", rate_cell(row)))
+}
+
+fn times_row(name: String, times: &Times, note: String) -> Row {
     let span = |from: f64, to: f64, half, what: &str| Span {
         from,
         to,
@@ -116,7 +128,7 @@ fn write_row(row: &DurableWrites) -> Row {
             span(times.p50, times.p99, 3.5, "p99"),
         ],
         dots: vec![(times.p50, ChartColor::Log, format!("median {}", Micros(times.p50)))],
-        note: format!("{}/s", rate_cell(row)),
+        note,
     }
 }
 
@@ -173,7 +185,7 @@ fn settings(verdict: &Verdict) -> Section {
     let list = list.map(|it| (format!("{}: {}", it.option, it.value), format!("{}.", it.reason)));
     Section {
         finding: "Suggested settings".to_owned(),
-        note: "Options of the log's builder, with the measurements that support them.".to_owned(),
+        note: KEEP_DEFAULTS.to_owned(),
         content: vec![Content::List(list.collect())],
     }
 }
@@ -190,5 +202,16 @@ mod tests {
         findings.left_out.push(("rwf-dsync".to_owned(), "no io_uring".to_owned()));
         let html = page(&findings, &judge(&findings)).html().unwrap();
         assert!(html.contains("<dt>left out</dt><dd>rwf-dsync: no io_uring</dd>"));
+    }
+
+    #[test]
+    fn the_page_charts_the_row_for_raft_and_says_what_each_grade_is_about() {
+        let findings = disk_of(400.0);
+        let html = page(&findings, &judge(&findings)).html().unwrap();
+        let (shown, _data) = html.split_once("id=\"data\"").unwrap();
+        for part in ["Raft: 2,300 bytes, preallocated file", "fdatasync alone", "median 440 us"] {
+            assert!(shown.contains(part), "{part}");
+        }
+        assert_eq!(shown.matches("This grades ").count(), 3);
     }
 }

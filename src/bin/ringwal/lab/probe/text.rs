@@ -6,8 +6,8 @@ use crate::lab::measure::machine::facts;
 use crate::lab::measure::machine::facts::{Facts, known};
 use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, SAMPLES_MIN, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
-use crate::lab::probe::verdict::Verdict;
-use crate::lab::report::quantity::{Count, Date, Micros, count};
+use crate::lab::probe::verdict::{KEEP_DEFAULTS, Verdict};
+use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
 use crate::lab::report::rows::{printable, write_rows};
 
 /// The report. The verdict comes last, so that it stays on screen.
@@ -47,13 +47,14 @@ impl fmt::Display for Text<'_> {
         for judged in &verdict.uses {
             let grade = judged.grade.to_string();
             write_wrapped(f, &grade, &format!("for {}: {}", judged.what, judged.reason))?;
-            write_wrapped(f, "", judged.source)?;
+            write_wrapped(f, "", &format!("{}. {}.", judged.about, judged.source))?;
         }
         writeln!(f, "\nSettings")?;
         for setting in &verdict.settings {
             write_wrapped(f, "", &format!("{}: {}", setting.option, setting.value))?;
             write_wrapped(f, "", &format!("  {}", setting.reason))?;
         }
+        write_wrapped(f, "", KEEP_DEFAULTS)?;
         for warning in &verdict.warnings {
             writeln!(f)?;
             write_wrapped(f, "WARNING", warning)?;
@@ -113,7 +114,18 @@ pub(crate) fn rate_cell(row: &DurableWrites) -> String {
 
 /// The notes below the table of writes, each with its label.
 pub(crate) fn write_notes(findings: &Findings) -> Vec<(String, String)> {
-    let mut notes = Vec::from_iter(few_samples_note(findings.writes.iter().map(|it| &it.times)));
+    let mut notes = Vec::new();
+    if let Some((_, sync)) = findings.raft() {
+        let note = format!(
+            "The preallocated row is the fio job for etcd. Its fdatasync alone has p50 {}, p99 {} \
+             and max {}.",
+            Micros(sync.p50),
+            p99_cell(&sync, micros),
+            Micros(sync.max)
+        );
+        notes.push(("Raft".to_owned(), note));
+    }
+    notes.extend(few_samples_note(findings.writes.iter().map(|it| &it.times)));
     let merged = findings.writes.iter().filter(|it| it.is_merged());
     if let Some(most) = merged.filter_map(|it| it.merged_share).max_by(f64::total_cmp) {
         let note = format!(
@@ -135,7 +147,8 @@ pub(crate) fn few_samples_note<'a>(
 ) -> Option<(String, String)> {
     let fewest = rows.filter(|it| it.has_few_samples()).map(|it| it.count).min()?;
     let note = format!(
-        "This p99 rests on fewer than {} samples, in one row on {fewest}. Raise --secs.",
+        "A marked p99 rests on fewer than {} samples; the smallest count is {fewest}. Raise \
+         --secs.",
         Count(SAMPLES_MIN as f64)
     );
     Some((format!("{FEW_SAMPLES} rough"), note))
@@ -145,10 +158,10 @@ pub(crate) fn few_samples_note<'a>(
 pub(crate) fn write_cells(row: &DurableWrites, time: fn(f64) -> String) -> Vec<String> {
     let times = &row.times;
     vec![
-        row.files.name().to_owned(),
-        Count(row.size as f64).to_string(),
-        row.method.name().to_owned(),
-        row.depth.to_string(),
+        row.job.files.name().to_owned(),
+        Count(row.job.size as f64).to_string(),
+        row.job.method.name().to_owned(),
+        row.job.depth.to_string(),
         time(times.p50),
         p99_cell(times, time),
         time(times.max),
@@ -231,7 +244,7 @@ mod tests {
         findings.logs[0].times.count = 999;
         findings.wake_up.count = 7;
         let text = text(&findings);
-        for part in ["*2,500", "up to 50 %", "~1,200", "on 30.", "~1,440", "on 999.", "only 7 "] {
+        for part in ["*2,500", "up to 50 %", "~1,200", "is 30.", "~1,440", "is 999.", "only 7 "] {
             assert_eq!(text.matches(part).count(), 1, "{part}: {text}");
         }
     }

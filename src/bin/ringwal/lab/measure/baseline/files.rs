@@ -26,7 +26,7 @@ pub(crate) struct RawFile {
     pub(crate) bytes: u64,
     /// Whether each write extends it.
     pub(crate) grows: bool,
-    /// The offset of the next write, for writes that wrap around.
+    /// The offset of the next write. Each measurement continues where the last one ended.
     pub(crate) next: AtomicU64,
 }
 
@@ -54,6 +54,14 @@ impl RawFile {
         })
     }
 
+    /// Like [`reserved`](Self::reserved), but its blocks are never written: the file is sparse if
+    /// the file system cannot preallocate.
+    pub(crate) fn unwritten(path: PathBuf, bytes: u64) -> Result<RawFile, Failure> {
+        RawFile::create(path, bytes, |file| {
+            if file.reserve(bytes)? { Ok(()) } else { file.set_bytes(bytes) }
+        })
+    }
+
     /// Allocates a new file with the log's own calls. Other calls get other extents from the file
     /// system, and on a virtual disk their speed can differ by 30%.
     fn create(
@@ -76,6 +84,32 @@ impl RawFile {
     /// Creates an empty file that writes extend, up to `bytes`.
     pub(crate) fn growing(path: PathBuf, bytes: u64) -> Result<RawFile, Failure> {
         Ok(RawFile { bytes, grows: true, ..RawFile::filled(path, 0)? })
+    }
+
+    /// Whether the file grows, and has no room for `len` more bytes.
+    pub(crate) fn is_full(&self, len: usize) -> bool {
+        self.grows && self.next.load(Ordering::Relaxed) + len as u64 > self.bytes
+    }
+
+    /// Empties the file if it [is full](Self::is_full), so that writes keep extending it.
+    pub(crate) fn make_room(&self, len: usize) -> Result<(), Failure> {
+        if self.is_full(len) {
+            let emptied = self.file.set_len(0).and_then(|()| self.file.sync_all());
+            emptied.map_err(|error| Failure::Raw(self.path.clone(), error))?;
+            self.next.store(0, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Returns the offset for a write of `len` bytes, which is a multiple of `unit`. Offsets wrap
+    /// around at the end of the file.
+    pub(crate) fn advance(&self, len: usize, unit: usize) -> u64 {
+        let mut at = self.next.load(Ordering::Relaxed).next_multiple_of(unit as u64);
+        if at + len as u64 > self.bytes {
+            at = 0;
+        }
+        self.next.store(at + len as u64, Ordering::Relaxed);
+        at
     }
 
     /// Opens a file for reading, direct if possible; if not, also returns the reason.
@@ -228,7 +262,7 @@ mod tests {
     #[test]
     fn a_prepared_file_is_new_and_holds_only_zeros() {
         const BYTES: usize = 70_001;
-        for prepare in [RawFile::filled, RawFile::cached, RawFile::reserved] {
+        for prepare in [RawFile::filled, RawFile::cached, RawFile::reserved, RawFile::unwritten] {
             let dir = tempfile::tempdir().unwrap();
             let path = dir.path().join("raw");
             prepare(path.clone(), BYTES as u64).unwrap();

@@ -85,7 +85,8 @@ const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The prepared files.
 pub(crate) struct RawFiles {
     buffered: RawFile,
-    direct: RawFile,
+    /// The rings write to this file too.
+    pub(crate) direct: RawFile,
     /// Why direct I/O is unavailable and writes use the page cache.
     pub(crate) not_direct: Option<String>,
 }
@@ -99,8 +100,8 @@ impl RawFiles {
         Ok(RawFiles::made(buffered, direct))
     }
 
-    /// Creates empty files in `dir`. Each measurement starts at length 0, and ends at `bytes` at
-    /// the latest.
+    /// Creates empty files in `dir`. A measurement ends early if its file reaches `bytes`, and the
+    /// next one starts at length 0.
     pub(crate) fn growing(dir: &Path, bytes: u64) -> Result<RawFiles, Failure> {
         let buffered = RawFile::growing(dir.join("raw-buffered"), bytes)?;
         let direct = RawFile::growing(dir.join("raw-direct"), bytes)?;
@@ -183,29 +184,27 @@ impl RawFile {
         let buf = &mut buf[..writes.len];
         fill(buf, writes.len as u64);
         let mut latencies = Latencies::new();
-        let wraps = writes.sync_each && !self.grows;
-        let (mut ops, mut at) = (0, if wraps { self.next.load(Ordering::Relaxed) } else { 0 });
-        if self.grows {
-            self.file.set_len(0).and_then(|()| self.file.sync_all()).map_err(failed)?;
+        let mut ops_max = u64::MAX;
+        if !writes.sync_each {
+            self.next.store(0, Ordering::Relaxed);
+            ops_max = self.bytes / writes.len as u64;
         }
+        self.make_room(writes.len)?;
         let mark = Mark::now(setting.device);
-        let ops_max = if wraps { u64::MAX } else { self.bytes / writes.len as u64 };
-        while ops == 0 || (ops < ops_max && mark.elapsed() < setting.duration) {
+        let mut ops = 0;
+        loop {
             check_stop(setting.stop)?;
-            if at + writes.len as u64 > self.bytes {
-                at = 0;
-            }
+            let at = self.advance(writes.len, 1);
             let since = Instant::now();
             write_all_at(&self.file, buf, at).map_err(failed)?;
             if writes.sync_each {
                 self.file.sync_data().map_err(failed)?;
             }
             latencies.note(since);
-            at += writes.len as u64;
             ops += 1;
-        }
-        if wraps {
-            self.next.store(at, Ordering::Relaxed);
+            if ops >= ops_max || self.is_full(writes.len) || mark.elapsed() >= setting.duration {
+                break;
+            }
         }
         if !writes.sync_each {
             self.file.sync_data().map_err(failed)?;
@@ -279,6 +278,20 @@ mod tests {
             let bytes = std::fs::read(&file.path).unwrap();
             let has_noise = |piece: &&[u8]| piece.iter().any(|&byte| byte != 0);
             assert_eq!(bytes.chunks(LEN).filter(has_noise).count(), written);
+        }
+    }
+
+    #[test]
+    fn every_write_extends_a_growing_file_which_is_emptied_when_it_is_full() {
+        let (dir, engine, stop) = (tempfile::tempdir().unwrap(), parse(&[]), Stop::new());
+        let device = Device::below(dir.path());
+        let file = RawFile::growing(dir.path().join("raw"), 350).unwrap();
+        let writes = Writes { len: 100, records: 1, payload: 100, sync_each: true };
+        let slices = [(Duration::ZERO, 1, 100), (Duration::MAX, 2, 300), (Duration::ZERO, 1, 100)];
+        for (duration, written, length) in slices {
+            let setting = Setting::new(&engine, &device, &stop, duration);
+            assert_eq!(file.write(&setting, &writes).unwrap().writes, written);
+            assert_eq!(std::fs::metadata(&file.path).unwrap().len(), length);
         }
     }
 }

@@ -2,8 +2,10 @@
 //! `ringwal::io`.
 //!
 //! There is one queue per strategy. Each stays on the thread that created it.
+//!
+//! A ring has no file of its own. A file's speed depends on where it lies on the disk, so methods
+//! that wrote to different files would be ranked by their files.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -13,6 +15,7 @@ use ringwal::io::{
 };
 use ringwal::{BackendKind, Error};
 
+use crate::lab::measure::baseline::files::RawFile;
 use crate::lab::measure::baseline::raw::padded;
 use crate::lab::measure::machine::Mark;
 use crate::lab::measure::records::content::fill;
@@ -20,58 +23,32 @@ use crate::lab::measure::sample::{Latencies, Sample};
 use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
 
-/// A queue with an open, filled file.
+/// A queue that has opened a [`RawFile`].
 pub(crate) struct Ring {
     queue: Box<dyn IoQueue>,
     strategy: Strategy,
     unit_bytes: usize,
-    file_bytes: u64,
-    next: u64,
-    /// Whether each write extends the file, which ends a measurement at `file_bytes`.
-    grows: bool,
 }
 
 const FILE: u64 = 1;
-const FILE_BYTES_MIN: u64 = 16 << 20;
 
 impl Ring {
-    /// A ring for up to `depth` concurrent durable writes of `size` bytes, or why it is
-    /// unavailable.
+    /// A ring for up to `depth` concurrent durable writes to `file`, or why it is unavailable.
     pub(crate) fn new(
-        dir: &Path,
+        file: &RawFile,
         strategy: Strategy,
         depth: usize,
-        size: usize,
-    ) -> Result<Result<Ring, String>, Failure> {
-        Ring::open(dir, strategy, (depth, size), (FILE_BYTES_MIN, Blocks::Written))
-    }
-
-    /// A ring whose writes extend an empty file, up to `bytes`.
-    pub(crate) fn growing(
-        dir: &Path,
-        strategy: Strategy,
-        depth: usize,
-        bytes: u64,
-    ) -> Result<Result<Ring, String>, Failure> {
-        Ring::open(dir, strategy, (depth, 0), (bytes, Blocks::AsTheyCome))
-    }
-
-    fn open(
-        dir: &Path,
-        strategy: Strategy,
-        (depth, size): (usize, usize),
-        (bytes_min, blocks): (u64, Blocks),
     ) -> Result<Result<Ring, String>, Failure> {
         let options = QueueOptions {
             kind: BackendKind::Uring,
             strategy: Some(strategy),
             direct_io: true,
             depth,
-            blocks: Some(blocks),
+            blocks: Some(if file.grows { Blocks::AsTheyCome } else { Blocks::Written }),
         };
+        let dir = file.path.parent().expect("the file is in a directory");
         let storage = Arc::new(StdStorage::new(dir));
-        let name = format!("raw-{strategy}");
-        let (queue, backend) = match open_queue(storage, &options, &name) {
+        let (mut queue, backend) = match open_queue(storage, &options, "raw-ring") {
             Ok(opened) => opened,
             Err(Error::BackendRefused { reason }) => return Ok(Err(reason)),
             Err(error) => return Err(error.into()),
@@ -80,32 +57,31 @@ impl Ring {
             let refused: Vec<String> = backend.refused.iter().map(|it| it.to_string()).collect();
             return Ok(Err(refused.join("; ")));
         }
-        let unit_bytes = backend.unit_bytes as usize;
-        let block = padded(size).next_multiple_of(unit_bytes);
-        let file_bytes = bytes_min.max((2 * depth * block) as u64);
-        let grows = blocks == Blocks::AsTheyCome;
-        let mut ring = Ring { queue, strategy, unit_bytes, file_bytes, next: 0, grows };
+        let name = file.path.file_name().expect("the file has a name").to_string_lossy();
         let prepare = FileOp::Prepare {
             file: FILE,
-            name,
-            reuse: None,
+            name: name.to_string(),
+            reuse: Some(name.to_string()),
             keep: false,
-            bytes: file_bytes,
-            blocks,
+            bytes: file.bytes,
+            // This leaves the file as it is.
+            blocks: Blocks::AsTheyCome,
         };
-        ring.queue.submit(0, prepare.into());
+        queue.submit(0, prepare.into());
         let mut done = Vec::new();
         while done.is_empty() {
-            ring.queue.wait(None, &mut done)?;
+            queue.wait(None, &mut done)?;
         }
         done.into_iter().try_for_each(|completion| completion.result)?;
-        Ok(Ok(ring))
+        Ok(Ok(Ring { queue, strategy, unit_bytes: backend.unit_bytes as usize }))
     }
 
-    /// Keeps `depth` durable writes of `size` bytes in flight.
+    /// Keeps `depth` durable writes of `size` bytes in flight, to the file that the ring was made
+    /// for. The last ones count too, or the end of a time slice could hide a stall.
     pub(crate) fn measure(
         &mut self,
         setting: &Setting<'_>,
+        file: &RawFile,
         depth: usize,
         size: usize,
     ) -> Result<Sample, Failure> {
@@ -113,33 +89,29 @@ impl Ring {
         let mut latencies = Latencies::new();
         let mut since = Vec::with_capacity(depth);
         let bufs: Vec<AlignedBuf> = (0..depth).map(|slot| noise(len, slot)).collect();
+        file.make_room(depth * len)?;
         let mark = Mark::now(setting.device);
         for (slot, buf) in bufs.into_iter().enumerate() {
             since.push(Instant::now());
-            self.write(slot, buf, len);
+            self.write(file, slot, buf, len);
         }
         let (mut ops, mut done) = (0, Vec::new());
-        let mut elapsed = mark.elapsed();
-        while (ops == 0 || (elapsed < setting.duration && !self.is_full(len)))
-            && !setting.stop.is_stopped()
-        {
+        while self.queue.in_flight() > 0 {
             self.queue.wait(None, &mut done)?;
+            let is_over = mark.elapsed() >= setting.duration || setting.stop.is_stopped();
             for Completion { token, result, buf, .. } in done.drain(..) {
                 result?;
                 ops += 1;
                 let slot = token as usize;
                 latencies.note(since[slot]);
-                since[slot] = Instant::now();
-                // The queue returns the buffer of every successful write.
-                self.write(slot, buf.unwrap_or_else(|| noise(len, slot)), len);
+                if !is_over && !file.is_full(len) {
+                    since[slot] = Instant::now();
+                    // The queue returns the buffer of every successful write.
+                    self.write(file, slot, buf.unwrap_or_else(|| noise(len, slot)), len);
+                }
             }
-            elapsed = mark.elapsed();
         }
-        let spent = mark.spent(setting.device, elapsed);
-        while self.queue.in_flight() > 0 {
-            self.queue.wait(None, &mut done)?;
-            done.drain(..).try_for_each(|completion| completion.result)?;
-        }
+        let spent = mark.spent(setting.device, mark.elapsed());
         check_stop(setting.stop)?;
         Ok(Sample {
             records: ops,
@@ -153,17 +125,8 @@ impl Ring {
         })
     }
 
-    /// Whether another write would exceed the size limit of a growing file.
-    fn is_full(&self, len: usize) -> bool {
-        self.grows && self.next + len as u64 > self.file_bytes
-    }
-
-    fn write(&mut self, slot: usize, buf: AlignedBuf, len: usize) {
-        if self.next + len as u64 > self.file_bytes {
-            self.next = 0;
-        }
-        let (offset, sync) = (self.next, Some(self.strategy));
-        self.next += len as u64;
+    fn write(&mut self, file: &RawFile, slot: usize, buf: AlignedBuf, len: usize) {
+        let (offset, sync) = (file.advance(len, self.unit_bytes), Some(self.strategy));
         self.queue.submit(slot as u64, Op::Write { file: FILE, offset, buf, len, sync });
     }
 }
@@ -172,4 +135,40 @@ fn noise(len: usize, slot: usize) -> AlignedBuf {
     let mut buf = AlignedBuf::zeroed(len);
     fill(&mut buf, slot as u64);
     buf
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    use std::time::Duration;
+
+    use crate::lab::measure::machine::Device;
+    use crate::options::engine::tests::parse;
+    use crate::util::signal::Stop;
+
+    #[test]
+    fn rings_take_turns_in_one_file_and_count_every_write() {
+        let (dir, engine, stop) = (tempfile::tempdir().unwrap(), parse(&[]), Stop::new());
+        let device = Device::below(dir.path());
+        let setting = Setting::new(&engine, &device, &stop, Duration::ZERO);
+        let file = RawFile::filled(dir.path().join("raw"), 1 << 20).unwrap();
+        let mut written = 0;
+        for strategy in [Strategy::LinkedFsync, Strategy::Dsync] {
+            let mut ring = match Ring::new(&file, strategy, 3).unwrap() {
+                Ok(ring) => ring,
+                Err(reason) => {
+                    assert!(!reason.contains("preallocation"), "the file is prepared: {reason}");
+                    support::skipped!("rings_take_turns_in_one_file, {strategy}: {reason}");
+                    continue;
+                }
+            };
+            let sample = ring.measure(&setting, &file, 3, 100).unwrap();
+            assert_eq!((sample.writes, sample.latencies.count()), (3, 3));
+            written += sample.moved_bytes as usize;
+            let bytes = std::fs::read(&file.path).unwrap();
+            let pieces = bytes.chunks(512).filter(|piece| piece.iter().any(|&byte| byte != 0));
+            assert_eq!((pieces.count() * 512, bytes.len()), (written, 1 << 20));
+        }
+    }
 }

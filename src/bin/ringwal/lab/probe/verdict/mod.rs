@@ -4,13 +4,16 @@
 //! 2. Each limit names its source, and each setting names the measurement that supports it.
 //! 3. A disk that may lose acknowledged writes fails every workload, however fast it is.
 
+mod requirement;
 mod settings;
+mod stalls;
 mod uses;
 mod warnings;
 
 use crate::lab::probe::findings::Findings;
 
-pub(crate) use settings::Setting;
+pub(crate) use requirement::Requirement;
+pub(crate) use settings::{KEEP_DEFAULTS, Setting};
 pub(crate) use uses::{Grade, Judged};
 
 #[derive(Clone, Debug)]
@@ -32,8 +35,10 @@ pub(crate) fn judge(findings: &Findings) -> Verdict {
         }
         None => summary(&uses),
     };
-    let warnings = not_durable.into_iter().map(|why| why.full).chain(warnings::others(findings));
-    Verdict { summary, uses, settings: settings::choose(findings), warnings: warnings.collect() }
+    let mut warnings = Vec::from_iter(not_durable.map(|why| why.full));
+    warnings.extend(stalls::warnings(findings));
+    warnings.extend(warnings::others(findings));
+    Verdict { summary, uses, settings: Vec::from_iter(settings::appenders(findings)), warnings }
 }
 
 fn summary(uses: &[Judged]) -> String {

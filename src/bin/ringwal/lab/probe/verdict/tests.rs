@@ -7,9 +7,11 @@ use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::machine::mount::Mount;
-use crate::lab::probe::findings::{DurableWrites, Files, Io, LogLoad, Method, Times};
+use crate::lab::probe::findings::{DurableWrites, Files, Io, Job, LogLoad, Method, Times};
 use crate::lab::probe::logs::LOADS;
-use crate::lab::probe::writes::{DEPTHS, RAFT_BYTES, SIZES};
+use crate::lab::probe::raft;
+use crate::lab::probe::writes::{DEPTHS, SIZES};
+use crate::lab::report::quantity::Micros;
 
 fn fact(text: &str) -> Fact {
     Ok(text.to_owned())
@@ -36,11 +38,9 @@ fn writes_of(micros: f64) -> Vec<DurableWrites> {
         for method in [Method::Cached, Method::Direct, Method::Dsync, Method::Linked] {
             for (size, depth) in SIZES.into_iter().flat_map(|size| DEPTHS.map(|it| (size, it))) {
                 writes.push(DurableWrites {
-                    files,
-                    method,
-                    size,
-                    depth,
+                    job: Job { files, method, size, depth },
                     times: times(micros),
+                    sync: None,
                     per_second: 1e6 / micros,
                     late_share: 0.0,
                     unexplained: Some(false),
@@ -49,8 +49,8 @@ fn writes_of(micros: f64) -> Vec<DurableWrites> {
             }
         }
     }
-    let times = times(micros * 1.2);
-    writes.push(DurableWrites { files: Files::Growing, size: RAFT_BYTES, times, ..writes[0] });
+    let sync = Some(times(micros * 1.1));
+    writes.push(DurableWrites { job: raft::JOB, times: times(micros * 1.2), sync, ..writes[0] });
     writes
 }
 
@@ -134,17 +134,64 @@ fn a_good_drive_is_good_for_everything_and_raises_no_doubt() {
         "This disk is good for a Raft log, an OLTP log and an event store."
     );
     assert_eq!(verdict.warnings, [""; 0]);
-    assert!(verdict.uses[0].reason.contains("p99 1.4 ms (limit 10 ms)"), "{verdict:?}");
+    assert!(verdict.uses[0].reason.contains("p99 1.3 ms (limit 10 ms)"), "{verdict:?}");
     assert!(verdict.uses.iter().all(|it| !it.source.is_empty()));
 }
 
 #[test]
-fn raft_is_graded_by_writes_to_new_blocks_however_fast_a_prepared_log_is() {
+fn raft_is_graded_by_the_syncs_of_its_own_row_however_fast_a_prepared_log_is() {
     let mut found = disk_of(400.0);
-    found.writes.last_mut().unwrap().times = Times { count: 300, ..times(4_000.0) };
+    found.writes.last_mut().unwrap().times = times(5_000.0);
+    assert_eq!(grades(&found), [Grade::Good; 3], "the limit for the p99 excludes the write");
+    found.writes.last_mut().unwrap().sync = Some(Times { count: 300, ..times(4_000.0) });
     assert_eq!(grades(&found), [Grade::Usable, Grade::Good, Grade::Good]);
     let reason = &judge(&found).uses[0].reason;
-    assert!(reason.contains("to new blocks; only 300 samples"), "{reason}");
+    assert!(reason.contains("p99 12 ms") && reason.contains("only 300 samples"), "{reason}");
+}
+
+#[test]
+fn a_stall_in_any_row_is_named_and_lowers_the_grade_for_raft_if_one_write_was_in_flight() {
+    let steady = disk_of(400.0);
+    let stalls = [(100.0, Grade::Good), (101.0, Grade::Usable), (1500.0, Grade::TooSlow)];
+    for (millis, grade) in stalls {
+        for at in 0..steady.writes.len() + steady.logs.len() {
+            let mut found = steady.clone();
+            let (times, in_flight, name) = if let Some(row) = found.writes.get_mut(at) {
+                (&mut row.times, row.job.depth, row.job.method.name().to_owned())
+            } else {
+                let row = &mut found.logs[at - steady.writes.len()];
+                let name = row.describe_appenders();
+                (&mut row.times, row.appenders, name)
+            };
+            times.max = millis * 1e3;
+            let verdict = judge(&found);
+            let expected = if in_flight == 1 { grade } else { Grade::Good };
+            assert_eq!(verdict.uses[0].grade, expected, "{verdict:?}");
+            assert_eq!(verdict.warnings.len(), usize::from(grade != Grade::Good), "{verdict:?}");
+            let stall = format!("stalled for {} (", Micros(millis * 1e3));
+            for warning in &verdict.warnings {
+                assert!(warning.contains(&stall) && warning.contains(&name), "{warning}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_requirement_is_met_by_its_grade_or_a_better_one() {
+    let met = |findings: &Findings, grade: &str| {
+        ["raft", "oltp", "events"].map(|name| {
+            let requirement = Requirement::parse(&format!("{name}={grade}")).unwrap();
+            requirement.missed_by(&judge(findings)).is_none()
+        })
+    };
+    let mut found = disk_of(400.0);
+    found.writes[0].times.max = 2e6;
+    found.logs[1].times.mean = 10_000.0;
+    assert_eq!(grades(&found), [Grade::TooSlow, Grade::Usable, Grade::Good]);
+    assert_eq!(met(&found, "good"), [false, false, true]);
+    assert_eq!(met(&found, "usable"), [false, true, true]);
+    found.io.warnings = vec!["tmpfs keeps files in memory".to_owned()];
+    assert_eq!(met(&found, "usable"), [false; 3]);
 }
 
 #[test]
@@ -167,8 +214,8 @@ fn a_slow_platter_is_too_slow_for_raft_and_still_holds_events() {
         verdict.summary,
         "This disk is usable for an event store, too slow for a Raft log and an OLTP log."
     );
-    assert!(verdict.uses[0].reason.contains("216 ms (limit 100 ms)"), "{verdict:?}");
-    assert_eq!(verdict.warnings, [""; 0]);
+    assert!(verdict.uses[0].reason.contains("198 ms (limit 100 ms)"), "{verdict:?}");
+    assert_eq!(verdict.warnings.len(), 1, "queueing is not a stall: {verdict:?}");
 }
 
 #[test]
@@ -218,7 +265,7 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
     for (warning, words) in warnings.iter().zip(words) {
         assert!(warning.contains(words), "{warning}");
     }
-    let mut busy = disk_of(12_000.0);
+    let mut busy = disk_of(10_000.0);
     busy.wake_up = times(4_000.0);
     assert!(judge(&busy).warnings[0].contains("the CPUs are busy, and"));
     let protected_cache = judge(&disk_of(30.0)).warnings;
@@ -226,30 +273,16 @@ fn what_distorts_the_measurement_or_is_refused_is_a_warning() {
 }
 
 #[test]
-fn settings_follow_from_the_measurements() {
-    let value = |findings: &Findings, option: &str| {
-        let settings = judge(findings).settings;
-        let found = settings.iter().find(|it| it.option == option);
-        found.unwrap_or_else(|| panic!("no {option} in {settings:?}")).value.clone()
-    };
+fn only_what_was_measured_on_a_log_is_suggested() {
     let mut found = disk_of(400.0);
-    for (option, default) in [
-        ("strategy", "auto (default)"),
-        ("queue_depth", "unset (default)"),
-        ("segment_bytes", "32 MiB (default)"),
-    ] {
-        assert_eq!(value(&found, option), default);
-    }
-    for row in &mut found.writes {
-        if row.method == Method::Dsync && row.depth > 1 {
-            row.per_second *= 7.0;
-        }
+    for row in found.writes.iter_mut().filter(|it| it.job.depth > 1) {
+        row.per_second *= 7.0;
     }
     found.logs[3].mib_per_second = 100.0;
-    assert_eq!(value(&found, "queue_depth"), "8, to try");
-    assert_eq!(value(&found, "segment_bytes"), "128 MiB for such a load");
-    found.writes.iter_mut().for_each(|row| row.merged_share = Some(0.5));
-    assert_eq!(value(&found, "queue_depth"), "unset (default)");
+    let options = Vec::from_iter(judge(&found).settings.iter().map(|it| it.option));
+    assert_eq!(options, ["appenders"]);
+    found.logs.iter_mut().for_each(|row| row.per_second = 1000.0);
+    assert_eq!(judge(&found).settings, []);
 }
 
 #[test]

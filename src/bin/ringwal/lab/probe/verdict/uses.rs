@@ -3,9 +3,10 @@
 use std::fmt;
 
 use crate::lab::probe::findings::{Findings, Times};
-use crate::lab::probe::writes::RAFT_BYTES;
+use crate::lab::probe::verdict::stalls::{STALL_MILLIS, slowest_alone};
 use crate::lab::report::quantity::{Count, Micros};
 
+/// From best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Grade {
     Good,
@@ -29,8 +30,12 @@ impl fmt::Display for Grade {
 /// The grade of a disk for one workload.
 #[derive(Clone, Debug)]
 pub(crate) struct Judged {
-    /// The workload's name, with its article.
+    /// The workload's name in `--require`.
+    pub(crate) name: &'static str,
+    /// The workload's name in a sentence, with its article.
     pub(crate) what: &'static str,
+    /// What the grade measures, and so which programs it applies to.
+    pub(crate) about: &'static str,
     pub(crate) grade: Grade,
     /// The measured values and their limits.
     pub(crate) reason: String,
@@ -40,7 +45,9 @@ pub(crate) struct Judged {
 
 /// A workload and its latency limits.
 struct Use {
+    name: &'static str,
     what: &'static str,
+    about: &'static str,
     /// Selects the measurement to grade.
     measured: fn(&Findings) -> Option<Measured>,
     limits: &'static [Limit],
@@ -57,25 +64,33 @@ struct Limit {
 
 const USES: [Use; 3] = [
     Use {
+        name: "raft",
         what: "a Raft log",
-        measured: new_blocks,
+        about: "This grades the disk itself: the p99 is that of fdatasync in the fio job for etcd, \
+                and the max is that of all rows with one write in flight",
+        measured: for_raft,
         limits: &[
             Limit { name: "p99", figure: |times| times.p99, good: 10.0, usable: 100.0 },
-            Limit { name: "max", figure: |times| times.max, good: 100.0, usable: 1000.0 },
+            Limit { name: "max", figure: |times| times.max, good: STALL_MILLIS, usable: 1000.0 },
         ],
         source: "etcd's FAQ asks for an fsync p99 below 10 ms. The other limits are ringwal's own \
                  rule of thumb, based on etcd's default heartbeat interval of 100 ms and election \
                  timeout of 1 s (etcd.io/docs: FAQ, Tuning)",
     },
     Use {
+        name: "oltp",
         what: "an OLTP log",
+        about: "This grades ringwal's group commit on this disk. Another database, such as \
+                PostgreSQL, can take more than twice as long to commit",
         measured: |findings| log_with(findings, 16),
         limits: &[Limit { name: "mean", figure: |times| times.mean, good: 5.0, usable: 15.0 }],
         source: "These limits are ringwal's own rule of thumb: a mean commit latency of up to 5 ms \
                  is good, and up to 15 ms is usable",
     },
     Use {
+        name: "events",
         what: "an event store",
+        about: "This grades ringwal's group commit on this disk, and no other event store",
         measured: |findings| log_with(findings, 1000),
         limits: &[Limit { name: "p99", figure: |times| times.p99, good: 100.0, usable: 1000.0 }],
         source: "These limits are ringwal's own rule of thumb: a p99 latency of up to 100 ms is \
@@ -88,16 +103,21 @@ struct Measured {
     load: String,
 }
 
-fn new_blocks(findings: &Findings) -> Option<Measured> {
-    let row = findings.writes.iter().find(|it| it.size == RAFT_BYTES)?;
-    let load = format!("synced {}-byte writes to new blocks", Count(RAFT_BYTES as f64));
-    Some(Measured { times: row.times, load })
+fn for_raft(findings: &Findings) -> Option<Measured> {
+    let (_, sync) = findings.raft()?;
+    let slowest = slowest_alone(findings)?;
+    let load = format!("one write in flight; the max is from {}", slowest.name);
+    Some(Measured { times: Times { max: slowest.times.max, ..sync }, load })
 }
 
 fn log_with(findings: &Findings, appenders: usize) -> Option<Measured> {
     let row = findings.logs.iter().find(|it| it.appenders == appenders)?;
     let load = format!("{}, {} appends/s", row.describe_appenders(), Count(row.per_second));
     Some(Measured { times: row.times, load })
+}
+
+pub(super) fn names() -> [&'static str; USES.len()] {
+    USES.map(|it| it.name)
 }
 
 /// Grades the disk for each workload.
@@ -118,7 +138,8 @@ impl Use {
         if times.has_few_samples() {
             reason += &format!("; only {} samples, so raise --secs to be sure", times.count);
         }
-        Judged { what: self.what, grade, reason, source: self.source }
+        let Use { name, what, about, source, .. } = *self;
+        Judged { name, what, about, grade, reason, source }
     }
 }
 

@@ -89,7 +89,7 @@ fn filesystem(findings: &Findings) -> &str {
 
 /// The lowest median latency of any method at queue depth 1.
 fn fastest(findings: &Findings) -> Option<f64> {
-    let alone = findings.writes.iter().filter(|it| it.depth == 1);
+    let alone = findings.writes.iter().filter(|it| it.job.depth == 1);
     alone.map(|it| it.times.p50).min_by(f64::total_cmp)
 }
 
@@ -133,7 +133,7 @@ fn refused(findings: &Findings) -> Option<String> {
 fn wake_up(findings: &Findings) -> Option<String> {
     let wake_up = findings.wake_up.p50;
     let is_compared = |it: &&DurableWrites| {
-        it.method == Method::Direct && it.files == Files::Prepared && it.depth == 1
+        it.job.method == Method::Direct && it.job.files == Files::Prepared && it.job.depth == 1
     };
     let write = findings.writes.iter().find(is_compared)?.times.p50;
     if wake_up > BUSY_MICROS {

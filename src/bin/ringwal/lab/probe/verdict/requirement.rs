@@ -1,0 +1,48 @@
+//! The value of `--require`: the lowest acceptable grade for a workload.
+
+use std::fmt;
+
+use crate::lab::probe::verdict::Verdict;
+use crate::lab::probe::verdict::uses::{self, Grade};
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Requirement {
+    name: &'static str,
+    grade: Grade,
+}
+
+impl Requirement {
+    /// Parses `USE=GRADE`.
+    pub(crate) fn parse(text: &str) -> Result<Requirement, String> {
+        let Some((name, grade)) = text.split_once('=') else {
+            return Err("give a use and a grade, such as raft=good".to_owned());
+        };
+        let names = uses::names();
+        let Some(name) = names.into_iter().find(|it| *it == name) else {
+            return Err(format!("the use must be one of: {}", names.join(", ")));
+        };
+        let grade = match grade {
+            "good" => Grade::Good,
+            "usable" => Grade::Usable,
+            _ => return Err("the grade must be good or usable".to_owned()),
+        };
+        Ok(Requirement { name, grade })
+    }
+
+    /// Why the verdict misses this requirement, if it does.
+    pub(crate) fn missed_by(&self, verdict: &Verdict) -> Option<String> {
+        let judged = verdict.uses.iter().find(|it| it.name == self.name);
+        let judged = judged.expect("a probe measures every use");
+        match judged.grade {
+            Grade::NotDurable => Some("this disk may lose writes".to_owned()),
+            grade if grade <= self.grade => None,
+            grade => Some(format!("this disk is {grade} for {}: {}", judged.what, judged.reason)),
+        }
+    }
+}
+
+impl fmt::Display for Requirement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "--require {}={}", self.name, self.grade)
+    }
+}
