@@ -78,7 +78,6 @@ pub(crate) enum Done<F> {
     /// `never_written` is the range that is preallocated but not zero-filled.
     Prepared {
         file: FileId,
-        name: String,
         opened: F,
         never_written: Option<Range<u64>>,
     },
@@ -268,9 +267,7 @@ fn execute_once<F>(
         FileOp::Prepare { file, name, reuse, bytes, blocks } => {
             let spare = Spare { name: &name, reuse: reuse.as_deref(), bytes, blocks };
             match prepare(storage, open, stop, spare) {
-                Ok((opened, never_written)) => {
-                    Ok(Done::Prepared { file, name, opened, never_written })
-                }
+                Ok((opened, never_written)) => Ok(Done::Prepared { file, opened, never_written }),
                 Err(NotPrepared { error, made }) => {
                     if made {
                         // Report the first error. If the removal fails as well, the next open

@@ -42,6 +42,10 @@ impl RawFile {
         RawFile { file, path: Mutex::new(path) }
     }
 
+    pub(super) fn open(storage: &dyn Storage, name: &str, direct: bool) -> Result<RawFile> {
+        Ok(RawFile::new(open_for_commits(storage, name, direct)?, storage.dir().join(name)))
+    }
+
     pub(super) fn failed(&self, op: &'static str, source: io::Error) -> Error {
         let path = self.path.lock();
         Error::io(op, path.clone(), source)

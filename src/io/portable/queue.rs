@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use crate::error::{Error, Result};
 use crate::io::file_worker::{Done, FileWorker, Opener, Outcome, QueueFile, Shorten};
 #[cfg(target_os = "linux")]
-use crate::io::raw_file::{RawFile, open_for_commits};
+use crate::io::raw_file::RawFile;
 use crate::io::{
     AlignedBuf, CommitFile, Completion, FileId, IoQueue, Op, Storage, StorageFile, Strategy, Wake,
     timed,
@@ -131,8 +131,7 @@ impl StdQueue {
     pub(crate) fn direct(storage: Arc<dyn Storage>) -> Result<StdQueue> {
         let theirs = Arc::clone(&storage);
         let open = move |name: &str| -> Result<Arc<dyn QueueFile>> {
-            let file = open_for_commits(&*theirs, name, true)?;
-            Ok(Arc::new(RawFile::new(file, theirs.dir().join(name))))
+            Ok(Arc::new(RawFile::open(&*theirs, name, true)?))
         };
         StdQueue::with_opener(storage, Box::new(open))
     }
@@ -192,7 +191,7 @@ impl StdQueue {
         while let Some(Outcome { token, result }) = self.file_worker.poll() {
             let mut never_written = None;
             let result = result.map(|outcome| match outcome {
-                Done::Prepared { file, opened, never_written: bytes, .. } => {
+                Done::Prepared { file, opened, never_written: bytes } => {
                     never_written = bytes;
                     self.files.insert(file, opened);
                 }

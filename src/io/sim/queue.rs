@@ -227,7 +227,7 @@ impl SimQueue {
             op,
             closed,
         )? {
-            Done::Prepared { file, opened, never_written, .. } => {
+            Done::Prepared { file, opened, never_written } => {
                 self.files.insert(file, opened);
                 return Ok(never_written);
             }
