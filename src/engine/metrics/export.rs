@@ -48,7 +48,7 @@ pub(crate) const COUNTERS: [Named<u64>; 21] = [
     named("ringwal_linked_batches_total", "Batches committed by a linked write and sync.", |r| {
         r.metrics.linked_batches
     }),
-    named("ringwal_synced_batches_total", "Batches that were synced with their write.", |r| {
+    named("ringwal_synced_batches_total", "Batches with a synced append.", |r| {
         r.metrics.synced_batches
     }),
     named("ringwal_separate_syncs_total", "Syncs issued separately from a write.", |r| {

@@ -54,7 +54,7 @@ pub struct Metrics {
     /// Zeros written after batches to initialize preallocated blocks
     /// ([`Blocks::Reserved`](crate::Blocks)). They are not part of `written_bytes`.
     pub zero_bytes: u64,
-    /// Batches that were synced together with their write.
+    /// Batches with a synced append. In a `Written` log, their syncs are separate ones.
     pub synced_batches: u64,
     /// Syncs that were issued separately from a write, as for [`Log::flush`](crate::Log::flush).
     pub separate_syncs: u64,

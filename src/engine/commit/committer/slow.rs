@@ -28,7 +28,7 @@ impl Committer {
         metrics.written_bytes += stats.written_bytes;
         metrics.padding_bytes += stats.padding_bytes;
         metrics.zero_bytes += stats.zero_bytes;
-        metrics.synced_batches += u64::from(strategy.is_some());
+        metrics.synced_batches += u64::from(stats.is_synced);
         metrics.batch_records.record(stats.records);
         metrics.queue_micros.record_micros(stats.queued);
         metrics.commit_micros.record_micros(took);
