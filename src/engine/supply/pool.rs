@@ -2,8 +2,9 @@
 //!
 //! If another program fills the disk, space that the log gives up never comes back, and the log can
 //! continue only in the files that it has. So it keeps `recycle_segments` of them however full the
-//! disk is, and only the extra files of a [busy](super::busy) log come and go. A short file, such
-//! as one of the first segments, must grow when it is reused, and is removed if it cannot.
+//! disk is, and only the extra files of a [busy](super::busy) log come and go. A short file must
+//! grow when it is reused, and is removed if it cannot. That applies to the first segments, and to
+//! one that a large record has left partly empty.
 //!
 //! A file that the log may no longer keep becomes *surplus*. The ring thread removes it.
 
