@@ -225,7 +225,8 @@ fn a_full_disk_rejects_appends_until_space_is_freed() {
     let full =
         QueueFault { kind: "prepare", nth: 1, error: io::ErrorKind::StorageFull, for_good: true };
     let two_units = 2 * Filesystem::of(StdStorage::new(dir.path()).dir_file()).cached_unit();
-    let rig = rig(dir.path(), |b| b.segment_bytes(two_units).spare_segments(0), Some(full));
+    let options = |b: Builder| b.direct_io(false).segment_bytes(two_units).spare_segments(0);
+    let rig = rig(dir.path(), options, Some(full));
     let record = [7_u8; 3000];
     rig.log.append(record).unwrap();
     rig.log.append(record).unwrap();
