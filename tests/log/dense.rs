@@ -13,9 +13,7 @@ fn every_reader_crosses_the_gaps_and_every_copy_stays_small() {
     for variant in support::few_variants("every_reader_crosses_the_gaps") {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("log");
-        // A block of a `Written` log is a page, and one segment must hold three of the largest.
-        let builder = variant.builder(&path).segment_bytes(1 << 20);
-        let builder = builder.durability(Durability::Written).sync_after(None);
+        let builder = variant.builder(&path).durability(Durability::Written).sync_after(None);
         let log = builder.clone().open().unwrap();
         let unit = log.backend().unit_bytes;
         let mut stats = builder.clone().stats().unwrap();

@@ -9,7 +9,7 @@ use support::executor::block_on;
 use super::{damage, key};
 
 fn segment_bytes() -> u64 {
-    (4 * support::unit_bytes(ringwal::BackendKind::Std)).max(64 << 10)
+    (4 * support::cached_unit_bytes()).max(64 << 10)
 }
 
 fn open(dir: &Path) -> DataWal {
@@ -36,7 +36,7 @@ fn the_padding_of_small_puts_and_deletes_counts_as_garbage() {
 
 #[test]
 fn compact_frees_the_padding_of_small_segments_once() {
-    let unit = support::unit_bytes(BackendKind::Std);
+    let unit = support::cached_unit_bytes();
     for units in [2, 4, 8] {
         let dir = tempfile::tempdir().unwrap();
         let builder = DataWal::builder(dir.path()).backend(BackendKind::Std);

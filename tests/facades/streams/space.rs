@@ -8,7 +8,7 @@ use super::open;
 use crate::kv::damage;
 
 pub(super) fn segment_bytes() -> u64 {
-    (4 * support::unit_bytes(ringwal::BackendKind::Std)).max(64 << 10)
+    (4 * support::cached_unit_bytes()).max(64 << 10)
 }
 
 #[test]

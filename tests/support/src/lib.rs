@@ -124,15 +124,26 @@ pub fn unit_bytes(kind: BackendKind) -> u64 {
     *known.get_or_init(|| backend_in(&std::env::temp_dir(), kind).unit_bytes)
 }
 
+/// The unit of a log that writes through the page cache, as a `Written` one does. No other log has
+/// a larger one.
+pub fn cached_unit_bytes() -> u64 {
+    static UNIT: OnceLock<u64> = OnceLock::new();
+    *UNIT.get_or_init(|| {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = Log::builder(dir.path()).backend(BackendKind::Std).direct_io(false);
+        builder.segment_bytes(64 * 1024).spare_segments(0).open().unwrap().backend().unit_bytes
+    })
+}
+
 /// A segment size that holds 16 small batches, whatever the page size. With fewer, a test would
 /// spend its syncs and descriptors on segments.
 pub fn sixteen_units() -> u64 {
-    16 * unit_bytes(BackendKind::Std)
+    16 * cached_unit_bytes()
 }
 
 /// A size for the first segment that holds 64 small batches, as the default does with 4 KiB pages.
 pub fn first_segment_bytes() -> u64 {
-    64 * unit_bytes(BackendKind::Std)
+    64 * cached_unit_bytes()
 }
 
 /// The number of rounds of a test on a real disk: `PROPTEST_CASES`, or else `usual`. Each round
