@@ -65,7 +65,9 @@ fn truncating_a_log_at_both_ends_leaves_its_links_unchanged() {
     for (backend, shard) in [(BackendKind::Auto, 0), (BackendKind::Std, 7)] {
         let parent = tempfile::tempdir().unwrap();
         let dir = parent.path().join("log");
-        let open = || builder(&dir).backend(backend).shard(ShardId::new(shard)).open().unwrap();
+        let options = builder(&dir).backend(backend).shard(ShardId::new(shard));
+        let options = options.segment_bytes(16 * support::unit_bytes(backend));
+        let open = || options.clone().open().unwrap();
         append(&open(), 40);
         consume_one(&open());
         assert_links_unchanged(&dir, || {
