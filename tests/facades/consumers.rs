@@ -11,7 +11,7 @@ use support::{disk_bytes, poll_until};
 const WRITES: usize = 200;
 
 fn segment_bytes() -> u64 {
-    8 * support::unit_bytes(BackendKind::Std)
+    8 * support::cached_unit_bytes()
 }
 
 /// Overwrites one value many times beside a consumer that reads nothing, and one that is over its
