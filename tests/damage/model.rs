@@ -18,8 +18,15 @@ pub(crate) const SECOND: usize = 64 << 10;
 pub(crate) const HEADER: usize = 64;
 pub(crate) const HEAD: usize = 8;
 
-static BACKEND: LazyLock<Backend> =
-    LazyLock::new(|| support::backend_in(scratch().path(), BackendKind::Std));
+static BACKEND: LazyLock<Backend> = LazyLock::new(|| {
+    let dir = scratch();
+    buffered(dir.path()).segment_bytes(64 << 10).open().unwrap().backend().clone()
+});
+
+/// The page cache gives a log the same unit at every level.
+fn buffered(dir: &Path) -> Builder {
+    Log::builder(dir).backend(BackendKind::Std).direct_io(false).spare_segments(0)
+}
 
 /// The unit to which batches are padded in a [`scratch`] directory.
 pub(crate) fn block_bytes() -> usize {
@@ -121,12 +128,10 @@ pub(crate) fn scratch() -> TempDir {
 
 /// A builder that opens quickly and deterministically.
 pub(crate) fn builder(dir: &Path) -> Builder {
-    Log::builder(dir)
-        .backend(BackendKind::Std)
+    buffered(dir)
         .strategy(Some(Strategy::WriteThenSync))
         .preallocate(Some(Blocks::Written))
         .segment_bytes(segment_bytes())
-        .spare_segments(0)
 }
 
 /// The files of a log that may be open: no spares, which no log needs, and no lock.

@@ -11,7 +11,7 @@ use support::{disk_bytes, poll_until};
 const WRITES: usize = 200;
 
 fn segment_bytes() -> u64 {
-    8 * support::cached_unit_bytes()
+    8 * support::unit_bytes(BackendKind::Std)
 }
 
 /// Overwrites one value many times beside a consumer that reads nothing, and one that is over its
@@ -19,17 +19,18 @@ fn segment_bytes() -> u64 {
 fn outlive_compaction(
     dir: &std::path::Path,
     consumers: &Consumers,
+    segment_bytes: u64,
     write: impl Fn(u8),
 ) -> Vec<Record> {
     let mut slow = consumers.open("slow").unwrap();
-    let limit = ConsumerOptions::new().lag_bytes_max(Some(segment_bytes()));
+    let limit = ConsumerOptions::new().lag_bytes_max(Some(segment_bytes));
     drop(consumers.open_with("dead", limit).unwrap());
     (0..WRITES).for_each(|n| write(n as u8));
     assert!(disk_bytes(dir) > 4000 * WRITES as u64);
     let records: Vec<_> =
         std::iter::from_fn(|| slow.next_timeout(Duration::ZERO).unwrap()).collect();
     slow.commit(records.last().unwrap().position()).unwrap();
-    poll_until(|| disk_bytes(dir) <= 15 * segment_bytes());
+    poll_until(|| disk_bytes(dir) <= 15 * segment_bytes);
     let has_failed = consumers.list().unwrap().into_iter().map(|info| info.error.is_some());
     assert!(has_failed.eq([true, false]));
     records
@@ -38,11 +39,11 @@ fn outlive_compaction(
 #[test]
 fn compaction_of_a_store_frees_nothing_that_a_consumer_needs_and_blocks_no_writer() {
     let dir = tempfile::tempdir().unwrap();
-    let builder =
-        DataWal::builder(dir.path()).backend(BackendKind::Std).segment_bytes(segment_bytes());
+    let bytes = 8 * support::cached_unit_bytes();
+    let builder = DataWal::builder(dir.path()).backend(BackendKind::Std).segment_bytes(bytes);
     let store = builder.compact_above_percent(Some(50)).open().unwrap();
     let put = |n| store.at(Durability::Synced).put("key", [n; 4000]).unwrap();
-    let records = outlive_compaction(dir.path(), &store.consumers(), put);
+    let records = outlive_compaction(dir.path(), &store.consumers(), bytes, put);
     let value = |record: &Record| KvRecord::parse(record.data()).unwrap().value.unwrap()[0];
     let mut values: Vec<_> = records.iter().map(value).collect();
     // A copy repeats the current value.
@@ -61,7 +62,7 @@ fn compaction_of_streams_frees_nothing_that_a_consumer_needs_and_blocks_no_write
         // A truncation returns before it is durable, and a consumer reads only durable records.
         streams.flush().unwrap();
     };
-    let records = outlive_compaction(dir.path(), &streams.consumers(), replace);
+    let records = outlive_compaction(dir.path(), &streams.consumers(), segment_bytes(), replace);
     assert!(records.len() >= 2 * WRITES - 1 && records[0].seq().get() == 1);
 }
 

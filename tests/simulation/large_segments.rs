@@ -80,6 +80,10 @@ fn a_replica_with_large_segments_is_promoted_whole_on_a_full_disk() {
 
 #[test]
 fn a_log_and_its_replica_return_to_the_usual_size() {
+    if support::cached_unit_bytes() > SEGMENT_BYTES as u64 {
+        support::skipped!("a_log_and_its_replica_return_to_the_usual_size: a page is too large");
+        return;
+    }
     let disks = [load("log"), load("replica")];
     let log = builder().open_sim(&disks[0]).unwrap();
     let mut follower = Follower::new(builder().replica_sim(&disks[1]).unwrap(), "replica").unwrap();
