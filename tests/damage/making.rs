@@ -73,6 +73,8 @@ impl Making {
         if self.level == Durability::Written && copies_on_write() {
             builder = builder.preallocate(None);
         }
+        // With large pages, the first segment would otherwise be smaller than the others.
+        builder = builder.first_segment_bytes(self.segment_bytes);
         let log = builder.segment_bytes(self.segment_bytes).open().unwrap();
         self.log = Some(log);
         self.note_state();
