@@ -46,7 +46,7 @@ impl Committer {
     /// durable while a later batch may still be written to its block (G1).
     fn end_block(&mut self, shared: &SharedState) -> u64 {
         // Queued batches have their offsets already, so the block can end only after them. The last
-        // one then tells the pipeline, and counts its gap.
+        // one then notifies the pipeline, and counts its gap.
         let mut queue = shared.queue();
         queue.end_block();
         for file in self.files.values_mut() {

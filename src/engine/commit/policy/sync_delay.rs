@@ -1,7 +1,7 @@
 //! When a dense log starts the sync for its synced appends.
 //!
 //! Their batches are written at once, so the commit delay cannot gather them. Without a delay of
-//! the sync, 16 threads in a loop would take turns in two groups, at half the rate: the first to
+//! the sync, 16 threads in a loop would alternate in two groups, at half the rate: the first to
 //! return would start a sync that the other 15 miss. So the sync waits for them, by the rule of the
 //! [commit delay](super::delay).
 
