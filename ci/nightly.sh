@@ -64,6 +64,7 @@ declare -A commands=(
     [old-kernels]="scripts/old-kernels.sh"
     [other-targets]="scripts/other-targets.sh"
     [package]="ci/package.sh"
+    [pauses]="ci/pauses.py"
 )
 mapfile -t all < <(printf '%s\n' "${!commands[@]}" | sort)
 [ $# -gt 0 ] || set -- "${all[@]}"
