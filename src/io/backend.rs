@@ -77,7 +77,7 @@ pub(crate) fn fills(blocks: Blocks) -> bool {
 pub struct Backend {
     /// The backend in use; never [`BackendKind::Auto`].
     pub kind: BackendKind,
-    /// How batches become durable.
+    /// How batches become durable. With dense segments, syncs are separate from writes instead.
     pub strategy: Strategy,
     /// Whether writes bypass the page cache.
     pub direct_io: bool,

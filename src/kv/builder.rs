@@ -105,7 +105,7 @@ impl DataWalBuilder {
     engine_setters! {
         /// The durability of a put or delete when it returns. [`Durability::Written`], the default,
         /// survives a process crash; [`Durability::Synced`] survives a power loss. [`DataWal::at`]
-        /// overrides it per call.
+        /// overrides it per call. The level also selects how the store writes, and its format.
         durability(durability: Durability);
         /// The size of a segment, 4 KiB to 2 GiB; 32 MiB by default.
         segment_bytes(bytes: u64);

@@ -40,7 +40,8 @@ impl StreamsBuilder {
 
     engine_setters! {
         /// The durability of an acknowledged change. [`Durability::Written`] survives a process
-        /// crash but not a power loss. `Queued` is refused.
+        /// crash but not a power loss. `Queued` is refused. The level also selects how the log
+        /// writes, and its format.
         durability(durability: Durability);
         /// The size of a segment, 4 KiB to 2 GiB; 32 MiB by default.
         segment_bytes(bytes: u64);

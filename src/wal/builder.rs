@@ -68,6 +68,7 @@ impl WalBuilder {
 
     engine_setters! {
         /// The durability of an acknowledged event; [`WalHandle::at`] overrides it for one call.
+        /// The level also selects how the log writes, and its format.
         durability(durability: Durability);
         /// How opening treats damage to acknowledged events. The default,
         /// [`RecoveryPolicy::TolerateTail`], cuts off damaged events at the end of the log, saves

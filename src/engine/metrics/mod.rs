@@ -82,12 +82,13 @@ pub struct Metrics {
     pub queue_micros: Histogram,
     /// Commit latency: from a batch's submission to its completion, in microseconds. A batch may be
     /// submitted before the previous batch's wakers and callbacks run, so a high `wake_micros`
-    /// raises this too.
+    /// raises this too. With dense segments, it covers only the write, because syncs are separate.
     pub commit_micros: Histogram,
     /// Write latency of batches with a separate sync call ([`Strategy::WriteThenSync`]), in
     /// microseconds.
     pub write_micros: Histogram,
-    /// Sync latency of those batches, in microseconds.
+    /// Sync latency of those batches, and of the separate syncs that appending threads make, in
+    /// microseconds.
     pub sync_micros: Histogram,
     /// Wake-up latency: from a completion until all its waiters are woken, in microseconds.
     pub wake_micros: Histogram,

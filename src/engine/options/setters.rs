@@ -22,7 +22,7 @@ macro_rules! engine_setters {
             /// How a batch is made durable.
             strategy(strategy: Option<$crate::Strategy>);
             /// Whether writes bypass the page cache, on Linux. At the level `Written`, `true` also
-            /// gives each batch its own blocks.
+            /// selects the format in which each batch has its own blocks.
             direct_io(direct: bool);
             /// Enables the adaptive commit delay.
             gather(gather: bool);

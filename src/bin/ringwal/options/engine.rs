@@ -21,7 +21,8 @@ pub(crate) struct EngineArgs {
     /// The I/O backend. auto uses io_uring where it is available.
     #[arg(long, value_enum, default_value_t = BackendArg::Auto)]
     backend: BackendArg,
-    /// How a batch is written and synced.
+    /// How a batch is written and synced. By default, a log whose durability is written syncs
+    /// separately instead.
     #[arg(long, value_enum, default_value_t = StrategyArg::Auto)]
     strategy: StrategyArg,
     /// Open the log without reading its sealed segments. They are verified when they are read.
@@ -58,7 +59,7 @@ pub(crate) struct EngineArgs {
     /// expected to append again [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     gather: Option<bool>,
-    /// Let a blocking appender write and sync a batch itself when no batch is in flight. With
+    /// Let a blocking appender write and sync a batch itself when no write is in flight. With
     /// false, the ring thread commits every batch [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     inline: Option<bool>,
@@ -71,15 +72,16 @@ pub(crate) struct EngineArgs {
     /// Maximum record size [default: 64MiB].
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     record_bytes_max: Option<usize>,
-    /// When a record is acknowledged.
+    /// When a record is acknowledged. written also selects the page cache, and a format in which
+    /// batches share blocks, unless --direct-io is true.
     #[arg(long, value_enum, default_value_t = DurabilityArg::Synced)]
     durability: DurabilityArg,
     /// How long a record at written or queued durability waits for a background sync, or none
     /// [default: 200ms].
     #[arg(long, value_name = "DURATION|none", value_parser = parse_idle)]
     sync_after: Option<Limit<Duration>>,
-    /// Bypass the page cache where the file system allows it. A log whose durability is written
-    /// uses the cache unless this option is given [default: true].
+    /// Bypass the page cache, on Linux and where the file system allows it. A log whose durability
+    /// is written uses the cache unless this option is given [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     direct_io: Option<bool>,
     /// How disk space for a segment is allocated before it is used.
