@@ -33,8 +33,9 @@ fn no_room_for_a_note(dir: &Path, backend: BackendKind) {
     }
     assert!(log.metrics().notes_refused > 0);
     append(&log, 10);
-    Limit::FileBytes.set(None);
+    // Count first, because the only write that is due may succeed as soon as the limit is gone.
     let noted = log.metrics().notes;
+    Limit::FileBytes.set(None);
     until(&|| log.metrics().notes > noted);
     append(&log, 10);
     let last = log.appended_seq();

@@ -52,7 +52,8 @@ fn a_path_that_is_no_log_is_left_alone() {
 #[test]
 fn an_open_log_cannot_be_opened_again_and_the_holder_is_named() {
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::open(dir.path()).unwrap();
+    // The timer of the watermark would change `state` between the two snapshots.
+    let log = Log::builder(dir.path()).note_after(None).open().unwrap();
     log.append("one").unwrap();
     let settled = || {
         // The next spare is being made meanwhile.

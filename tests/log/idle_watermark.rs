@@ -61,17 +61,18 @@ fn what_was_cut_off_or_is_not_durable_is_not_noted() {
     let dir = tempfile::tempdir().unwrap();
     let pause = Some(Duration::from_millis(10));
     let log = Log::builder(dir.path()).note_after(pause).sync_after(None).open().unwrap();
-    for _ in 0..4 {
+    // The timer may expire between any two appends, so only a wait after each fixes the count.
+    for round in 1..=4 {
         log.append("x").unwrap();
+        poll_until(|| log.metrics().notes == round);
     }
-    poll_until(|| log.metrics().notes == 1);
     log.truncate_after(Seq::new(2)).unwrap();
     log.at(Durability::Written).append("only written").unwrap();
     let notes = log.metrics().notes;
     thread::yield_now();
     let copy = damaged(dir.path(), b"only written");
     let reopened = Log::open(copy.path()).unwrap();
-    assert_eq!((reopened.durable_seq(), notes), (Seq::new(2), 1));
+    assert_eq!((reopened.durable_seq(), notes), (Seq::new(2), 4));
 }
 
 #[test]

@@ -8,7 +8,9 @@ use crate::io::{BackendKind, SimDisk};
 use crate::seq::Seq;
 
 fn open(dir: &tempfile::TempDir) -> Log {
-    Log::builder(dir.path()).backend(BackendKind::Std).segment_bytes(8192).open().unwrap()
+    let builder = Log::builder(dir.path()).backend(BackendKind::Std).segment_bytes(8192);
+    // A test counts the writes of `state`, to which the timer of the watermark would add.
+    builder.note_after(None).open().unwrap()
 }
 
 /// A number, and the payload of a checkpoint.
