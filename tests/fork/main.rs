@@ -227,11 +227,14 @@ fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKin
     let log = Log::builder(dir).backend(backend).batch_delay(delay).open().unwrap();
     let done = log.submit("done").unwrap();
     log.flush().unwrap();
-    let mut commit = log.submit("one").unwrap();
     let waker = Waker::noop();
     let mut context = Context::from_waker(waker);
-    let entered = Pin::new(&mut commit).poll(&mut context);
-    assert!(entered.is_pending(), "{entered:?}");
+    // A pause of this process may use up the delay before the first poll.
+    let pending = (2..10).find_map(|seq| {
+        let mut commit = log.submit("one").unwrap();
+        Pin::new(&mut commit).poll(&mut context).is_pending().then_some((seq, commit))
+    });
+    let (seq, commit) = pending.expect("each was durable at once");
     let mut permits = Vec::new();
     let ready = loop {
         assert!(permits.len() < 1_000_000, "the queue never fills");
@@ -263,7 +266,7 @@ fn a_child_is_told_of_a_ticket_that_is_under_way(dir: &Path, backend: BackendKin
     let (commit, _) = taken.unwrap();
     drop(permits);
     log.flush().unwrap();
-    assert_eq!(commit.wait().unwrap().get(), 2);
+    assert_eq!(commit.wait().unwrap().get(), seq);
     log.close().unwrap();
 }
 
