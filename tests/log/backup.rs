@@ -398,10 +398,9 @@ fn records_that_an_open_log_acknowledged_and_that_went_bad_are_no_torn_tail() {
     log.append("one").unwrap();
     log.append("two").unwrap();
     let segment = support::segments(&dir).remove(0);
-    let mut bytes = fs::read(&segment).unwrap();
+    let bytes = fs::read(&segment).unwrap();
     let at = bytes.windows(3).position(|it| it == b"two").unwrap();
-    bytes[at] ^= 1;
-    fs::write(&segment, &bytes).unwrap();
+    support::releases::edit(&segment, |bytes| bytes[at] ^= 1);
     match log.backup_to(parent.path().join("copy")) {
         Err(Error::Corrupt(damage)) => {
             assert_eq!((damage.first_seq.get(), damage.last_seq.get()), (2, 2));

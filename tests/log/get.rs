@@ -210,9 +210,13 @@ fn damage_to_any_byte_is_reported_and_never_yields_another_record() {
     let dir = tempfile::tempdir().unwrap();
     let (records, path) = (write_nested(dir.path()), segment(dir.path(), 5));
     let builder = Log::builder(dir.path());
-    let indexed = builder.clone().open().unwrap();
-    let not_indexed = builder.index_bytes(0).read_only().unwrap();
-    assert_eq!(damaged(&records, |seq| indexed.get(seq)), [0; 0]);
+    let open_indexed = || {
+        let log = builder.clone().open().unwrap();
+        assert_eq!(damaged(&records, |seq| log.get(seq)), [0; 0]);
+        log
+    };
+    let mut indexed = open_indexed();
+    let not_indexed = builder.clone().index_bytes(0).read_only().unwrap();
     let bytes_of = |record: &Record| -> Range<usize> {
         let offset = record.record_ref().offset() as usize;
         offset..offset + 8 + record.data().len()
@@ -221,7 +225,20 @@ fn damage_to_any_byte_is_reported_and_never_yields_another_record() {
     for at in 0..bytes_of(&records[7]).end {
         edit(&path, |bytes| bytes[at] ^= 16);
         assert_eq!(damaged(&records, |seq| not_indexed.get(seq)), [5, 6, 7, 8], "byte {at}");
-        let found = damaged(&records, |seq| indexed.get(seq));
+        let deadline = support::Deadline::start();
+        let found = loop {
+            deadline.check();
+            let results: Vec<_> = records.iter().map(|record| indexed.get(record.seq())).collect();
+            let Some(Err(Error::Poisoned(cause))) = results.last() else {
+                break damaged(&records, |seq| results[seq.get() as usize - 1].clone());
+            };
+            // The periodic check of the files has seen a damaged header, so try this byte again.
+            assert!(cause.to_string().contains("its first batch is gone"), "byte {at}: {cause}");
+            drop(indexed);
+            edit(&path, |bytes| bytes[at] ^= 16);
+            indexed = open_indexed();
+            edit(&path, |bytes| bytes[at] ^= 16);
+        };
         let hit = records[4..8].iter().find(|record| bytes_of(record).contains(&at));
         assert!(hit.is_none_or(|hit| found.contains(&hit.seq().get())), "byte {at}: {found:?}");
         edit(&path, |bytes| bytes[at] ^= 16);

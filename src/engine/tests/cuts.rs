@@ -72,7 +72,9 @@ fn a_drive_that_returns_a_block_of_a_former_segment_with_the_same_number_is_foun
     let former = std::fs::read(&path).unwrap();
     log.truncate_after(Seq::new(1)).unwrap();
     log.append("instead").unwrap();
-    std::fs::write(&path, former).unwrap();
+    // `fs::write` would empty the file for a moment, which the open log may notice.
+    let mut file = std::fs::File::options().write(true).open(&path).unwrap();
+    std::io::Write::write_all(&mut file, &former).unwrap();
     let told = log.reader_from(Seq::new(2)).unwrap().next();
     assert!(matches!(told, Some(Err(Error::Corrupt(_)))), "{told:?}");
 }

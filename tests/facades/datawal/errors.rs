@@ -15,6 +15,12 @@ fn kind(error: &anyhow::Error) -> Option<io::ErrorKind> {
     error.downcast_ref::<io::Error>().map(io::Error::kind)
 }
 
+/// Whether the periodic check of the files had found their loss before the call that failed.
+fn is_from_file_check(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref(), Some(ringwal::Error::Poisoned(_)))
+        && format!("{error:#}").contains("removed or replaced while the log was open")
+}
+
 #[test]
 fn what_the_operating_system_refuses_is_an_io_error_of_its_kind() {
     let dir = tempfile::tempdir().unwrap();
@@ -49,7 +55,10 @@ fn what_the_operating_system_refuses_is_an_io_error_of_its_kind() {
     let error = store.export_jsonl(dir.path()).unwrap_err();
     assert_eq!(kind(&error), Some(io::ErrorKind::IsADirectory), "{error:#}");
     fs::remove_dir_all(store.dir()).unwrap();
-    assert_eq!(kind(&store.fsync().unwrap_err()), Some(io::ErrorKind::NotFound));
+    let error = store.fsync().unwrap_err();
+    let expected =
+        if is_from_file_check(&error) { io::ErrorKind::Other } else { io::ErrorKind::NotFound };
+    assert_eq!(kind(&error), Some(expected), "{error:#}");
 }
 
 #[test]
@@ -72,7 +81,10 @@ fn what_nobody_would_find_is_not_synced() {
             change(&path);
             let error = log.fsync().unwrap_err();
             let told = format!("{error:#}");
-            assert!(told.contains("find the log by its path"), "{told}");
+            assert!(
+                told.contains("find the log by its path") || is_from_file_check(&error),
+                "{told}"
+            );
             assert!(told.contains("drop handle and reopen"), "{told}");
             assert!(log.is_poisoned());
             drop(log);

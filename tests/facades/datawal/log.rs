@@ -132,12 +132,11 @@ pub(crate) fn damage(dir: &std::path::Path, bytes: &[u8]) {
     let mut hits = 0;
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
-        let mut content = std::fs::read(&path).unwrap();
+        let content = std::fs::read(&path).unwrap();
         if path.extension().is_some_and(|end| end == "seg")
             && let Some(at) = content.windows(bytes.len()).position(|window| window == bytes)
         {
-            content[at] ^= 1;
-            std::fs::write(&path, content).unwrap();
+            support::releases::edit(&path, |content| content[at] ^= 1);
             hits += 1;
         }
     }

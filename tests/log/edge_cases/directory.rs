@@ -49,7 +49,9 @@ fn a_log_whose_active_segment_was_replaced_goes_no_further_and_leaves_the_new_fi
         let bytes = std::fs::read(&restored).unwrap();
         std::fs::rename(&path, &kept).unwrap();
         std::fs::rename(&restored, &path).unwrap();
-        log.append("two").unwrap();
+        // The periodic check of the files may find the loss before this append.
+        let appended = log.append("two");
+        assert!(matches!(appended, Ok(_) | Err(ringwal::Error::Poisoned(_))), "{appended:?}");
         let told = match closes {
             true => log.close(),
             false => (0..200).try_for_each(|_| log.append([7; 5000]).map(drop)),
