@@ -154,9 +154,11 @@ pub(crate) const HISTOGRAMS: [(Named<(u64, u64)>, f64); 6] = [
         1e-6,
     ),
     (
-        named("ringwal_sync_seconds", "Sync latency of batches with a separate sync call.", |r| {
-            totals(&r.metrics.sync_micros)
-        }),
+        named(
+            "ringwal_sync_seconds",
+            "Sync latency of dense segments, and of batches with a separate sync call.",
+            |r| totals(&r.metrics.sync_micros),
+        ),
         1e-6,
     ),
     (

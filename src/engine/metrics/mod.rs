@@ -87,8 +87,7 @@ pub struct Metrics {
     /// Write latency of batches with a separate sync call ([`Strategy::WriteThenSync`]), in
     /// microseconds.
     pub write_micros: Histogram,
-    /// Sync latency of those batches, and of the separate syncs that appending threads make, in
-    /// microseconds.
+    /// Sync latency of those batches, and of every sync of dense segments, in microseconds.
     pub sync_micros: Histogram,
     /// Wake-up latency: from a completion until all its waiters are woken, in microseconds.
     pub wake_micros: Histogram,

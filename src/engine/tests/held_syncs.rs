@@ -169,6 +169,7 @@ fn written_appends_complete_while_other_callers_wait_for_their_syncs() {
             assert!(tickets.iter().all(|ticket| ticket.wait().unwrap() <= log.durable_seq()));
         });
         assert_eq!(log.metrics().separate_syncs, 2, "the tickets share a sync");
+        assert_eq!(log.metrics().sync_micros.count(), 2, "whichever thread makes them");
     }
 }
 

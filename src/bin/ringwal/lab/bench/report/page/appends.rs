@@ -70,7 +70,7 @@ const STAGE_NOTE: &str = "Mean time per batch in each stage. The dashed line is 
     raw write and sync.";
 const BATCH_NOTE: &str = "Batch size over time, for the most appenders in the last round. A \
     vertical line marks a segment rotation.";
-const PADDING_NOTE: &str = "Acknowledged blocks are never rewritten, so each batch is padded to a \
+const PADDING_NOTE: &str = "The log never rewrites a durable block, so each sync is padded to a \
     block boundary. Larger batches waste less.";
 
 /// A stage of a batch: mean duration, name and colour.
