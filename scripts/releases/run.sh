@@ -3,13 +3,14 @@
 #
 #   scripts/releases/run.sh golden           writes the golden directories that tests/releases lacks
 #   scripts/releases/run.sh check [PART...]  runs these parts, or all of them:
-#       1 to 7    kills that release while it appends, then upgrades, extends and verifies its log
+#       1 to 8    kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
 #       mixed-N   runs release N, from 3 on, together with the current commands: followers,
 #                 consumers, writers and the archive; from 4 on also a switchover and packs, and
 #                 from 5 on state machines
 #       mixed     does so for each of these releases
 #       dense     runs the commands of release 7 on a log with dense segments, and goes back to it
+#       back      opens every kind of log that the current code wrote with release 8, also after kills
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
 # third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
@@ -19,8 +20,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
-# The commit of each release. The first writes format 1, and the others format 2.
-commits=([1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6)
+# The commit of each release. The first writes format 1, and the others format 2. From the eighth on,
+# a `Written` log has dense segments.
+commits=(
+    [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
+    [8]=3868c365
+)
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
@@ -142,7 +147,6 @@ golden() {
 golden_busy() {
     local target=$PWD/tests/releases/busy
     [ ! -e "$target" ] || return 0
-    local commits=([8]=3868c365)
     FEATURES=sim program busy "$(source_of 8)" busy
     mkdir "$target"
     "$work/busy" "$target"
@@ -408,6 +412,50 @@ dense() {
     echo "dense: release 7 refuses such a log, follows it, and opens it after either way back"
 }
 
+# The versions take turns on each kind of log, so that each opens what the other closed or left open.
+back_to_kinds() {
+    local count=0 end version
+    FEATURES="datawal uring" program kinds "$(source_of 8)" kinds-r8
+    FEATURES="datawal uring" program kinds . kinds
+    for end in exit close exit; do
+        for version in kinds kinds-r8; do
+            "$work/$version" "$scratch/kinds" "$count" $((count + 100)) "$end"
+            count=$((count + 100))
+        done
+    done
+    echo "back: release 8 and this one continue each other's logs of every kind"
+}
+
+# back_after_kill ARGUMENT...: release 8 continues a log whose writer was killed in recycled files.
+back_after_kill() {
+    local old=$work/ringwal-r8 log=$scratch/back first
+    rm -rf "$log" "$log-copy" "$scratch/acked"
+    hold "$RINGWAL" "$log" --threads 4 --retain-bytes 1MiB --beyond-checkpoint "$@"
+    sleep "1.$((RANDOM % 10))"
+    kill_writer
+    "$old" append "$log" --generate 100 --acks "$@" >>"$scratch/acked" 2>/dev/null
+    "$old" verify "$log" >/dev/null
+    "$old" dump "$log" --format digest >"$scratch/after"
+    read -r first _ <"$scratch/after"
+    awk -v first="$first" '$1 >= first' "$scratch/acked" | sort >"$scratch/retained"
+    [ -z "$(sort "$scratch/after" | comm -23 "$scratch/retained" -)" ] || fail "$*: records are lost"
+    follow "$RINGWAL" "$old" "$log"
+    "$old" promote "$log-copy" >/dev/null
+    "$old" dump "$log-copy" --format digest | cmp - "$scratch/after"
+}
+
+back() {
+    local backend durability
+    build 8 ringwal
+    back_to_kinds
+    for backend in auto std; do
+        for durability in synced written; do
+            back_after_kill --backend "$backend" --durability "$durability"
+        done
+    done
+    echo "back: release 8 continues killed logs and promotes their replicas"
+}
+
 scratch=$(mktemp -d) writer=""
 trap '[ -z "$writer" ] || kill -KILL "$writer"; rm -rf "$scratch"' EXIT
 case ${1:-} in
@@ -417,9 +465,9 @@ case ${1:-} in
         ;;
     check)
         shift
-        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed dense
+        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed dense back
         for part in "$@"; do
-            [[ $part =~ ^([1-7]|dense|mixed|mixed-[3-7])$ ]] || fail "there is no part '$part'"
+            [[ $part =~ ^([1-8]|back|dense|mixed|mixed-[3-8])$ ]] || fail "there is no part '$part'"
         done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
@@ -427,15 +475,15 @@ case ${1:-} in
         fi
         for part in "$@"; do
             case $part in
-                mixed) for release in 3 4 5 6 7; do mixed "$release"; done ;;
-                dense) dense ;;
+                mixed) for release in 3 4 5 6 7 8; do mixed "$release"; done ;;
+                dense | back) "$part" ;;
                 mixed-*) mixed "${part#mixed-}" ;;
                 *) check "$part" ;;
             esac
         done
         ;;
     *)
-        echo "usage: $0 golden | check [RELEASE|mixed-RELEASE|mixed|dense]..." >&2
+        echo "usage: $0 golden | check [RELEASE|mixed-RELEASE|mixed|dense|back]..." >&2
         exit 2
         ;;
 esac
