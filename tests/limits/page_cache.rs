@@ -129,7 +129,17 @@ fn an_open_reads_only_the_last_segment_from_the_disk_if_all_are_cached() {
             builder.clone().open().unwrap().close().unwrap();
             Some((read_bytes()? - before) / segment_bytes)
         };
-        let Some(warm) = segments_read() else { return skip("no I/O counters") };
+        let Some(mut warm) = segments_read() else { return skip("no I/O counters") };
+        // The kernel may evict a page at any time, and some hosts do so after a few idle seconds.
+        for _ in 0..10 {
+            if warm <= 1 {
+                break;
+            }
+            for segment in segments(dir) {
+                fs::read(segment).unwrap();
+            }
+            warm = segments_read().unwrap();
+        }
         assert_eq!(warm, 1);
         support::evict(dir);
         // The first cold open leaves the cache cold.
