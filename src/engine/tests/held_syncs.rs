@@ -198,7 +198,8 @@ fn syncs_start_by_bytes_unless_background_syncs_are_off() {
     for sync_after in [None, Some(Duration::from_secs(3600))] {
         let dir = tempfile::tempdir().unwrap();
         let builder = quiet(dir.path()).first_segment_bytes(4 << 20).sync_after(sync_after);
-        let log = builder.open().unwrap();
+        // Without preallocation, as on APFS, the first segment has the full size.
+        let log = builder.segment_bytes(4 << 20).open().unwrap();
         // Just under and just over a quarter of the space that is left.
         for (records, is_enough) in [(5, false), (4, true)] {
             for _ in 0..records {
