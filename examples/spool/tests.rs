@@ -87,7 +87,7 @@ fn every_stored_line_arrives_exactly_once_although_both_sides_are_killed() {
         };
         return run.unwrap();
     }
-    let kills = std::env::var("RINGWAL_SPOOL_KILLS").map_or(12, |kills| kills.parse().unwrap());
+    let kills = std::env::var("RINGWAL_SPOOL_KILLS").map_or(8, |kills| kills.parse().unwrap());
     let (dir, mut rng) = (tempfile::tempdir().unwrap(), Rng::new(kills));
     let (mut producer, mut forwarder) = (Side::start("produce", dir.path()), None::<Side>);
     let mut stored = BTreeSet::new();

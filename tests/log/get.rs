@@ -94,7 +94,7 @@ fn run(seed: u64) -> u64 {
     let mut log = builder.clone().open().unwrap();
     let mut model = Model { records: Vec::new(), first_seq: 1 };
     let (mut earlier, mut recycled) = (Vec::<Earlier>::new(), 0);
-    for _ in 0..support::short_or_full(80, 120) {
+    for _ in 0..support::short_or_full(60, 120) {
         let seq = rng.between(model.first_seq - 1, model.last_seq());
         match rng.below(20) {
             0 | 1 => {

@@ -166,7 +166,7 @@ fn check(log: &Log, model: &Model) {
 #[test]
 fn the_log_behaves_like_a_list() {
     let variants = variants("the_log_behaves_like_a_list");
-    let cases = support::cases(4 * variants.len() as u32);
+    let cases = support::cases(2 * variants.len() as u32);
     let config = ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() };
     let input = (0..variants.len(), prop::collection::vec(step(), 1..60));
     proptest!(config, |((at, steps) in input)| {

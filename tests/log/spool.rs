@@ -277,7 +277,7 @@ fn only_a_record_that_can_never_fit_is_told_so_whatever_else_fills_the_log() {
 // Checks promise 32.
 #[test]
 fn the_limit_holds_and_no_record_is_missed_while_producers_outrun_the_consumer() {
-    let records: u64 = support::short_or_full(30, 150);
+    let records: u64 = support::short_or_full(20, 150);
     for (backend, spares) in [(BackendKind::Auto, 1), (BackendKind::Std, 0), (BackendKind::Std, 4)]
     {
         let dir = tempfile::tempdir().unwrap();

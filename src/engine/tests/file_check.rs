@@ -29,7 +29,7 @@ fn the_check_takes_no_trim_cut_recycling_link_or_touch_for_a_loss() {
         let storage = &*log.inner.storage;
         let mut batches = log.inner.batch_check();
         std::thread::scope(|scope| {
-            let writer = scope.spawn(|| (0..20).for_each(change));
+            let writer = scope.spawn(|| (0..crate::short_or_full(9, 20)).for_each(change));
             while !writer.is_finished() {
                 storage.check_present(usize::MAX).unwrap();
                 batches.run(log.shared(), storage).unwrap();

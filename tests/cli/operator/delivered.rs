@@ -65,7 +65,8 @@ fn assert_repaired(dir: &Path, position: Position) {
 
 #[test]
 fn the_advised_truncation_removes_damage_to_any_delivered_record() {
-    for (damaged, committed) in [(2, 5), (2, 9), (4, 5), (5, 5), (6, 6), (7, 8), (7, 9), (9, 9)] {
+    let cases = [(2, 5), (5, 5), (6, 6), (7, 9), (9, 9), (2, 9), (4, 5), (7, 8)];
+    for &(damaged, committed) in &cases[..support::short_or_full(5, cases.len())] {
         // In the record, and in the header of its batch.
         for distance in [0, -8 - ringwal::format::HEADER_SIZE as isize] {
             println!("record {damaged} of {committed}, at {distance}");

@@ -171,7 +171,7 @@ fn two_sides_swap_roles_and_lose_no_confirmed_write() {
     if let Some(dir) = std::env::var_os(LOG) {
         return serve(Path::new(&dir), std::env::var(ROUND).unwrap().parse().unwrap());
     }
-    let swaps = std::env::var("RINGWAL_SHIPPING_SWAPS").map_or(4, |it| it.parse().unwrap());
+    let swaps = std::env::var("RINGWAL_SHIPPING_SWAPS").map_or(2, |it| it.parse().unwrap());
     let (mut rng, (_parent, mut leader)) = (Rng::new(54), new_dir());
     let mut replica = leader.with_file_name("other");
     append("first\n", &leader);

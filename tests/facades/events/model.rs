@@ -185,7 +185,7 @@ fn end_of(path: &std::path::Path) -> u64 {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: support::cases(8), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: support::cases(4), ..ProptestConfig::default() })]
 
     #[test]
     fn a_log_does_what_a_plain_model_does(

@@ -25,7 +25,8 @@ fn during_read(diary: &Durable<Diary>, work: impl FnOnce()) {
 fn the_commands_of_each_task_keep_their_order_under_contention_backpressure_and_snapshots() {
     let dir = tempfile::tempdir().unwrap();
     let diary = &small::<Diary>(dir.path()).batch_bytes(4096).queue_bytes(4096).open().unwrap();
-    let lines: &Vec<String> = &(0..200).map(|n| "x".repeat(1 + n * 37 % 100)).collect();
+    let count = support::short_or_full(80, 200);
+    let lines: &Vec<String> = &(0..count).map(|n| "x".repeat(1 + n * 37 % 100)).collect();
     let assert_in_order = |replies: Vec<ringwal::Result<Option<usize>>>| {
         assert!(replies.into_iter().map(Result::unwrap).is_sorted());
     };

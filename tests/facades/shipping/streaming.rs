@@ -199,7 +199,7 @@ fn a_stream_follows_cuts_checkpoints_and_truncations_and_confirms_only_what_it_h
         let (copy, mut reader) = (Log::builder(&replica).consumers(), log.consumer("it").unwrap());
         let ended = connected(&shipper, &replica, InProcessTransport::pair(), |_| {
             let mut kept = confirm(&log, &shipper, "first");
-            for _ in 0..support::short_or_full(80, 120) {
+            for _ in 0..support::short_or_full(45, 120) {
                 let last = log.append(rng.next_u64().to_le_bytes()).unwrap();
                 match rng.below(12) {
                     0 => {

@@ -100,8 +100,13 @@ fn append(root: &Path, name: &str, number: u64) {
 
 /// Runs `test` on each log: with the files as they are, and after today's writer has extended it.
 /// The last argument is the number of the next record to append.
+///
+/// A short run takes only the oldest and the newest release, so that it does not grow with each.
 fn each_log(test: impl Fn(&Path, &str, u64)) {
-    for ((release, name), is_extended) in logs().flat_map(|log| [(log, false), (log, true)]) {
+    let [between @ .., _newest] = WITH_HISTORY;
+    let logs =
+        logs().filter(|(release, _)| support::short_or_full(!between.contains(release), true));
+    for ((release, name), is_extended) in logs.flat_map(|log| [(log, false), (log, true)]) {
         println!("release {release}, {name}, extended: {is_extended}");
         let root = copies(release, &[name]);
         if is_extended {
