@@ -114,7 +114,8 @@ fn an_open_takes_no_record_from_the_mapped_pages_of_a_failed_writeback() {
 #[test]
 fn an_open_reads_only_the_last_segment_from_the_disk_if_all_are_cached() {
     let case: Case = |dir, backend| {
-        let builder = builder(dir, backend).durability(Durability::Written);
+        // Each background sync pads a block, so the segments would differ in length.
+        let builder = builder(dir, backend).durability(Durability::Written).sync_after(None);
         let builder = builder.segment_bytes(6 << 20).first_segment_bytes(6 << 20).spare_segments(0);
         let log = builder.clone().open().unwrap();
         for _ in 0..4 {
@@ -122,7 +123,9 @@ fn an_open_reads_only_the_last_segment_from_the_disk_if_all_are_cached() {
             log.rotate().unwrap();
         }
         log.close().unwrap();
-        let segment_bytes = segments(dir)[0].metadata().unwrap().len();
+        let lengths: Vec<_> = segments(dir).iter().map(|it| it.metadata().unwrap().len()).collect();
+        let segment_bytes = lengths[0];
+        assert_eq!(lengths, [segment_bytes; 4]);
         let read_bytes = || proc_number(std::process::id(), "io", "read_bytes:");
         let segments_read = || {
             let before = read_bytes()?;
