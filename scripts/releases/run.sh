@@ -412,7 +412,7 @@ dense() {
     echo "dense: release 7 refuses such a log, follows it, and opens it after either way back"
 }
 
-# The versions take turns on each kind of log, so that each opens what the other closed or left open.
+# The versions alternate on each kind of log, so that each opens what the other closed or left open.
 back_to_kinds() {
     local count=0 end version
     FEATURES="datawal uring" program kinds "$(source_of 8)" kinds-r8
