@@ -65,6 +65,7 @@ declare -A commands=(
     [other-targets]="scripts/other-targets.sh"
     [package]="ci/package.sh"
     [pauses]="ci/pauses.py"
+    [waits]="env RINGWAL_WAIT_PASSES=$(scaled 100) ci/test.sh --lib tests::waits::"
 )
 mapfile -t all < <(printf '%s\n' "${!commands[@]}" | sort)
 [ $# -gt 0 ] || set -- "${all[@]}"

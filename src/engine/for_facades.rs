@@ -40,6 +40,17 @@ impl Log {
         commit.wait()
     }
 
+    /// Closes the log as dropping its last handle does: in a waker, the ring thread takes over.
+    #[cfg(feature = "machine")]
+    pub(crate) fn close_on_drop(&self) -> Result<()> {
+        // A simulated log has no such thread, and the waker may be running inside its round.
+        #[cfg(any(test, feature = "sim"))]
+        if self.inner.stepped.is_some() {
+            return self.close();
+        }
+        self.inner.close()
+    }
+
     /// Blocks on a future that waits for the log. This also works on a simulated disk.
     #[cfg(feature = "machine")]
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {

@@ -196,7 +196,10 @@ impl Log {
     ///
     /// If a log with a thread of its own would wait for ever.
     pub fn run_until(&self, done: impl Fn() -> bool) {
-        self.inner.run_until(done);
+        self.inner.run_until(|| done() || self.check().is_err());
+        if !done() {
+            self.inner.settle_if_ended();
+        }
     }
 
     /// Runs one step of the ring thread of a simulated log. Returns whether more work may remain,

@@ -1,7 +1,10 @@
 //! Runs the ring thread's rounds on the caller's thread, for simulations.
+//!
+//! It panics where a real log would leave a thread waiting, so every simulation checks for that.
 
 use std::sync::Arc;
 
+use crate::engine::commit::committer::Shared;
 use crate::engine::commit::ring_thread::RingThread;
 use crate::io::{SimQueue, SimWake};
 use crate::sync::plain::{Mutex, MutexGuard};
@@ -13,11 +16,16 @@ pub(crate) struct Stepped {
     /// `None` after it has exited.
     ring_thread: Mutex<Option<RingThread<SimQueue>>>,
     sleep: Arc<SimWake>,
+    shared: Arc<Shared>,
 }
 
 impl Stepped {
-    pub(crate) fn new(ring_thread: RingThread<SimQueue>, sleep: Arc<SimWake>) -> Stepped {
-        Stepped { ring_thread: Mutex::new(Some(ring_thread)), sleep }
+    pub(crate) fn new(
+        ring_thread: RingThread<SimQueue>,
+        sleep: Arc<SimWake>,
+        shared: Arc<Shared>,
+    ) -> Stepped {
+        Stepped { ring_thread: Mutex::new(Some(ring_thread)), sleep, shared }
     }
 
     fn ring_thread(&self) -> MutexGuard<'_, Option<RingThread<SimQueue>>> {
@@ -35,6 +43,22 @@ impl Stepped {
             *ring_thread = None;
         }
         true
+    }
+
+    /// Runs a log that has failed or is closed until it is idle. No waiter may then remain (O7).
+    pub(crate) fn settle_if_ended(&self) {
+        if self.shared.check().is_ok() || std::thread::panicking() {
+            return;
+        }
+        assert!((0..ROUNDS_MAX).any(|_| !self.step()), "livelock: an ended log is never idle");
+        let committer = self.shared.committer();
+        let queue = self.shared.queue();
+        let watermarks = &self.shared.watermarks;
+        assert!(!committer.has_waiters(), "deadlock: a submitted batch has no answer");
+        assert!(queue.is_empty(), "deadlock: a queued batch has no answer");
+        assert!(queue.wait_list.is_empty(), "deadlock: an appender still waits for capacity");
+        assert_eq!(watermarks.waiting(), 0, "deadlock: a flush has no answer");
+        assert_eq!(watermarks.following(), 0, "deadlock: a tail still waits");
     }
 
     /// Runs one round for a blocked caller. Panics if a real log would deadlock.

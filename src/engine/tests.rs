@@ -22,6 +22,8 @@ mod page_cache;
 mod shared_disk;
 mod spares;
 mod state_machine;
+#[cfg(not(ringwal_model))]
+pub(crate) mod waits;
 
 use std::io;
 use std::path::Path;
@@ -449,16 +451,41 @@ fn a_wall_clock_that_was_a_day_ahead_for_a_moment_does_not_show_in_the_times_of_
 }
 
 #[test]
-fn a_close_that_overtakes_a_failure_wakes_the_waiters() {
+fn a_failure_during_a_close_marks_no_queued_record_as_stored() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
     log.append("one").unwrap();
-    let mut committer = log.shared().committer();
+    let committer = log.shared().committer();
     let commit = log.submit("two").unwrap();
-    committer.fail(Error::io("write", dir.path(), io::Error::other("on purpose")));
-    let notifications = committer.take_notifications();
+    let closed = std::thread::scope(|scope| {
+        let closer = scope.spawn(|| log.close());
+        spin_until!(log.shared().queue().is_frozen());
+        let failure = Error::io("check", dir.path(), io::Error::other("on purpose"));
+        scope.spawn(|| log.shared().or_poison::<()>(Err(failure))).join().unwrap().unwrap_err();
+        drop(committer);
+        closer.join().unwrap()
+    });
+    assert_eq!(records(dir.path()), [b"one"]);
+    assert!(matches!(closed, Err(Error::Poisoned(_))));
+    assert!(matches!(commit.wait_timeout(Duration::ZERO), Err(Error::Poisoned(_))));
+}
+
+// Checks promise 20.
+#[test]
+#[cfg(unix)]
+fn a_checkpoint_that_fails_neither_runs_a_callback_nor_waits_for_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::builder(dir.path()).backend(BackendKind::Std).open().unwrap();
+    let seq = log.append("one").unwrap();
+    // This keeps the next record queued.
+    let committer = log.shared().committer();
+    let (sender, called) = std::sync::mpsc::channel();
+    let on_done = move |outcome| sender.send((std::thread::current(), outcome)).unwrap();
+    log.submit("two").unwrap().on_done(on_done);
+    std::fs::remove_file(dir.path().join("state")).unwrap();
+    assert!(matches!(log.checkpoint(seq, ""), Err(Error::Poisoned(_))));
     drop(committer);
-    assert!(log.close().is_err());
-    log.shared().notify(notifications);
-    assert!(commit.wait_timeout(Duration::from_secs(30)).is_err());
+    let (thread, outcome) = called.recv_timeout(Duration::from_secs(60)).unwrap();
+    assert_eq!(thread.name(), Some("ringwal-ring"));
+    assert!(matches!(outcome, Err(Error::Poisoned(_))));
 }

@@ -365,7 +365,7 @@ fn stop<S: StateMachine>(snapshots: &Snapshots<S>, thread: Option<SnapshotThread
     snapshots.stop();
     handle.thread().unpark();
     // A waker may drop the last handle on a thread that the snapshot waits for, or on the
-    // snapshot's own. That thread then closes the log when it ends.
+    // snapshot's own. Whichever of them drops the machine last then closes the log.
     if may_block().is_ok() {
         // The thread catches the panics of the user's code.
         let _panicked = handle.join();
@@ -392,5 +392,38 @@ impl<S: StateMachine> Clone for Durable<S> {
 impl<S: StateMachine> fmt::Debug for Durable<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Durable").field("log", self.log()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(not(ringwal_model))]
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wakers::run_callback;
+
+    #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
+    struct Sum(u64);
+
+    impl StateMachine for Sum {
+        type Command = u64;
+        type Reply = ();
+
+        fn apply(&mut self, add: &u64) {
+            self.0 += add;
+        }
+    }
+
+    #[test]
+    fn a_callback_that_drops_the_last_handle_closes_the_log_after_the_snapshot_thread_has_ended() {
+        let dir = tempfile::tempdir().unwrap();
+        let machine = Durable::<Sum>::open(dir.path()).unwrap();
+        machine.execute(&7).unwrap();
+        // As a shipper has one.
+        let log = machine.log().clone();
+        stop(&machine.open.snapshots, machine.open.thread.lock().take());
+        run_callback(|| drop(machine));
+        assert!(matches!(log.append("too late"), Err(Error::Closed)));
+        spin_until!(!matches!(Durable::<Sum>::open(dir.path()), Err(Error::Locked { .. })));
+        assert_eq!(Durable::<Sum>::open(dir.path()).unwrap().read(|sum| sum.0).unwrap(), 7);
     }
 }

@@ -6,6 +6,8 @@
 //!    thread polls for all waiters, and the cost of a poll does not depend on their number.
 //! 3. A copy that is not connected may be reading the log's files, so a wait for it asks the log
 //!    for proof that the record is durable. A wait for a connected copy writes nothing.
+//! 4. The end of the log fails every wait, except while a session serves its copy. That session
+//!    takes the last acknowledgements, and then disconnects.
 //!
 //! Threading: any thread. `log` is locked before `state`. Wakers run with neither held.
 
@@ -77,6 +79,12 @@ impl Confirmations {
         wake(wakers);
     }
 
+    /// Like [`acknowledge`](Self::acknowledge), for a copy that has no session.
+    pub(super) fn report(&self, log: &Consumers, name: &str, confirmed: Confirmed) {
+        self.acknowledge(log, name, confirmed);
+        self.state.lock().table.set_reported(name);
+    }
+
     pub(super) fn disconnect(&self, name: &str) {
         self.state.lock().table.set_connected(name, None);
     }
@@ -110,6 +118,8 @@ impl Confirmations {
     fn poll(&self, log: &Consumers, name: &str) -> Vec<Waker> {
         let Some(first) = self.first_awaited(name) else { return Vec::new() };
         self.request_proof(log, name);
+        // This comes first, so that a cut before the end is reported as such.
+        let usable = log.check_open();
         // This may read files, so it comes before the lock.
         let found = self.of(log, name, first).and_then(|it| Ok((it, log.now()?)));
         let table = &mut self.state.lock().table;
@@ -118,6 +128,11 @@ impl Confirmations {
                 let mut wakers = table.fail_cut(log, name, now);
                 if let Some(confirmed) = confirmed {
                     wakers.extend(table.settle(log, name, confirmed));
+                }
+                if let Err(ended) = usable
+                    && table.is_reported(name)
+                {
+                    wakers.extend(table.fail_all(name, &ended));
                 }
                 wakers
             }

@@ -41,6 +41,7 @@
 //! 31. A power cut or an I/O error at any call of a snapshot; a full disk; failovers and restores.
 //! 32. A slow, stopped or damaged consumer; restarts at the limit.
 //! 33. Any order of deletes; power cuts; a disk that fills while the log is closed.
+//! 34. A close, a last drop, a panic, or a failure on any thread, at any moment of a busy log.
 
 use std::collections::BTreeSet;
 use std::fs;

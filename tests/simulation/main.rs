@@ -23,4 +23,5 @@ mod steps;
 mod streams;
 mod syncs;
 mod upgrade;
+mod waits;
 mod wakeups;

@@ -508,7 +508,8 @@ impl Archiver {
     ///
     /// [`Error::NotArchived`] for a record before the current timeline's first, such as one in a
     /// gap. [`Error::Log`] with [`ringwal::Error::Truncated`] if `truncate_after` removes the
-    /// record. Otherwise the reason why the archiver has stopped.
+    /// record, or with [`ringwal::Error::Poisoned`] if the log fails. Otherwise the reason why the
+    /// archiver has stopped; it outlives a close of the log until its last upload.
     pub async fn wait_archived(&self, seq: Seq) -> Result<()> {
         require_process(self.process_id)?;
         let mut wait = pin!(self.shared.waits.wait_for_async(REPORTED_AS, seq));
@@ -517,12 +518,17 @@ impl Archiver {
             self.stopped().await
         };
         // The first branch registers the wait before the second notifies the thread of it.
-        let waited = tokio::select! {
+        let mut waited = tokio::select! {
             biased;
             waited = &mut wait => waited,
             // The last upload may have ended the wait since it was polled.
             cause = stopped => wait.now_or_never().ok_or(cause)?,
         };
+        if matches!(waited, Err(ringwal::Error::Closed)) {
+            // The archiver still uploads the last records of a closed log.
+            self.stopped().await;
+            waited = self.shared.waits.wait_for_async(REPORTED_AS, seq).await;
+        }
         let start_seq = self.shared.progress.borrow().confirmed.start_seq;
         match waited {
             Err(ringwal::Error::Truncated { seq, .. }) if seq < start_seq => {

@@ -13,7 +13,7 @@
 //! | file | job |
 //! |---|---|
 //! | [`queue`] | assigns a record its sequence number, batch and segment offset; pure |
-//! | [`owner`] | liveness: which thread must write the oldest batch; pure |
+//! | [`owner`] | liveness: which thread writes a batch, starts a sync, and answers waiters; pure |
 //! | [`pipeline`] | safety: the batches in flight, and what may be acknowledged; pure |
 //! | [`policy`] | speed: the heuristics, which say only when |
 //! | [`committer`] | seals and writes a batch, publishes the watermarks, wakes appenders |
@@ -33,6 +33,7 @@
 //!   its own batch instead of waking the ring thread.
 //! - A *flush* is the write and sync of one batch. The *commit delay* keeps a batch open so that
 //!   more appends share its flush.
+//! - A *separate sync* is not part of a batch's write. A dense log has no other kind (O6).
 //! - *Capacity* is queue memory, *free space* is the unused part of a segment, and *disk space* is
 //!   that of the file system.
 //! - A *spare* is a preallocated file. *Installing* it renames it durably to a segment, and

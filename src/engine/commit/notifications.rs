@@ -8,7 +8,6 @@ use crate::buf::AlignedBuf;
 use crate::engine::commit::latch::Latch;
 use crate::engine::commit::pipeline::Acknowledgement;
 use crate::engine::metrics::trace::Event;
-use crate::error::Error;
 
 /// Collected under the committer's lock and delivered by
 /// [`Shared::notify`](crate::engine::commit::committer::Shared::notify), because waking runs user
@@ -25,7 +24,6 @@ pub(crate) struct Notifications {
     pub(crate) wake_waiters: bool,
     /// Waiters that the stall detector wakes.
     pub(crate) stalled: Vec<Waker>,
-    pub(crate) failure: Option<(Arc<Error>, Vec<Arc<Latch>>)>,
     pub(crate) events: Vec<Event>,
     /// Buffers to free last, because unmapping a large one takes milliseconds.
     pub(crate) evicted: Vec<AlignedBuf>,

@@ -1,4 +1,4 @@
-//! The owner of the oldest queued batch, and why that batch is always written.
+//! The owner of the oldest queued batch, and why every waiter gets an answer.
 //!
 //! A batch leaves the queue when a thread *looks* at it (`WriteQueue::take`) and finds it due. The
 //! [`Owner`] records which thread has promised to look next:
@@ -12,6 +12,7 @@
 //! | `Appointed` | an appender has been chosen to lead | `At::wait` |
 //! | `Leader` | an appender writes the batch before, and then names an owner | `Shared::lead` |
 //!
+//! Here, a batch is *in flight* until its write ends; the pipeline keeps it until it is durable.
 //! An appender *can lead* if its thread will block on the oldest batch, no batch is in flight, and
 //! the policy does not need the ring to join or overlap writes.
 //!
@@ -53,8 +54,27 @@
 //! - O5 Every batch becomes due. The [`policy`](super::policy) can only name a time, or wait for
 //!   the batches in flight.
 //!
-//! If the log fails, the owner no longer matters: the queue drops its batches, and fails their
-//! appenders.
+//! Two more invariants carry a waiter from there to its answer:
+//!
+//! - O6 A separate sync that is needed is started by the thread that holds the
+//!   committer's lock when its last obstacle ends. It can wait for three things:
+//!   1. The write that ends its block. That batch is queued or submitted, so it completes (O1).
+//!   2. An earlier sync of the file, which completes too.
+//!   3. Its delay, or the periodic timer. The ring thread sleeps no longer than either
+//!      (`sync_due_at`), and a leader that starts one wakes it.
+//!
+//!   Each completion is followed by `conclude`, and each timer or request from another thread by
+//!   `dispatch`. Both call `request_due_syncs` and then `start_actions`, which puts the sync into
+//!   the outbox. The ring thread submits the outbox before it sleeps. A leader either takes the
+//!   sync out, makes the call and concludes again, or wakes the ring thread.
+//! - O7 After a failure or a close, owners and syncs no longer matter, and the ring thread answers
+//!   every waiter (`Shared::answer_waiters`). Any thread may end the queue, and then wakes the ring
+//!   thread, which looks for a failure after each round, and also answers before it exits. It
+//!   misses no waiter, because:
+//!   1. A batch moves from the queue to the pipeline under the committer's lock, and the ring
+//!      thread empties both under that lock.
+//!   2. A queue that has ended accepts neither a record nor a waiter for capacity.
+//!   3. A waiter for the watermark, or a tail, checks the queue after it has registered.
 
 use std::time::Instant;
 

@@ -134,12 +134,12 @@ impl Watermarks {
         drop(gone);
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn waiting(&self) -> usize {
         self.waiters.lock().len()
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "sim"))]
     pub(crate) fn following(&self) -> usize {
         self.followers.lock().len()
     }

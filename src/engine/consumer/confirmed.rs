@@ -66,6 +66,14 @@ impl Consumers {
         Ok(Seq::new(cut.unwrap_or(u64::MAX)))
     }
 
+    /// Fails if the log is one of this process, and has failed or is closed.
+    pub(crate) fn check_open(&self) -> Result<()> {
+        match &self.0.log {
+            Some(log) => log.check(),
+            None => Ok(()),
+        }
+    }
+
     /// The last record that was appended, as far as this process can know.
     pub(crate) fn appended_seq(&self) -> Result<Seq> {
         match &self.0.log {

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::latch::Latch;
 use crate::engine::commit::queue::batch::Ended;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::housekeeping::file_check::BatchCheck;
@@ -56,17 +55,6 @@ impl OpenLog {
 
     pub(crate) fn close(&self) -> Result<()> {
         self.shared.require_own_process()?;
-        let mut left = Vec::new();
-        let closed = self.close_collecting(&mut left);
-        // If a batch failed and its thread has not poisoned the queue yet, these latches would
-        // never be raised. Fail them here, where no lock is held, because that runs user code.
-        let cause = Arc::new(Error::Closed);
-        left.iter().for_each(|latch| latch.fail(&cause));
-        closed
-    }
-
-    /// Closes the log, and stores the latches of the batches that were still queued in `left`.
-    fn close_collecting(&self, left: &mut Vec<Arc<Latch>>) -> Result<()> {
         // Do not lock `state` yet: a thread that holds it may be running user code that drops the
         // last handle.
         let mut running = self.running.lock();
@@ -83,15 +71,17 @@ impl OpenLog {
             self.shared.control(Control::Abandon(lock));
             return Ok(());
         }
+        self.settle_if_ended();
         let mut state = self.state();
         let quiesced = self.quiesce().map(keep_frozen);
         let mut queue = self.shared.queue();
         let appended = queue.appended_seq();
-        *left = queue.end(Ended::Closed);
-        self.shared.notify_end(queue);
-        self.shared.watermarks.fail(&Arc::new(Error::Closed));
+        queue.end(Ended::Closed);
+        drop(queue);
+        // The ring thread answers the remaining waiters before it exits (O7).
         self.shared.control(Control::Stop);
         self.run_until(|| false);
+        self.settle_if_ended();
         let joined = running.thread.take().map_or(Ok(()), JoinHandle::join);
         let recycled = self.shared.queue().supply.take_recycled();
         let marked = quiesced.and_then(|()| {

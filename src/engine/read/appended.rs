@@ -78,8 +78,6 @@ impl Log {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::io::SimDisk;
     use crate::{Durability, Error};
@@ -104,7 +102,7 @@ mod tests {
 
         let lost = log.submit("lost").unwrap();
         assert!(log.is_recent(lost.seq()));
-        log.shared().poison(&Arc::new(Error::QueueFull));
+        log.shared().poison(Error::QueueFull);
         assert!(matches!(read(lost.record_ref()), Err(Error::Poisoned(_))));
     }
 

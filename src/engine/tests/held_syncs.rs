@@ -307,7 +307,7 @@ fn a_leader_requests_the_periodic_sync_if_it_keeps_the_ring_thread_from_the_lock
     let log = builder.open().unwrap();
     log.append("first").unwrap();
     let mut committer = log.shared().committer();
-    let due_at = committer.sync_due_at(std::time::Instant::now()).unwrap();
+    let due_at = committer.sync_due_at(log.shared(), std::time::Instant::now()).unwrap();
     assert!(!committer.has_segment_io());
     committer.conclude(log.shared(), due_at);
     assert!(committer.has_segment_io());

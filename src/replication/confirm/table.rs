@@ -38,6 +38,8 @@ pub(super) struct Table {
 struct Entry {
     /// The last acknowledgement, while the copy is connected to this shipper.
     connected: Option<Confirmed>,
+    /// The program reports its progress, so it has no session and never disconnects.
+    is_reported: bool,
     /// The record and the key of each wait that has no outcome yet.
     undecided: BTreeSet<(Seq, usize)>,
     /// No cut up to this moment has removed the record of an undecided wait.
@@ -96,6 +98,7 @@ impl Table {
         if !self.copies.contains_key(name) {
             let entry = Entry {
                 connected: None,
+                is_reported: false,
                 undecided: BTreeSet::new(),
                 checked: None,
                 active_at: now(),
@@ -123,6 +126,14 @@ impl Table {
     pub(super) fn set_connected(&mut self, name: &str, connected: Option<Confirmed>) {
         self.entry(name).connected = connected;
         self.forget_if_unused(name);
+    }
+
+    pub(super) fn set_reported(&mut self, name: &str) {
+        self.entry(name).is_reported = true;
+    }
+
+    pub(super) fn is_reported(&self, name: &str) -> bool {
+        self.copies.get(name).is_some_and(|entry| entry.is_reported)
     }
 
     /// The lowest record that an undecided wait is for.

@@ -133,3 +133,20 @@ fn a_report_from_before_a_cut_says_nothing_about_the_records_after_it() {
     (3..=4).for_each(|_| _ = log.append("again").unwrap());
     assert!(matches!((waited(3), waited(4)), (Ok(false), Ok(false))));
 }
+
+#[test]
+fn the_end_of_the_log_ends_the_waits_for_what_a_reported_copy_lacks() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open(dir.path()).unwrap();
+    let [first, second] = ["one", "two"].map(|record| log.append(record).unwrap());
+    let shipper = WalShipper::new(log.consumers());
+    let wait = |seq| shipper.wait_for(NAME, seq, Duration::ZERO);
+    shipper.acknowledge(NAME, first, first, 0);
+    assert!(!wait(second).unwrap());
+    log.close().unwrap();
+    assert!(wait(first).unwrap());
+    assert!(matches!(wait(second), Err(Error::Closed)));
+    // The copy stores its last records after the close, and the program asks again.
+    shipper.acknowledge(NAME, first, second, 0);
+    assert!(wait(second).unwrap());
+}

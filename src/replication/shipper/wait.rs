@@ -46,6 +46,9 @@ impl WalShipper {
     /// `cuts` is [`Feed::cuts`](crate::replication::Feed::cuts) at a time when the feed had
     /// returned them. Returns the lowest record that a caller is still waiting for.
     ///
+    /// Once the log has failed or is closed, a wait for a record that is not reported fails. If the
+    /// copy stores its last records after that, report them and wait again.
+    ///
     /// ```
     /// use std::time::Duration;
     /// use ringwal::replication::WalShipper;
@@ -64,7 +67,7 @@ impl WalShipper {
     pub fn acknowledge(&self, name: &str, start_seq: Seq, last_seq: Seq, cuts: u64) -> Option<Seq> {
         self.consumers.require_own_process().ok()?;
         let confirmed = Confirmed { start_seq, last_seq, at: Moment::Stored(cuts) };
-        self.confirmations.acknowledge(&self.consumers, name, confirmed);
+        self.confirmations.report(&self.consumers, name, confirmed);
         self.confirmations.first_awaited(name)
     }
 
@@ -82,8 +85,9 @@ impl WalShipper {
     /// # Errors
     ///
     /// [`Error::Truncated`] if `truncate_after` removes the record, or if a raw log or an event log
-    /// freed it before the follower started. [`Error::Closed`] once the log is closed and the
-    /// follower has disconnected. [`ConsumerError::InvalidName`](crate::ConsumerError::InvalidName)
+    /// freed it before the follower started. [`Error::Closed`] or [`Error::Poisoned`] once the log
+    /// has ended and the follower has disconnected.
+    /// [`ConsumerError::InvalidName`](crate::ConsumerError::InvalidName)
     /// if no follower can have this name. Otherwise as [`position`](Self::position).
     pub fn wait_for(&self, name: &str, seq: Seq, timeout: Duration) -> Result<bool> {
         self.wait_unless(name, seq, timeout, &|| false)

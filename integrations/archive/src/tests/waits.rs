@@ -60,8 +60,15 @@ async fn a_wait_syncs_its_record_fails_if_that_is_cut_and_outlasts_the_log() {
     let waited = cut.await;
     assert!(matches!(waited, Err(Error::Log(ringwal::Error::Truncated { .. }))), "{waited:?}");
 
+    store.state().is_down = true;
     let last = log.append("last").unwrap();
+    let mut outlasting = Box::pin(archiver.wait_archived(last));
+    assert!(is_pending(&mut outlasting));
     log.close().unwrap();
+    // The wait learns of the close at its next poll, long before this timeout.
+    assert!(tokio::time::timeout(Duration::from_millis(200), &mut outlasting).await.is_err());
+    store.state().is_down = false;
+    outlasting.await.unwrap();
     archiver.wait_archived(last).await.unwrap();
     assert!(matches!(archiver.wait_archived(last.next()).await, Err(Error::Stopped)));
     archiver.wait_archived(Seq::NONE).await.unwrap();

@@ -1,37 +1,63 @@
+//! The end of a log for its waiters: the one place that answers them after a failure or a close.
+//!
 //! The first failure poisons the log (D2). Nothing is retried, because the content of a file is
 //! unknown after a failed write or sync.
-//!
-//! [`SharedState::poison`](crate::engine::commit::shared_state::SharedState::poison) wakes the
-//! waiters once no lock is held.
 
 use std::sync::Arc;
 
-use crate::engine::commit::committer::Committer;
+use crate::engine::commit::committer::Shared;
+use crate::engine::commit::queue::batch::Ended;
+use crate::engine::metrics::trace::trace_failure;
 use crate::error::Error;
+use crate::sync::now;
+use crate::wakers::run_callback;
 
-impl Committer {
-    /// Poisons the log with `error`, unless it has already failed.
-    pub(crate) fn fail(&mut self, error: Error) {
-        if self.failure.is_some() {
-            return;
+impl Shared {
+    /// Poisons the log because a thread panicked inside the committer, which is a bug.
+    pub(crate) fn panicked(&self, thread: &str) {
+        let source = std::io::Error::other(format!("{thread} panicked; this is a bug in ringwal"));
+        self.give_up(Error::io("commit to", &self.dir, source));
+    }
+
+    /// Poisons the log, and forgets the operations in flight because they will never complete.
+    pub(crate) fn give_up(&self, error: Error) {
+        let mut committer = self.committer();
+        self.poison(error);
+        committer.ops.clear();
+        committer.outbox.clear();
+        committer.finished.clear();
+        committer.retained.clear();
+        self.queue().write_off_in_flight();
+    }
+
+    /// Answers every waiter of a log whose queue has ended (O7). Only the ring thread calls it,
+    /// with no lock held.
+    pub(crate) fn answer_waiters(&self) {
+        let mut committer = self.committer();
+        if self.has_failed() {
+            // No completion may follow that would return the retained buffers.
+            committer.conclude(self, now());
         }
-        let cause = Arc::new(error);
-        let mut latches = self.pipeline.abandon();
-        latches.extend(self.unregistered.take());
-        self.notifications.failure = Some((Arc::clone(&cause), latches));
-        self.failure = Some(cause);
-    }
+        let notifications = committer.take_notifications();
+        let mut latches = committer.pipeline.abandon();
+        latches.extend(committer.unregistered.take());
+        latches.extend(self.queue().drop_batches());
+        drop(committer);
 
-    pub(crate) fn failure(&self) -> Option<&Arc<Error>> {
-        self.failure.as_ref()
-    }
-
-    /// Fails, and forgets the operations in flight because they will never complete.
-    pub(super) fn give_up(&mut self, error: Error) {
-        self.fail(error);
-        self.ops.clear();
-        self.outbox.clear();
-        self.finished.clear();
-        self.retained.clear();
+        // The metrics and the event come first, because a program may exit at its first error.
+        self.notify(notifications);
+        if let Some(failure) = self.failure() {
+            run_callback(|| trace_failure(&self.dir, failure));
+        }
+        let queue = self.queue();
+        let cause = match queue.ended().expect("a failure and a close both end the queue") {
+            Ended::Closed => Arc::new(Error::Closed),
+            Ended::Poisoned(cause) => cause,
+        };
+        self.notify_end(queue);
+        for latch in latches {
+            latch.fail(&cause);
+        }
+        self.watermarks.fail(&cause);
     }
 }

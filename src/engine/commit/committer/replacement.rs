@@ -55,9 +55,9 @@ impl Committer {
 
     /// Takes the retained batches that will not be rewritten: their segment is installed, or the
     /// log has failed.
-    pub(super) fn take_released(&mut self) -> Vec<WriteRequest> {
+    pub(super) fn take_released(&mut self, shared: &SharedState) -> Vec<WriteRequest> {
         let is_released = |write: &mut WriteRequest| {
-            self.failure.is_some() || self.pipeline.is_installed(write.file)
+            shared.has_failed() || self.pipeline.is_installed(write.file)
         };
         self.retained.extract_if(.., is_released).collect()
     }
@@ -116,7 +116,12 @@ impl Committer {
     }
 
     /// Handles the completion of the close, the prepare or the sync.
-    pub(super) fn replacement_step_done(&mut self, result: Result<()>, io: &impl IoQueue) {
+    pub(super) fn replacement_step_done(
+        &mut self,
+        shared: &SharedState,
+        result: Result<()>,
+        io: &impl IoQueue,
+    ) {
         let replacement = self.replacement.as_mut().expect("a replacement outlasts its steps");
         let was_prepare = replacement.next == ReplacementStep::Rewrite;
         match result {
@@ -129,7 +134,7 @@ impl Committer {
             Err(error) if was_prepare && FailureKind::of(&error) == FailureKind::Deleted => {
                 replacement.next = ReplacementStep::Prepare;
             }
-            Err(error) => self.fail(error),
+            Err(error) => shared.poison(error),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! so replaying a failed schedule reproduces the run.
 
 mod acts;
+mod failure;
 
 use crate::sync::plain::Mutex;
 use std::path::Path;

@@ -61,7 +61,12 @@ fn run() {
                 feed.commit(feed.position()).unwrap();
             }
         }
-        Ending::Close => log.close().unwrap(),
+        Ending::Close => {
+            if rarely(2) {
+                shipper.acknowledge(NAME, Seq::NONE, Seq::NONE, 0);
+            }
+            log.close().unwrap();
+        }
     }
     for waiter in waiters {
         waiter.join().unwrap();

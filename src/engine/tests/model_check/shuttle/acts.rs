@@ -31,7 +31,7 @@ impl Run {
     /// Performs one random operation and checks its result.
     pub(super) fn act(&self, log: &Log) {
         let level = if rarely(3) { Durability::Written } else { Durability::Synced };
-        let outcome = match roll(26) {
+        let outcome = match roll(27) {
             0..=6 => self.append(log, level),
             7..=8 => self.append_and_wait(log, level),
             9 => log.at(level).submit(self.record()).map(drop),
@@ -45,6 +45,7 @@ impl Run {
             21..=22 => log.rotate(),
             23 => self.truncate_before(log),
             24 => self.truncate_after(log),
+            25 => log.save_vote("vote"),
             _ => self.close(log),
         };
         if let Err(error) = outcome {
