@@ -322,3 +322,15 @@ fn a_memtable_and_its_tables_count_each_record_once_after_any_power_cut() {
         }
     });
 }
+
+#[test]
+fn no_strategy_turns_off_the_inline_writes_of_a_dense_log() {
+    for strategy in ringwal::Strategy::ALL {
+        let builder = Log::builder("sim").durability(Written).strategy(Some(strategy));
+        let log = builder.segment_bytes(65_536).open_sim(&SimDisk::new(1)).unwrap();
+        log.append("installs the segment").unwrap();
+        support::repeat_while(|| log.step());
+        log.append("inline").unwrap();
+        assert_eq!(log.metrics().inline_batches, 1, "{strategy}");
+    }
+}

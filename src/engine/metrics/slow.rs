@@ -42,6 +42,8 @@ impl TypicalLatency {
 
 /// A batch that took much longer to commit than usual; see
 /// [`Metrics::slow_commits`](crate::Metrics::slow_commits).
+///
+/// In a `Written` log, it can also be a sync, with the records and bytes of the batches it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SlowCommit {

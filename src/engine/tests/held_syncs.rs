@@ -312,3 +312,26 @@ fn a_leader_requests_the_periodic_sync_if_it_keeps_the_ring_thread_from_the_lock
     committer.conclude(log.shared(), due_at);
     assert!(committer.has_segment_io());
 }
+
+#[test]
+fn a_slow_sync_of_a_dense_log_is_a_slow_commit_whichever_thread_makes_it() {
+    for leads in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, holds) = open_slow(quiet(dir.path()).inline(leads), "spare");
+        let started = std::time::Instant::now();
+        log.at(Durability::Synced).append("the usual time").unwrap();
+        let long = started.elapsed() * 10 + Duration::from_millis(1);
+        let first = log.append("written").unwrap();
+        std::thread::scope(|scope| {
+            let append = || log.at(Durability::Synced).append("synced").unwrap();
+            let release = hold_back(&holds, || drop(scope.spawn(append)));
+            crossbeam_channel::after(long).recv().unwrap();
+            release.send(Ok(())).unwrap();
+        });
+        let metrics = log.metrics();
+        let slow = metrics.slow_commits.last().unwrap();
+        assert_eq!((slow.first_seq, slow.last_seq), (first, first.next()));
+        assert!(slow.synced_in.is_some() && slow.written_bytes > 0, "{slow}");
+        assert_eq!(metrics.slow_batches, metrics.slow_commits.len() as u64);
+    }
+}
