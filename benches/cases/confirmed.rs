@@ -128,6 +128,16 @@ fn median_of_one(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Ackno
     appenders::median_of_one(|record| append_confirmed(log, shipper, record))
 }
 
+fn median_beside_another(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {
+    let measured = appenders::median_beside(
+        |record| append_confirmed(log, shipper, record),
+        |record| Ok(log.append(record)?),
+    )?;
+    // The replica is checked for the other appender's records too.
+    confirm(shipper, Seq::NONE)?;
+    Ok(measured)
+}
+
 fn mean_of_threads(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {
     appenders::mean_of_threads(|record| append_confirmed(log, shipper, record))
 }
@@ -227,6 +237,16 @@ pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = format!("{name}, of the limit");
     let ratio = report(&name, "µs", &times);
     Ok(vec![Figure::new(name, ratio, Bound::Cost(9.85))])
+}
+
+/// The limit has no appender that skips the wait, so the baseline is a shipper in this process.
+pub(crate) fn mixed(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let name = "median latency through `ringwal ship` with another appender, of an own shipper";
+    let time =
+        |link| measure::<RECORD_BYTES>(setup, THREADS_FILE_BYTES, link, median_beside_another);
+    let own = |_| time(Link::Tcp(Duration::ZERO));
+    let times = interleave_for(FEW_ROUNDS, [&own, &|_| time(Link::Commands)])?;
+    Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(7.0))])
 }
 
 pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {

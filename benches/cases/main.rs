@@ -88,6 +88,7 @@ const CASES: [(&str, Case); 34] = [
     ("confirmed-distant", confirmed::distant),
     ("confirmed-bulk", confirmed::bulk),
     ("confirmed-ship", confirmed::ship),
+    ("confirmed-mixed", confirmed::mixed),
     ("confirmed-tasks", confirmed::tasks),
     ("puts", unsynced::puts),
     ("rejoin", failover::rejoin),

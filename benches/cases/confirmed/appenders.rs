@@ -63,3 +63,17 @@ pub(super) fn mean_of_threads(
         Ok((sum / all.len() as f64, all))
     })
 }
+
+/// Like [`median_of_one`], while another thread calls `other` in a loop.
+pub(super) fn median_beside(
+    append: impl Fn(&[u8]) -> Outcome<Seq>,
+    other: impl Fn(&[u8]) -> Outcome<Seq> + Send,
+) -> Outcome<(f64, Acknowledged)> {
+    std::thread::scope(|scope| {
+        let other = scope.spawn(|| appender(other, 1, 2));
+        let (times, mut acknowledged) = appender(append, 0, 2)?;
+        let (_, of_other) = other.join().map_err(|_| "a panic")??;
+        acknowledged.extend(of_other);
+        Ok((Samples(times).median(), acknowledged))
+    })
+}

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, Instant};
 
+use crate::engine::consumer::feed::Feed;
 use crate::error::Result;
 use crate::replication::patience::Patience;
 use crate::replication::protocol::{REQUEST_BYTES_MAX, WAIT_AFTER_BATCHES, WAIT_MAX};
@@ -151,15 +152,44 @@ impl Server<'_> {
         }
         if self.session.is_uncommitted && (is_idle || now >= self.commit_at) {
             self.session.commit()?;
-            // A shipper in another process cannot know whether anybody waits for the cursor. So it
-            // commits as often as it can without taking more than a tenth of the disk's time.
-            let pause = if self.session.needs_prompt_commits() {
-                COMMIT_INTERVAL.min(9 * now.elapsed())
-            } else {
-                COMMIT_INTERVAL
-            };
-            self.commit_at = Instant::now() + pause;
+            if let Some(feed) = self.session.feed() {
+                self.commit_at = Instant::now() + pause_after_commit(feed, now.elapsed());
+            }
         }
         Ok(())
+    }
+}
+
+/// How long the cursor stays as it is, after a commit that `took` this time.
+fn pause_after_commit(feed: &Feed, took: Duration) -> Duration {
+    if feed.reads_files() {
+        // This process cannot know whether the writer waits for the cursor, and any pause would add
+        // to each confirmed write. The acknowledgements that arrive during a commit share the next.
+        Duration::ZERO
+    } else if feed.has_small_limit() {
+        // That takes at most a tenth of the disk's time.
+        COMMIT_INTERVAL.min(9 * took)
+    } else {
+        COMMIT_INTERVAL
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ConsumerOptions, Log};
+
+    #[test]
+    fn only_a_shipper_in_the_process_of_the_writer_pauses_after_a_commit() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        let took = Duration::from_millis(1);
+        for (limit, in_process) in [(1 << 20, 9 * took), (1 << 30, COMMIT_INTERVAL)] {
+            let options = ConsumerOptions::new().lag_bytes_max(Some(limit));
+            let own = log.consumers().feed("own", options, None).unwrap();
+            let other = Log::builder(dir.path()).consumers().feed("other", options, None).unwrap();
+            assert_eq!(pause_after_commit(&own, took), in_process);
+            assert_eq!(pause_after_commit(&other, took), Duration::ZERO);
+        }
     }
 }

@@ -367,6 +367,8 @@ impl Proof {
             let stated = if header.salt == 0 { 0 } else { header.durable_seq };
             self.durable = self.durable.max(stated);
         }
+        // Otherwise each new batch of a few KiB would cost the read of a whole window.
+        scanner.expect_little();
         Ok(())
     }
 }

@@ -384,3 +384,33 @@ fn a_new_tail_reports_damage_that_only_a_later_batch_reveals() {
     let read = builder(dir.path()).tail(TailFrom::First).unwrap().next_timeout(Duration::ZERO);
     assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
 }
+
+#[test]
+fn a_tail_in_another_process_reads_little_more_than_the_new_batches() {
+    use crate::io::StdStorage;
+    use crate::io::hooked::{Hooked, Point};
+
+    for level in [Durability::Synced, Durability::Written] {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = builder(dir.path()).segment_bytes(4 << 20).first_segment_bytes(4 << 20);
+        let log = builder.durability(level).open().unwrap();
+        append(&log, 1..=1);
+        let (sender, reads) = std::sync::mpsc::channel();
+        let storage = Hooked::new(StdStorage::new(dir.path()), move |point| match point {
+            Point::AfterRead(name, bytes) if name.ends_with(".seg") => {
+                sender.send(bytes.len() as u64).unwrap()
+            }
+            _ => {}
+        });
+        let shard = log.options().shard;
+        let mut tail = Tail::of_files(Arc::new(storage), shard, TailFrom::First).unwrap();
+        for seq in 2..8 {
+            log.flush().unwrap();
+            append(&log, seq..=seq);
+            assert_eq!(now_there(&mut tail), [seq - 1]);
+            let largest = reads.try_iter().max().unwrap();
+            // The first reads look for the end of the segment.
+            assert!(seq == 2 || largest <= 512 << 10, "{level:?}: a read of {largest} bytes");
+        }
+    }
+}
