@@ -1,5 +1,5 @@
 //! Methods of the first release that were renamed since. Each is hidden, deprecated, and forwards
-//! to its replacement. `docs/upgrading.md` lists the changes that have no such wrapper.
+//! to its replacement. `CHANGELOG.md` lists the changes that have no such wrapper.
 //!
 //! Items that must be members of another module are declared there: `kv::Copied`,
 //! `wal::segment::list_shard_segments`, and the variants `NewerVersion` in `format`.

@@ -27,6 +27,51 @@
 //! assert_eq!(Durable::<Counter>::open(dir.path())?.read(|counter| counter.0)?, 5);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
+//!
+//! # Rare cases
+//!
+//! **Random defaults.** `Default` may be random, and so may the default of a new field, because
+//! `open` stores the resulting state in a snapshot. If that snapshot fails, the log still opens,
+//! and `snapshot_failure()` reports it. Until one succeeds, a restart may draw other defaults than
+//! a read has shown. If the cause is a full disk, commands fail meanwhile. If the state cannot be
+//! encoded, commands are accepted, so that one of them can correct it; call `snapshot()`
+//! afterwards.
+//!
+//! **Changed values that go undetected.** Values are compared by what they serialize, without the
+//! order of collections. It therefore cannot distinguish two values that `skip_serializing_if` both
+//! leaves out. Nor can it distinguish untagged variants with the same fields, unless that enum is
+//! the command itself.
+//!
+//! **Harmless values that are refused.** In a struct with `flatten`, a field that has both
+//! `skip_deserializing` and `skip_serializing_if` is mistaken for data that decoding has lost. Mark
+//! it with `skip` instead.
+//!
+//! **Dropped fields that go undetected.** Normally an old program refuses a log that has a field
+//! that it does not know. It can miss one, and silently drop it, anywhere inside a type that uses
+//! `tag`, `untagged`, `flatten`, `alias` or `other`, or that recovers from decoding errors. Raise
+//! `VERSION` for any change of fields in such a type.
+//!
+//! **Aliases** make the first open decode the state three more times. Each alias within a type that
+//! uses `tag`, `untagged` or `flatten` adds a pass as far as its first use.
+//!
+//! **Futures that are not polled** can delay other calls, but not block them. When a slow `read`
+//! ends, the futures that waited for it get a head start: up to 10 ms over threads, and 1 ms over
+//! async reads. If you keep dozens of futures without polling them, new commands can also pause for
+//! 20 ms after each slow `read`.
+//!
+//! **Your code on other threads.** `open` runs your code on the calling thread, unless the state
+//! has more than 128 levels. Automatic snapshots and `snapshot()` use a background thread, which
+//! has no async runtime, and takes 64 MiB of address space for its stack. `close` may use another
+//! thread too.
+//!
+//! **Crashes during snapshots.** If a start finds two unfinished snapshots, they may be what ended
+//! the program, for example through lack of memory. It reports that in `snapshot_failure()`, and
+//! postpones the next snapshot until commands have added as many bytes as the unfinished ones have.
+//!
+//! **Large snapshots and lag limits.** One snapshot can be larger than a consumer's lag limit, and
+//! would then make a healthy consumer lose its records. So the log lets each consumer exceed its
+//! limit by twice the size of a snapshot. `ringwal consumers` can only estimate that allowance, and
+//! may show a consumer closer to its limit than it is.
 
 // | file | job |
 // |---|---|

@@ -4,7 +4,8 @@
 //! continue only in the files that it has. So it keeps `recycle_segments` of them however full the
 //! disk is, and only the extra files of a [busy](super::busy) log come and go. A short file must
 //! grow when it is reused, and is removed if it cannot. That applies to the first segments, and to
-//! one that a large record has left partly empty.
+//! one that a large record has left partly empty. A log with emergency files removes its whole pool
+//! if those need to grow (E3).
 //!
 //! A file that the log may no longer keep becomes *surplus*. The ring thread removes it.
 
@@ -58,8 +59,8 @@ impl Supply {
     /// Whether to recycle a freed segment of `bytes`, after a truncation has recycled `others`.
     pub(crate) fn wants_file(&self, bytes: u64, others: usize) -> bool {
         let files = self.pool.recycled.len() + others;
-        // A large record gets a larger segment, and earlier releases made some of 128 MiB. The
-        // bounds count each file as one segment, so it is kept only where no bound applies.
+        // A large record gets a larger segment. The bounds count each file as one segment, so it is
+        // kept only where no bound applies.
         let is_large = bytes > self.config.segment_bytes;
         if is_large && self.gate.unused_bytes().is_some() {
             return false;
