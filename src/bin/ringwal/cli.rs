@@ -56,7 +56,8 @@ Exit codes, the same for every command:
      a missing shard; a log of a newer version or, for append, of a kind other than raw; a
      missing or unreadable path; a target directory that is not empty; a bad or unknown consumer
      name; writing to a replica; following into or promoting a log that is not a replica; a leader
-     with another log or protocol version.";
+     with another log or protocol version.
+As PID 1, a command that a signal would have killed exits with 128 plus the signal's number.";
 
 /// Write, read, inspect, repair and benchmark write-ahead logs.
 #[derive(Debug, Parser)]

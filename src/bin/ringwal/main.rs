@@ -27,25 +27,30 @@ use std::process::ExitCode;
 use clap::{CommandFactory, FromArgMatches};
 
 use cli::Args;
+use output::exit::Failure;
 use output::stdio::{flush_messages, say_also};
 use output::{advice, usage};
-use util::system;
+use util::{signal, system};
 
 fn main() -> ExitCode {
     system::ignore_file_size_signal();
     system::share_heap_if_limited();
-    let parsed = Args::command().try_get_matches().and_then(|matches| {
-        advice::remember_shard(&matches);
-        Args::from_arg_matches(&matches)
-    });
-    let result = match parsed {
-        Ok(args) => args.command.run(),
-        Err(error) => usage::report(&error, Args::command()).map(ExitCode::from),
-    };
-    let code = result.unwrap_or_else(|failure| {
+    let code = run().unwrap_or_else(|failure| {
         say_also(format_args!("ringwal: {failure}"));
         ExitCode::from(failure.code())
     });
     flush_messages();
     code
+}
+
+fn run() -> Result<ExitCode, Failure> {
+    signal::end_on_signals().map_err(|error| Failure::Setup("signal handlers", error))?;
+    let parsed = Args::command().try_get_matches().and_then(|matches| {
+        advice::remember_shard(&matches);
+        Args::from_arg_matches(&matches)
+    });
+    match parsed {
+        Ok(args) => args.command.run(),
+        Err(error) => usage::report(&error, Args::command()).map(ExitCode::from),
+    }
 }

@@ -3,8 +3,8 @@
 //! It prints only records that are proven durable, so it may withhold the last records of a log
 //! that is in use or whose writer was killed.
 //!
-//! The records are its work, so it waits for their reader. It handles no signal, so one ends it
-//! even then. That is safe, because a consumer commits only after the write has returned.
+//! The records are its work, so it waits for their reader. A signal ends it at once, even then.
+//! That is safe, because a consumer commits only after the write has returned.
 
 use std::iter::from_fn;
 use std::path::{Path, PathBuf};

@@ -1,12 +1,19 @@
-//! A stop flag that is set by a signal or by the first failure.
+//! What SIGINT, SIGTERM and SIGHUP do: end the process, clean up first, or set a stop flag.
 //!
-//! The first SIGINT, SIGTERM or SIGHUP sets it. A second SIGINT or SIGTERM has its default effect.
+//! The first signal or failure sets the flag. A second SIGINT or SIGTERM ends the process.
 
 use std::io;
+#[cfg(unix)]
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender};
+#[cfg(unix)]
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+
+#[cfg(unix)]
+use crate::util::system::is_ignored;
 
 /// The stop flag. Clones share its state.
 #[derive(Clone, Debug)]
@@ -55,54 +62,87 @@ impl Stop {
     }
 }
 
-/// The signals that end the command. SIGHUP stays ignored if it was ignored at start, as under
-/// `nohup`.
+/// Whether no thread has taken the signals over from [`end_on_signals`].
 #[cfg(unix)]
-fn ending_signals() -> io::Result<signal_hook::iterator::Signals> {
-    use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+static IS_UNHANDLED: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
-    let signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM])?;
-    if !crate::util::system::is_ignored(SIGHUP) {
+/// The exit code with which PID 1 imitates its death by `signal`; `None` in any other process. The
+/// kernel drops a signal that PID 1 does not handle, even one that the process raises itself.
+#[cfg(unix)]
+fn code_of_pid_1(signal: i32) -> Option<i32> {
+    if std::process::id() == 1 { Some(128 + signal) } else { None }
+}
+
+/// Makes SIGINT, SIGTERM and SIGHUP end the first process of a container, as they end any other.
+#[cfg(unix)]
+pub(crate) fn end_on_signals() -> io::Result<()> {
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
+        if let Some(code) = code_of_pid_1(signal)
+            && !is_ignored(signal)
+        {
+            // The handler itself exits, so a reader needs no further thread or descriptor.
+            let condition = Arc::clone(&IS_UNHANDLED);
+            signal_hook::flag::register_conditional_shutdown(signal, code, condition)?;
+        }
+    }
+    Ok(())
+}
+
+/// Ends the process as if `signal` had no handler.
+#[cfg(unix)]
+fn die_of(signal: i32) -> ! {
+    if let Some(code) = code_of_pid_1(signal) {
+        signal_hook::low_level::exit(code);
+    }
+    let result = signal_hook::low_level::emulate_default_handler(signal);
+    unreachable!("signal {signal} did not end the process: {result:?}");
+}
+
+/// Calls `handle` on a new thread for each SIGINT, SIGTERM and SIGHUP. SIGHUP stays ignored if it
+/// was ignored at start, as under `nohup`.
+#[cfg(unix)]
+fn on_signals(handle: impl Fn(i32) + Send + 'static) -> io::Result<()> {
+    let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM])?;
+    if !is_ignored(SIGHUP) {
         signals.add_signal(SIGHUP)?;
     }
-    Ok(signals)
+    // Only after the registration, or a signal in between would be lost.
+    IS_UNHANDLED.store(false, Ordering::SeqCst);
+    let thread = std::thread::Builder::new().name("signals".into());
+    thread.spawn(move || signals.forever().for_each(handle))?;
+    Ok(())
 }
 
 /// Makes SIGINT, SIGTERM and SIGHUP set `stop`, for the rest of the process.
 #[cfg(unix)]
 pub(crate) fn stop_on_signals(stop: &Stop) -> io::Result<()> {
-    use signal_hook::consts::{SIGHUP, SIGINT};
-
-    let (stop, mut signals) = (stop.clone(), ending_signals()?);
-    std::thread::Builder::new().name("signals".into()).spawn(move || {
-        for signal in signals.forever() {
-            let name = match signal {
-                SIGINT => "SIGINT",
-                SIGHUP => "SIGHUP",
-                _ => "SIGTERM",
-            };
-            // A closing terminal may send SIGHUP more than once.
-            if !stop.stop(name) && signal != SIGHUP {
-                // This ends the process. There is no fallback if it fails.
-                let _ = signal_hook::low_level::emulate_default_handler(signal);
-            }
+    let stop = stop.clone();
+    on_signals(move |signal| {
+        let name = match signal {
+            SIGINT => "SIGINT",
+            SIGHUP => "SIGHUP",
+            _ => "SIGTERM",
+        };
+        // A closing terminal may send SIGHUP more than once.
+        if !stop.stop(name) && signal != SIGHUP {
+            die_of(signal);
         }
-    })?;
-    Ok(())
+    })
 }
 
 /// Makes SIGINT, SIGTERM and SIGHUP remove the unfinished directory of a new log before they end
 /// the process.
 #[cfg(unix)]
 pub(crate) fn clean_up_on_signals() -> io::Result<()> {
-    let mut signals = ending_signals()?;
-    std::thread::Builder::new().name("signals".into()).spawn(move || {
-        for signal in signals.forever() {
-            ringwal::remove_unfinished();
-            // This ends the process. There is no fallback if it fails.
-            let _ = signal_hook::low_level::emulate_default_handler(signal);
-        }
-    })?;
+    on_signals(|signal| {
+        ringwal::remove_unfinished();
+        die_of(signal);
+    })
+}
+
+/// Other systems treat all processes alike.
+#[cfg(not(unix))]
+pub(crate) fn end_on_signals() -> io::Result<()> {
     Ok(())
 }
 
