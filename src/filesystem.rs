@@ -24,7 +24,7 @@ pub(crate) struct Filesystem {
     pub(crate) block_bytes: u64,
     /// Why a sync does not make data durable on this mount, if that is known.
     pub(crate) warning: Option<String>,
-    /// Why a lock may not keep out other machines on this mount, if that is known.
+    /// Why a lock may not keep out every other writer on this mount, if that is known.
     pub(crate) lock_warning: Option<String>,
 }
 
@@ -122,6 +122,7 @@ pub(crate) fn page_unit() -> u64 {
 mod platform {
     use std::fs::File;
     use std::os::fd::AsRawFd;
+    use std::os::unix::fs::MetadataExt;
 
     use super::Filesystem;
     use crate::sys::statfs;
@@ -129,7 +130,43 @@ mod platform {
     pub(super) fn filesystem(dir: &File) -> Option<Filesystem> {
         let (magic, block_bytes) = magic_and_block_bytes(dir)?;
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
-        Some(describe(magic, block_bytes, &mount_line(dir).unwrap_or_default(), &release))
+        let mount = mount_line(dir).unwrap_or_default();
+        let mut found = describe(magic, block_bytes, &mount, &release);
+        if magic == OVERLAY && found.warning.is_none() && resembles_tmpfs(dir) {
+            found.warning = Some(
+                "overlayfs may keep its files in memory here, so all records can vanish with the \
+                 container or at a reboot; put the log on a volume or another mount of a disk"
+                    .to_owned(),
+            );
+        }
+        Some(found)
+    }
+
+    /// Whether the upper layer of the overlay of `dir` looks like a tmpfs, of Linux or of gVisor.
+    ///
+    /// An overlay hides that layer's type, and a container cannot reach its path. A lack of direct
+    /// I/O is no sign, because `probe` would then fail an overlay on btrfs. But the layer's sizes
+    /// show through: tmpfs reserves no space, and a directory has no blocks and 20 bytes for each
+    /// entry. A small directory of XFS can match by chance, so its parents must match too. An empty
+    /// one, such as that of `probe`, never does.
+    fn resembles_tmpfs(dir: &File) -> bool {
+        const ENTRY_BYTES: u64 = 20;
+        let Some(space) = statfs(dir) else { return false };
+        let Ok(own) = dir.metadata() else { return false };
+        let is_like_tmpfs = |found: &std::fs::Metadata| {
+            found.blocks() == 0 && found.len() > 0 && found.len().is_multiple_of(ENTRY_BYTES)
+        };
+        if space.f_bfree != space.f_bavail || !is_like_tmpfs(&own) {
+            return false;
+        }
+        for parent in ["..", "../..", "../../.."] {
+            let path = format!("/proc/thread-self/fd/{}/{parent}", dir.as_raw_fd());
+            if std::fs::metadata(path).is_ok_and(|it| it.dev() == own.dev() && !is_like_tmpfs(&it))
+            {
+                return false;
+            }
+        }
+        true
     }
 
     pub(super) fn copies_on_write(dir: &File) -> bool {
@@ -213,9 +250,11 @@ mod platform {
                 "{name} keeps locks within one mount unless its server implements them, so they \
                  may not {EFFECT}; write to the log only through this mount"
             )),
+            // gVisor shows every volume as 9p.
             NINE_P => Some(format!(
-                "{name} keeps locks within one machine if its server is QEMU, so they may not \
-                 {EFFECT}; write to the log only from this machine"
+                "{name} keeps locks within one sandbox under gVisor, and within one machine under \
+                 QEMU, so they may not keep out a second writer, and two writers lose acknowledged \
+                 records; stop the old container or machine before the new one starts"
             )),
             BEEGFS => Some(format!(
                 "{name} keeps locks local unless `tuneUseGlobalFileLocks` is set, so they may not \
@@ -275,6 +314,7 @@ mod platform {
         Other,
     }
 
+    const OVERLAY: u32 = 0x794c_7630;
     const FUSE: u32 = 0x6573_5546;
     const NINE_P: u32 = 0x0102_1997;
     const BEEGFS: u32 = 0x1983_0326;
@@ -293,7 +333,7 @@ mod platform {
         (0xca45_1a4e, "bcachefs", Class::CopyOnWrite),
         (0x0102_1994, "tmpfs", Class::Memory),
         (0x8584_58f6, "ramfs", Class::Memory),
-        (0x794c_7630, "overlayfs", Class::Other),
+        (OVERLAY, "overlayfs", Class::Other),
         (FUSE, "fuse", Class::Remote),
         (NFS, "nfs", Class::Remote),
         (NINE_P, "9p", Class::Remote),
@@ -444,6 +484,13 @@ mod tests {
             let found = platform::describe(magic, 4096, "", release);
             assert_eq!(found.lock_warning.is_some(), warns, "{} on {release}", found.name);
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_warning_for_a_volume_of_gvisor_covers_containers_on_one_machine() {
+        let warning = platform::describe(0x0102_1997, 4096, "", "4.4.0").lock_warning.unwrap();
+        assert!(warning.contains("gVisor") && warning.contains("stop the old container"));
     }
 
     #[test]

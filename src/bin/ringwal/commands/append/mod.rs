@@ -54,6 +54,11 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if is_new(log.recovery()) {
         say_also(format_args!("created:  a new log in {}", path.display()));
     }
+    // Not in the summary, which comes too late to act on, and never if the writer is killed.
+    let mut backend = log.backend().clone();
+    for warning in backend.warnings.drain(..).chain(backend.lock_warning.take()) {
+        say_also(format_args!("warning: {warning}"));
+    }
     let needs_checkpoint = args.retention.has_limit() && !args.retention.beyond_checkpoint;
     if needs_checkpoint && log.last_checkpoint().is_none() {
         say_also(
@@ -89,7 +94,7 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     let elapsed = start.elapsed();
     let closed = log.close();
     progress.clear();
-    let (metrics, backend) = (&log.metrics(), log.backend());
+    let (metrics, backend) = (&log.metrics(), &backend);
     let (stopped, is_written) = (stop.reason(), args.engine.is_written());
     let summary = Summary { tally: &tally, metrics, backend, elapsed, stopped, is_written };
     let said = say(summary);
