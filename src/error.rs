@@ -127,7 +127,8 @@ pub enum Error {
     Locked {
         /// The locked file: `lock`, or `state` if `lock` was deleted.
         path: PathBuf,
-        /// The process that holds the lock, if the file names it.
+        /// The process that holds the lock, if the file names it. This is its id in its own PID
+        /// namespace, and can mean another process in yours.
         pid: Option<u32>,
     },
     /// The log has reached the byte limit of a retention with
@@ -398,7 +399,8 @@ impl fmt::Display for Error {
             }
             Error::Locked { path, pid: Some(pid) } => write!(
                 f,
-                "the log is in use by process {pid} (lock file {}); close it there first",
+                "the log is in use by process {pid} of its own container or host (lock file {}); \
+                 close it there first",
                 path.display()
             ),
             Error::Locked { path, pid: None } => write!(

@@ -121,9 +121,9 @@ fn warn_of_withheld_records(dir: &Path, shard: ShardId) {
         && writer_of(dir, shard).is_none()
     {
         say_also(format_args!(
-            "ringwal: the leader was not closed, so its records {} to {} are withheld; before you \
-             promote, run `ringwal recover` on the leader (`ringwal follow` if it is a replica) \
-             and follow once more",
+            "ringwal: the leader is not closed, so its records {} to {} are withheld; unless it is \
+             still running, as in another container, run `ringwal recover` on the leader \
+             (`ringwal follow` if it is a replica) and follow once more before you promote",
             tail.next_seq(),
             tail.written_seq()
         ));

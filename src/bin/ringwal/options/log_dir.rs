@@ -86,6 +86,7 @@ pub(crate) fn knows_what_it_needs(kind: Kind) -> bool {
 }
 
 /// Returns the id of the process that has the log open for writing, if the system reports it.
+/// `None` does not prove that there is no writer: one in another container is hidden.
 pub(crate) fn writer_of(dir: &Path, shard: ShardId) -> Option<u32> {
     // `lock` may have been deleted while the writer runs, so `state` is checked first.
     ["state", "lock"].iter().find_map(|name| holder(&dir.join(prefix(shard) + name)))

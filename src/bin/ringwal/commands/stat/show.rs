@@ -121,7 +121,11 @@ impl Page<'_> {
             _ if stats.is_replica => {}
             (_, true, _) => writeln!(f, "closed:     cleanly")?,
             (_, _, Some(_)) => writeln!(f, "closed:     no, it is in use")?,
-            _ => writeln!(f, "closed:     not cleanly; the next open will recover it")?,
+            _ => writeln!(
+                f,
+                "closed:     no; it is in use elsewhere, as in another container, or the next open \
+                 will recover it"
+            )?,
         }
         for loss in &stats.losses {
             writeln!(f, "lost:       loss not acknowledged: {loss}")?;
