@@ -12,7 +12,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::command::{new_dir, parse_digests, ringwal, run, stderr};
+use crate::command::{assert_exit, memory_dir, new_dir, parse_digests, ringwal, run, stderr};
 
 /// A system call, its errno, and text that the advice must contain.
 struct Refusal {
@@ -137,6 +137,20 @@ fn a_refused_backend_leaves_a_log_as_it_was() {
     let before = contents(&dir);
     assert_eq!(append_under(&SETUP[0], "uring", &dir).status.code(), Some(1));
     assert_eq!(contents(&dir), before);
+}
+
+#[test]
+fn probe_gives_the_reason_for_std_where_direct_io_is_refused_too() {
+    let dir = memory_dir();
+    let said = output_under(ringwal(&["probe", "--secs", "0.5"], dir.path()), &SETUP[2]);
+    assert_exit(&said, 0);
+    let text = String::from_utf8(said.stdout).unwrap();
+    let line = text.lines().find(|line| line.starts_with("io_uring ")).expect(&text);
+    assert!(line.contains("set-up was refused"), "{text}");
+    if !text.contains("direct I/O was refused") {
+        let test = "probe_gives_the_reason_for_std_where_direct_io_is_refused_too";
+        support::skipped!("{test}: direct I/O works in {}", dir.path().display());
+    }
 }
 
 /// Appends 20 records.

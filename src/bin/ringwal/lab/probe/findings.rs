@@ -59,7 +59,8 @@ impl Io {
         let refused: Vec<String> = backend.refused.iter().map(ToString::to_string).collect();
         let uring = match backend.kind {
             ringwal::BackendKind::Uring => Ok(format!("available ({})", backend.ring_flags)),
-            _ => Err(refused.first().cloned().unwrap_or_else(|| "refused".to_owned())),
+            // io_uring is tried last, and an earlier refusal of direct I/O does not rule it out.
+            _ => Err(refused.last().cloned().unwrap_or_else(|| "refused".to_owned())),
         };
         Io {
             backend: backend.kind.to_string(),
