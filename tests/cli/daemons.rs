@@ -18,7 +18,7 @@ use crate::command::{assert_exit, signal};
 const FOLLOW: &str = "follow replica --name it -- ./ringwal ship log";
 
 /// A stream that is full of empty lines, and its other end.
-fn stalled() -> (Stdio, UnixStream) {
+pub(crate) fn stalled() -> (Stdio, UnixStream) {
     let (mut writer, reader) = UnixStream::pair().unwrap();
     writer.set_nonblocking(true).unwrap();
     assert!((0..1 << 20).any(|_| writer.write(&[b'\n'; 512]).is_err()));
@@ -28,14 +28,14 @@ fn stalled() -> (Stdio, UnixStream) {
 }
 
 /// A process that does not outlive its test.
-struct Running(Child);
+pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
-    fn start(command: &mut Command) -> Running {
+    pub(crate) fn start(command: &mut Command) -> Running {
         Running(command.spawn().unwrap())
     }
 
-    fn run_until(&mut self, mut is_done: impl FnMut() -> bool) {
+    pub(crate) fn run_until(&mut self, mut is_done: impl FnMut() -> bool) {
         poll_until(|| {
             assert_eq!(self.0.try_wait().unwrap(), None);
             is_done()
@@ -44,6 +44,10 @@ impl Running {
 
     fn terminate(&mut self) -> ExitStatus {
         signal(self.0.id(), "-TERM");
+        self.wait()
+    }
+
+    pub(crate) fn wait(&mut self) -> ExitStatus {
         poll_until(|| self.0.try_wait().unwrap().is_some());
         self.0.wait().unwrap()
     }

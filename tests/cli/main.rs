@@ -5,6 +5,8 @@
 mod bench;
 mod command;
 mod consumers;
+#[cfg(target_os = "linux")]
+mod container;
 mod crash;
 #[cfg(target_os = "linux")]
 mod daemons;
