@@ -26,6 +26,15 @@ fn through_shell(it: &Fixture, program: &str, line: &str) -> Command {
     command
 }
 
+/// A stream that is full, and its other end.
+pub fn stalled() -> (UnixStream, UnixStream) {
+    let (mut full, reader) = UnixStream::pair().unwrap();
+    full.set_nonblocking(true).unwrap();
+    support::repeat_while(|| full.write(&[0; 4096]).is_ok());
+    full.set_nonblocking(false).unwrap();
+    (full, reader)
+}
+
 fn modified(it: &Fixture, name: &str) -> Option<SystemTime> {
     fs::metadata(it.path(name)).and_then(|it| it.modified()).ok()
 }
@@ -54,10 +63,7 @@ fn a_stalled_reader_holds_up_neither_the_work_nor_a_stop() {
     let it = Fixture::archived();
     // The notice about this file comes from the thread that uploads.
     fs::write(it.path("log/balances"), "").unwrap();
-    let (mut full, _reader) = UnixStream::pair().unwrap();
-    full.set_nonblocking(true).unwrap();
-    support::repeat_while(|| full.write(&[0; 4096]).is_ok());
-    full.set_nonblocking(false).unwrap();
+    let (full, _reader) = stalled();
     let mut both = [RUN, FOLLOW].map(|line| {
         let mut command = through_shell(&it, PROGRAM, &format!("{line} >&2"));
         Running::start(command.stderr(OwnedFd::from(full.try_clone().unwrap())))

@@ -4,6 +4,8 @@
 mod advice;
 mod api;
 mod bad_input;
+#[cfg(target_os = "linux")]
+mod container;
 mod copies;
 #[cfg(target_os = "linux")]
 mod daemons;

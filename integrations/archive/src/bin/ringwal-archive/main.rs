@@ -39,23 +39,27 @@ const START_BYTES: usize = 64 << 20;
 const START_DESCRIPTORS: usize = 32;
 
 fn main() -> ExitCode {
-    let result = match Args::try_parse() {
-        Ok(args) => execute(&args),
+    let code = match Args::try_parse() {
+        Ok(args) => execute(&args).unwrap_or_else(|failure| report(Err(failure))),
         Err(error) if error.use_stderr() => {
             output::say_plain(error.to_string().trim_end());
-            return ExitCode::from(exit::USAGE);
+            ExitCode::from(exit::USAGE)
         }
-        Err(help) => output::print(help.to_string().trim_end()),
+        Err(help) => report(output::print(help.to_string().trim_end())),
     };
-    let code = match result.and(output::flush_results()) {
+    output::flush_messages();
+    code
+}
+
+/// Prints a failure, and returns the exit code.
+fn report(result: Result<(), Failure>) -> ExitCode {
+    match result.and(output::flush_results()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
             output::say(&failure.message);
             ExitCode::from(failure.code)
         }
-    };
-    output::flush_messages();
-    code
+    }
 }
 
 /// Fails now if a command could run out of descriptors halfway.
@@ -71,7 +75,8 @@ fn require_descriptors() -> Result<(), Failure> {
     })
 }
 
-fn execute(args: &Args) -> Result<(), Failure> {
+/// Runs a command and reports its result. Fails if it cannot start.
+fn execute(args: &Args) -> Result<ExitCode, Failure> {
     // The runtime panics if it cannot start its threads. Later allocations are checked as they come.
     let mut probe = Vec::<u8>::new();
     if probe.try_reserve_exact(START_BYTES).is_err() {
@@ -94,6 +99,8 @@ fn execute(args: &Args) -> Result<(), Failure> {
             Command::Prune(it) => signals.cancel(maintain::prune(args, it)).await,
         }
     });
+    // First, because the message may block, and only a live runtime receives signals.
+    let code = report(result);
     runtime.shutdown_timeout(CLEANUP_MAX);
-    result
+    Ok(code)
 }

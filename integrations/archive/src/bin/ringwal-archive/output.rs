@@ -4,6 +4,7 @@
 //! the names of objects.
 
 use std::io::{self, ErrorKind, Write as _};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, SystemTime};
 
@@ -12,8 +13,8 @@ use ringwal::cli_support::escape::Escaped;
 use ringwal::cli_support::printer::Printer;
 use serde_json::Value;
 
-use crate::credentials;
 use crate::exit::Failure;
+use crate::{credentials, signals};
 
 /// The largest integer that every JSON reader represents exactly.
 const EXACT_MAX: u64 = (1 << 53) - 1;
@@ -104,7 +105,7 @@ fn write_err(text: String) {
     if let Some(printer) = STDERR.get() {
         printer.add(text);
     } else {
-        let _ = write_stderr(&text);
+        let _ = write_until_signal(write_stderr, &text);
     }
 }
 
@@ -129,7 +130,27 @@ fn write_out(text: &str) -> Result<(), Failure> {
         printer.add(text);
         return Ok(());
     }
-    write_stdout(&text).map_err(stdout_failed)
+    write_until_signal(write_stdout, &text).map_err(stdout_failed)
+}
+
+/// Waits for a write on another thread, but only briefly after a signal. The signals have handlers,
+/// so none would end a command that is itself blocked on a full pipe.
+fn write_until_signal(write: fn(&str) -> io::Result<()>, text: &str) -> io::Result<()> {
+    let (done, written) = mpsc::channel();
+    let owned = text.to_owned();
+    if std::thread::Builder::new().spawn(move || done.send(write(&owned))).is_err() {
+        return write(text);
+    }
+    loop {
+        match written.recv_timeout(FLUSH_WAIT) {
+            Ok(result) => return result,
+            Err(RecvTimeoutError::Timeout) if signals::has_arrived() => {
+                return Err(io::Error::other("a signal ended the wait for its reader"));
+            }
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => unreachable!("the thread sends its result"),
+        }
+    }
 }
 
 fn write_stdout(text: &str) -> io::Result<()> {

@@ -1,5 +1,7 @@
 //! SIGINT and SIGTERM, or Ctrl-C on Windows.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 #[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
 #[cfg(windows)]
@@ -15,6 +17,13 @@ const SIGXFSZ: i32 =
         25
     };
 
+static HAS_ARRIVED: AtomicBool = AtomicBool::new(false);
+
+/// Whether a signal has arrived, for code that blocks and so cannot await one.
+pub(crate) fn has_arrived() -> bool {
+    HAS_ARRIVED.load(Ordering::Relaxed)
+}
+
 /// Receives the signals from its creation on, so they no longer end the process.
 #[derive(Debug)]
 pub(crate) struct Signals {
@@ -28,6 +37,16 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn new() -> Result<Signals, Failure> {
+        let signals = Signals::register()?;
+        let mut watched = Signals::register()?;
+        tokio::spawn(async move {
+            watched.next().await;
+            HAS_ARRIVED.store(true, Ordering::Relaxed);
+        });
+        Ok(signals)
+    }
+
+    fn register() -> Result<Signals, Failure> {
         let failed = |error| Failure::failed(format!("cannot handle signals: {error}"));
         // With a handler, a write beyond the limit on a file's size fails, and is cleaned up after.
         #[cfg(unix)]
