@@ -37,6 +37,10 @@ jobs:
       matrix:
         command: ${{ fromJSON(needs.plan.outputs.commands) }}
     runs-on: ubuntu-latest
+    env:
+      NEEDS_ROOT: >-
+        ${{ contains(matrix.command, 'power-cut') || contains(matrix.command, 'file-systems') ||
+        contains(matrix.command, 'container-runtimes') }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -59,10 +63,13 @@ jobs:
       - name: Install fio
         if: contains(matrix.command, 'probe')
         run: sudo apt-get update && sudo apt-get install -y fio
-      - if: ${{ !contains(matrix.command, 'power-cut') && !contains(matrix.command, 'file-systems') }}
+      - name: Install strace
+        if: contains(matrix.command, 'system-calls')
+        run: sudo apt-get update && sudo apt-get install -y strace
+      - if: env.NEEDS_ROOT == 'false'
         run: ${{ matrix.command }}
-      - name: Run as root, for FUSE and loop devices
-        if: contains(matrix.command, 'power-cut') || contains(matrix.command, 'file-systems')
+      - name: Run as root, for FUSE, loop devices and containers
+        if: env.NEEDS_ROOT == 'true'
         run: sudo env "PATH=$PATH" "HOME=$HOME" ${{ matrix.command }}
 
   portable:
