@@ -28,7 +28,7 @@ pub enum ConsumerError {
     InUse {
         /// The consumer.
         name: String,
-        /// The process that has it open, if that is known.
+        /// The process that has it open, if that is known, as numbered in its own PID namespace.
         pid: Option<u32>,
     },
     /// The consumer's cursor file has vanished, or both its slots are damaged. The consumer must
@@ -76,9 +76,11 @@ impl fmt::Display for ConsumerError {
                 "consumer {name} missed records {first_seq} to {last_seq}, which are no longer in \
                  the log; reset the consumer to continue without them"
             ),
-            ConsumerError::InUse { name, pid: Some(pid) } => {
-                write!(f, "consumer {name} is in use by process {pid}; close it there first")
-            }
+            ConsumerError::InUse { name, pid: Some(pid) } => write!(
+                f,
+                "consumer {name} is in use by process {pid} of its own container or host; close it \
+                 there first"
+            ),
             ConsumerError::InUse { name, pid: None } => {
                 write!(f, "consumer {name} is in use; close it first")
             }

@@ -42,7 +42,13 @@ fn a_writer_in_another_container_is_neither_denied_nor_mistaken() {
     });
     assert!(said.contains("unless it is still running"), "{said}");
 
-    for refused in [sidecar("append log"), run(&["append"], &dir)] {
+    let mut tail = Writer::spawn(contained(parent.path(), "tail log --follow --consumer it"));
+    tail.read_acks(1);
+    let second_tail = sidecar("tail log --consumer it");
+    tail.child.kill().unwrap();
+    tail.end();
+
+    for refused in [sidecar("append log"), run(&["append"], &dir), second_tail] {
         assert_exit(&refused, 1);
         assert!(stderr(&refused).contains("process 1 of its own container or host"), "{refused:?}");
     }
