@@ -21,8 +21,8 @@ pub(crate) struct EngineArgs {
     /// The I/O backend. auto uses io_uring where it is available.
     #[arg(long, value_enum, default_value_t = BackendArg::Auto)]
     backend: BackendArg,
-    /// How a batch is written and synced. By default, a log whose durability is written syncs
-    /// separately instead.
+    /// How a batch is written and synced. A log whose durability is written ignores this and syncs
+    /// separately, unless it has --direct-io true.
     #[arg(long, value_enum, default_value_t = StrategyArg::Auto)]
     strategy: StrategyArg,
     /// Open the log without reading its sealed segments. They are verified when they are read.
