@@ -65,7 +65,7 @@ fn skip(_: &Setup) -> Outcome<Vec<Figure>> {
 /// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 34] = [
+const CASES: [(&str, Case); 35] = [
     ("loads", loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
