@@ -25,7 +25,7 @@ pub struct Cut {
 
 /// The tail truncations (*cuts*) that still affect live segments.
 ///
-/// A cut inside a batch leaves the removed records in the file. The cut must therefore be
+/// A cut inside a batch or a block leaves removed records in the file. The cut must therefore be
 /// remembered while that segment exists, or the removed records would reappear if the next segment
 /// were lost. A new segment can also reuse the name of a removed one; the cut count in its salt
 /// distinguishes the two.
@@ -33,8 +33,8 @@ pub struct Cut {
 /// 1. Sequence numbers and counts both ascend, because a cut removes all later cuts. So the last
 ///    cut is the newest.
 /// 2. Of the cuts before the first live record, only the last one is kept.
-/// 3. At most [`CUTS_MAX`] are kept, and the lowest is dropped first. The records that it removed
-///    from a batch then reappear if the next segment is lost, unless other evidence proves that
+/// 3. At most [`CUTS_MAX`] are kept, and the lowest is dropped first. The records that it left
+///    in the file then reappear if the next segment is lost, unless other evidence proves that
 ///    loss.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CutHistory {

@@ -9,7 +9,7 @@
 //! A dense frame has version 5 and a unit of 64 bytes, and is otherwise one of version 2. All
 //! frames of a segment are dense, or none is. `layout.rs` places them.
 //!
-//! - G1 No write of the log touches a block with a durable record. So a sync leaves the rest of its
+//! - G1 No write or trim touches a block with a durable record. So a sync leaves the rest of its
 //!   block unused, as a *gap*: a multiple of 64 bytes, and less than 64 KiB. A kernel that writes
 //!   back whole large folios still [rewrites such blocks][storage], with the same bytes.
 //! - G2 A header lies in one sector, so no torn write changes only its durable watermark.

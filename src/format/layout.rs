@@ -14,6 +14,9 @@
 //! A padded frame takes whole blocks, and so ends its last one. [Dense](super::dense) frames share
 //! a block until it is ended, and the rest of it holds filler.
 //!
+//! A trim inside a block is a write of that block: gocryptfs, for one, removes the block and then
+//! stores its first part again. So a segment is trimmed only at the end of a block.
+//!
 //! [`Layout`] is the only code that computes these positions. It has no I/O and no lock. The queue
 //! has one for the active segment, to give each batch its offset. The committer has another for
 //! each file, and so checks G1 against the writes that it really submits. A replica's writer does
@@ -25,7 +28,7 @@ mod zeros;
 
 use std::ops::Range;
 
-use crate::format::dense;
+use crate::format::{BatchHeader, dense};
 
 /// The frames of one segment so far.
 #[derive(Clone, Debug)]
@@ -80,6 +83,13 @@ impl Layout {
         Layout { block_bytes, unit, next: 0, never_written: 0..0 }
     }
 
+    /// Where to trim an existing segment so that the batch at `offset` stays. Only a padded frame
+    /// states the size of its blocks; any other has those of its disk, `block_bytes`.
+    pub(crate) fn end_after(offset: u64, header: &BatchHeader, block_bytes: u64) -> u64 {
+        let block_bytes = if header.unit() > dense::UNIT { header.unit() } else { block_bytes };
+        (offset + header.end_bytes()).next_multiple_of(block_bytes)
+    }
+
     /// Lets small writes fill the blocks of `range` with [`zeros`] ahead of need.
     pub(crate) fn set_never_written(&mut self, range: Range<u64>) {
         self.never_written = range;
@@ -95,7 +105,7 @@ impl Layout {
         self.next
     }
 
-    /// The end of the last block that has a frame.
+    /// The end of the last block that has a frame, which is where the segment is trimmed.
     pub(crate) fn end(&self) -> u64 {
         self.block_end(self.next)
     }

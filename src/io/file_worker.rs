@@ -405,7 +405,8 @@ fn prepare<F>(
         if !is_recycled || wrote_zeros {
             file.sync().map_err(made)?;
         } else {
-            // The trim of the seal has left a dirty page, which cannot be evicted.
+            // A dirty page cannot be evicted. The seal leaves one if the file system's blocks are
+            // larger than the unit of direct I/O.
             file.write_back().map_err(made)?;
         }
         // While a file has any cached page, Linux completes its direct writes on another thread.

@@ -133,6 +133,10 @@ impl<V: StorageView> Storage for V {
 
     fn hold_headroom(&self, _hold: bool) {}
 
+    fn block_bytes(&self) -> u64 {
+        self.inner().block_bytes()
+    }
+
     fn ballast_lock(&self) -> Option<&BallastLock> {
         None
     }

@@ -22,5 +22,6 @@ mod space;
 mod steps;
 mod streams;
 mod syncs;
+mod trims;
 mod upgrade;
 mod wakeups;

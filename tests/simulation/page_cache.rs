@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ringwal::Durability::{Queued, Synced, Written};
+use ringwal::io::{Access, Storage};
 use ringwal::replication::Replica;
 use ringwal::{Builder, ConsumerOptions, Log, Result, Seq, SimDisk, SimFault};
 use support::contents;
@@ -62,6 +63,24 @@ fn a_log_recovers_no_record_that_is_only_in_the_cache() {
             assert_eq!(contents(&builder().open_sim(&disk.crash()).unwrap()), records);
         };
         after_each_fault(seed, |disk| builder().open_sim(disk).unwrap(), work, check);
+    });
+}
+
+#[test]
+fn a_recovery_leaves_no_lost_batch_in_the_cached_rest_of_a_block() {
+    seeds::assert_each_seed(4 * SEEDS, |seed| {
+        let disk = SimDisk::new(seed);
+        let log = builder().durability(Written).open_sim(&disk).unwrap();
+        log.append("on the disk").unwrap();
+        let segment = disk.open("wal-00000000000000000001.seg", Access::Write).unwrap();
+        // As the kernel's own writeback does, this stores a block that has not ended.
+        segment.sync().unwrap();
+        log.append("perhaps only in the cache").unwrap();
+        disk.fail_from(0, EIO);
+        segment.sync().unwrap_err();
+        let disk = disk.kill();
+        let log = builder().open_sim(&disk).unwrap();
+        assert_eq!(builder().verify_sim(&disk).unwrap().last_seq, log.durable_seq());
     });
 }
 

@@ -119,6 +119,8 @@ pub struct SegmentStats {
     pub first_time_nanos: u64,
     /// When the last batch was written.
     pub last_time_nanos: u64,
+    /// The end of the last batch, without its padding.
+    batches_end: u64,
     name: String,
     headers: Headers,
     /// Whether a later segment exists, so that this one is complete.
@@ -206,7 +208,7 @@ impl LogStats {
         let span = |it: &SegmentStats| Span {
             first_seq: it.first_seq,
             last_seq: it.last_seq,
-            bytes: it.file_bytes,
+            bytes: it.batches_end,
         };
         let before: Vec<_> = self.segments.iter().take_while(is_before).map(span).collect();
         let released = Consumers::of_files(Arc::clone(&self.storage), self.shard)
@@ -335,11 +337,12 @@ impl LogStats {
             && let Some((offset, header)) = segment.headers.next_in(&*file, &mut window)?
         {
             segment.add(&header, limit);
+            segment.batches_end = offset + header.end_bytes();
             self.batch_records.record(u64::from(header.records));
             self.batch_bytes.record(header.end_bytes());
             on_header(&segment.path, offset, &header);
         }
-        // Closing the log trims the padding after the last batch.
+        // A backup, or a segment of an earlier release, has no padding after its last batch.
         let trimmed = segment.bytes.saturating_sub(segment.file_bytes);
         segment.bytes -= trimmed;
         segment.padding_bytes = segment.padding_bytes.saturating_sub(trimmed);
@@ -363,6 +366,7 @@ impl SegmentStats {
             file_bytes: 0,
             first_time_nanos: 0,
             last_time_nanos: 0,
+            batches_end: 0,
             name: name.to_owned(),
             headers,
             is_sealed: false,

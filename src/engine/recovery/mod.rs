@@ -10,8 +10,8 @@
 //!    unchanged.
 //! 3. The *repair* ([`repair`]) executes the scan's plan, and makes each step durable before the
 //!    next: save the bytes that will be cut ([`Loss`], [`torn`]); create a missing `state`, or
-//!    overwrite a torn slot; remove spares and truncated segments; trim segments to their last
-//!    batch; remove a last segment without batches; record finished cuts and tolerated damage in
+//!    overwrite a torn slot; remove spares and truncated segments; [`trim`] segments to their last
+//!    block; remove a last segment without batches; record finished cuts and tolerated damage in
 //!    `state`. After a crash between steps, the next recovery produces the same log.
 //! 4. The last segment, `state` and the directory are synced before they are trusted, so a replayed
 //!    record cannot disappear. The two files are then read from the disk, because the page cache
@@ -43,6 +43,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod torn;
+mod trim;
 mod two_writers;
 
 pub use lost::Loss;

@@ -1,6 +1,8 @@
 //! The repair: executes a scan's plan, in an order that is safe against a crash between any two
 //! steps.
 
+use std::ops::Range;
+
 use super::lost::Keep;
 use super::recovered::SegmentInfo;
 use super::torn::TornTail;
@@ -53,8 +55,8 @@ impl RepairPlan {
             assert!(find(name).is_none(), "a repair removes no segment of the recovered log");
         }
         for (name, bytes) in &self.trim {
-            let end = find(name).map(|segment| segment.bytes);
-            assert_eq!(end, Some(*bytes), "a segment is trimmed to its last batch");
+            let segment = find(name).expect("only a recovered segment is trimmed");
+            assert!(segment.bytes <= *bytes, "a trim keeps the last batch");
         }
     }
 
@@ -156,7 +158,7 @@ pub(crate) fn carry_out(
     // Sync even if nothing was removed: a segment's name may not be durable yet.
     storage.sync_dir()?;
     for (name, bytes) in &plan.trim {
-        if storage.is_shared(name) && is_blank_from(storage, name, *bytes)? {
+        if storage.is_shared(name) && is_blank(storage, name, *bytes..u64::MAX)? {
             // A segment may end in filler and zeros, and this trim would copy the file.
             continue;
         }
@@ -178,12 +180,16 @@ pub(crate) fn carry_out(
     Ok(())
 }
 
-/// Whether the file has only filler and zeros from `offset` on.
-pub(crate) fn is_blank_from(storage: &dyn Storage, name: &str, mut offset: u64) -> Result<bool> {
+/// Whether the file has only filler and zeros in `range`, as readers see it.
+pub(crate) fn is_blank(storage: &dyn Storage, name: &str, range: Range<u64>) -> Result<bool> {
     let file = storage.open(name, Access::Read)?;
     let mut buf = vec![0; 64 << 10];
-    while let Some(data) = file.next_data(offset)? {
-        let len = file.read_at(&mut buf, data)?;
+    let mut offset = range.start;
+    while offset < range.end
+        && let Some(data) = file.next_data(offset)?
+    {
+        let wanted = range.end.saturating_sub(data).min(buf.len() as u64) as usize;
+        let len = file.read_at(&mut buf[..wanted], data)?;
         if len == 0 {
             break;
         }

@@ -94,7 +94,8 @@ pub struct Recovery {
     pub batches: u64,
     /// The number of live records.
     pub records: u64,
-    /// The total size of the segments, each up to the end of its last batch.
+    /// The total size of the segments, each up to the end of its last batch. One that a fast open
+    /// has skipped counts with the length of its file.
     pub bytes: u64,
     /// The part of `bytes` that is padding.
     pub padding_bytes: u64,

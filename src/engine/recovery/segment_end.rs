@@ -25,6 +25,9 @@ pub(super) struct SegmentEnd {
     pub(super) offset: u64,
     /// The end of the last batch, without its padding.
     pub(super) bytes: u64,
+    /// The end of that batch's last block, which may lie beyond the end of the file.
+    pub(super) block_end: u64,
+    pub(super) is_dense: bool,
     pub(super) file_bytes: u64,
     pub(super) next_seq: u64,
     /// The last record that could be live in this segment.
@@ -50,6 +53,8 @@ impl SegmentEnd {
             end: End::OfFile,
             offset: 0,
             bytes: 0,
+            block_end: 0,
+            is_dense: false,
             file_bytes: 0,
             next_seq,
             limit: u64::MAX,

@@ -116,6 +116,7 @@ fn is_settled(memory: &Memory, next_seq: u64) {
     assert!(changed.is_empty(), "{changed:?}");
     for info in &again.segments {
         let bytes = memory.get(&info.name).unwrap().len() as u64;
-        assert_eq!(bytes, info.bytes, "no padding after the last batch of {}", info.name);
+        let ends = [info.bytes, info.bytes.next_multiple_of(UNIT)];
+        assert!(ends.contains(&bytes), "{} ends with its last batch or its block", info.name);
     }
 }

@@ -18,13 +18,42 @@ use super::segment_end::SegmentEnd;
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::format::State;
 use crate::io::{Access, Storage};
-use crate::segment::reader::{Origin, Scan, SegmentScanner};
+use crate::segment::reader::{Beyond, Origin, Scan, SegmentScanner, StopKind};
 use crate::seq::Seq;
 
 /// Whether neither a cut nor a copy explains that segments with these salts overlap.
 pub(crate) fn are_rivals(salt: u64, next_salt: u64) -> bool {
     let is_stand_alone = salt == 0 || next_salt == 0;
     !is_stand_alone && salt != next_salt && salt as u16 == next_salt as u16
+}
+
+/// Records in `tail` the batches that the name of the next segment claims, although no recorded cut
+/// removed them.
+pub(super) fn examine_overlap(tail: &mut SegmentEnd, scanner: &mut SegmentScanner) -> Result<()> {
+    let mut durable_seq = 0;
+    let stop = loop {
+        let batch = match scanner.next_batch()? {
+            Scan::Batch(batch) => batch,
+            Scan::End(stop) => break stop,
+        };
+        tail.overlap.get_or_insert(batch.header().last_seq());
+        tail.beyond.last = Some((batch.offset(), *batch.header()));
+        durable_seq = batch.header().durable_seq;
+    };
+    if scanner.segment() < scanner.origin().v1_before {
+        return Ok(());
+    }
+    // If a second writer trims the segment while the first one appends, that leaves a hole.
+    if matches!(stop.kind, StopKind::Damaged | StopKind::Stale)
+        && let Beyond { batch: Some(later), last, .. } = scanner.search_beyond(&stop)?
+        && later.durable_seq > tail.limit
+    {
+        tail.overlap.get_or_insert(later.last_seq);
+        tail.beyond.last = last;
+        durable_seq = later.durable_seq;
+    }
+    tail.is_overlap_durable = durable_seq > tail.limit;
+    Ok(())
 }
 
 /// Returns the damage if the segment that ends in `tail` and the next one have different writers'

@@ -10,6 +10,7 @@
 //! - A power cut at any moment, even during a call or during recovery. Each unsynced 512-byte
 //!   sector is then old, new or garbage. Each unsynced resize, creation, rename and removal
 //!   independently persists or not. If the parent directory was not synced, everything may be lost.
+//!   A trim inside a block counts as a write of that block.
 //! - A process crash at any moment. Bytes in the page cache remain, but do not become durable.
 //! - Late and reordered completions. A sync covers only what the contract guarantees.
 //! - Operations that fail once or permanently with any errno, short writes, and cancelled writes

@@ -228,6 +228,9 @@ impl SimQueue {
             closed,
         )? {
             Done::Prepared { file, opened, never_written } => {
+                let mut state = self.disk.state();
+                state.inodes[opened.inode].unit_bytes = state.unit_bytes;
+                drop(state);
                 self.files.insert(file, opened);
                 return Ok(never_written);
             }

@@ -38,6 +38,10 @@ impl Storage for SimDisk {
         state.names.get(name).is_some_and(|&inode| state.inodes[inode].link.is_some())
     }
 
+    fn block_bytes(&self) -> u64 {
+        self.state().unit_bytes
+    }
+
     fn ballast_lock(&self) -> Option<&BallastLock> {
         self.ballast_lock.as_deref()
     }
@@ -266,8 +270,11 @@ impl SimFile {
         match self.disk.call(op, &self.name, if is_write { Call::Write } else { Call::Other }) {
             Ok(mut state) => {
                 self.disk.check_space(&state, self.inode, end, &self.name)?;
-                let now = state.tick();
-                state.inodes[self.inode].change(now, now, change);
+                let rewrite = state.inodes[self.inode].rewrite_by(&change, state.unit_bytes);
+                for change in std::iter::once(change).chain(rewrite) {
+                    let now = state.tick();
+                    state.inodes[self.inode].change(now, now, change);
+                }
                 Ok(())
             }
             // A write that fails for lack of space writes nothing.

@@ -46,6 +46,20 @@ fn an_unsynced_sector_is_old_new_or_garbage_and_a_synced_one_is_new() {
     assert_eq!(seen, all.into_iter().map(|(a, b)| format!("{a}{b}")).collect());
 }
 
+// Checks promise 6.
+#[test]
+fn only_a_trim_inside_a_block_endangers_the_bytes_before_it() {
+    for (len, is_safe) in [(512, true), (700, false)] {
+        let survives = |seed| {
+            let (disk, file) = disk_with_file(seed);
+            file.set_bytes(len).unwrap();
+            let kept = disk.content("a").unwrap();
+            disk.crash().content("a").unwrap().starts_with(&kept)
+        };
+        assert_eq!((0..SEEDS).all(survives), is_safe, "{len}");
+    }
+}
+
 #[test]
 fn names_and_lengths_come_back_or_not_until_they_are_synced() {
     let (mut names, mut lengths) = (BTreeSet::new(), BTreeSet::new());
