@@ -73,6 +73,10 @@ pub fn seal(frame: &mut [u8], place: Option<&Place>, header: &BatchHeader, heads
 /// filler that reaches the end of `bytes`. A live writer may still overwrite that filler, so
 /// continue such a walk later by decoding its last batch again.
 ///
+/// The last block of a segment can still have records that `truncate_after` has removed, and part
+/// of a batch. [`CutHistory::end_of`](super::CutHistory::end_of) and the name of the next segment
+/// say where the live records end.
+///
 /// # Errors
 ///
 /// The first defect.

@@ -236,11 +236,33 @@ fn a_clean_close_leaves_trimmed_segments_and_nothing_else() {
         for name in names {
             if name.starts_with("wal-") {
                 let bytes = std::fs::read(dir.path().join(&name)).unwrap();
-                assert_eq!(bytes.len() % 4096, 64 + 8 + 3000, "{name} ends with its last batch");
+                let last = bytes.chunks(log.backend().unit_bytes as usize).next_back().unwrap();
+                assert_eq!(last.len() as u64, log.backend().unit_bytes, "{name} ends with a block");
+                assert!(last.starts_with(b"RWAL"), "that block has the last batch of {name}");
             } else {
                 assert!(["history", "lock", "state"].contains(&name.as_str()), "{name}");
             }
         }
+    }
+}
+
+#[test]
+fn the_sizes_of_a_sealed_segment_leave_out_the_rest_of_its_last_block() {
+    for level in [ringwal::Durability::Synced, ringwal::Durability::Written] {
+        let dir = tempfile::tempdir().unwrap();
+        let builder = || Log::builder(dir.path()).durability(level);
+        let log = builder().open().unwrap();
+        let next = log.append([7; 100]).unwrap().next();
+        log.rotate().unwrap();
+        let stats = builder().stats().unwrap();
+        assert_eq!(stats.segments[0].file_bytes, log.backend().unit_bytes);
+        let sizes = [
+            log.segments()[0].bytes,
+            builder().verify().unwrap().bytes,
+            stats.freed_before(next).bytes,
+            log.truncate_before(next).unwrap().bytes,
+        ];
+        assert_eq!(sizes, [64 + 8 + 100; 4]);
     }
 }
 

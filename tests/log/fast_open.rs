@@ -37,12 +37,13 @@ fn damage_in_a_skipped_segment_is_reported_on_read_as_verify_reports_it() {
     let other = tempfile::tempdir().unwrap();
     write(other.path());
     let foreign = fs::read(segment(other.path(), 4)).unwrap();
+    let last = support::batches_end(&foreign) - 1;
     let kinds: [&dyn Fn(&Path); 7] = [
         &|path| edit(path, |bytes| bytes[75] ^= 1),
-        &|path| edit(path, |bytes| *bytes.last_mut().unwrap() ^= 1),
+        &|path| edit(path, |bytes| bytes[last] ^= 1),
         &|path| edit(path, |bytes| bytes.fill(0)),
         &|path| edit(path, |bytes| bytes.truncate(100)),
-        &|path| edit(path, |bytes| bytes.truncate(bytes.len() - 1)),
+        &|path| edit(path, |bytes| bytes.truncate(last)),
         &|path| fs::write(path, &foreign).unwrap(),
         &|path| fs::remove_file(path).unwrap(),
     ];

@@ -208,8 +208,8 @@ fn segments_that_are_read_ahead_are_shown_whole_and_a_torn_end_is_cut() {
     log.close().unwrap();
     let last = support::files(dir.path()).into_iter().rfind(|name| name.ends_with(".seg")).unwrap();
     // The last batch is torn.
-    let file = std::fs::OpenOptions::new().write(true).open(dir.path().join(last)).unwrap();
-    file.set_len(file.metadata().unwrap().len() - 10).unwrap();
+    let path = dir.path().join(last);
+    support::releases::edit(&path, |bytes| bytes.truncate(support::batches_end(bytes) - 10));
     support::evict(dir.path());
     let mut shown = 0;
     let replay = |place: RecordRef, bytes: &[u8]| {

@@ -107,6 +107,7 @@ fn a_cut_rewrites_no_durable_block_of_a_log_a_restored_log_or_a_replica() {
     survives_each_power_cut(2, running, cut);
 
     let restored = |disk: SimDisk, level| {
+        disk.sync_parent().unwrap();
         let source = new_disk(0);
         filled(&source, level).close().unwrap();
         builder(level).salvage_sim(&source).unwrap().write_sim(&disk).unwrap();

@@ -111,7 +111,8 @@ pub struct SegmentStats {
     pub record_bytes: u64,
     /// The bytes of padding between batches.
     pub padding_bytes: u64,
-    /// The bytes of all batches, including the padding that is in the file.
+    /// The bytes of all batches with their padding. That of the last batch counts only while the
+    /// segment is active.
     pub bytes: u64,
     /// The length of the file, including preallocated space.
     pub file_bytes: u64,
@@ -342,8 +343,10 @@ impl LogStats {
             self.batch_bytes.record(header.end_bytes());
             on_header(&segment.path, offset, &header);
         }
-        // A backup, or a segment of an earlier release, has no padding after its last batch.
-        let trimmed = segment.bytes.saturating_sub(segment.file_bytes);
+        // No batch will follow the last padding of a finished segment, so it counts as unused.
+        let is_finished = is_sealed || self.is_closed;
+        let end = if is_finished { segment.batches_end } else { segment.bytes };
+        let trimmed = segment.bytes.saturating_sub(end.min(segment.file_bytes));
         segment.bytes -= trimmed;
         segment.padding_bytes = segment.padding_bytes.saturating_sub(trimmed);
         segment.is_sealed = is_sealed;

@@ -116,7 +116,7 @@ fn is_settled(memory: &Memory, next_seq: u64) {
     assert!(changed.is_empty(), "{changed:?}");
     for info in &again.segments {
         let bytes = memory.get(&info.name).unwrap().len() as u64;
-        let ends = [info.bytes, info.bytes.next_multiple_of(UNIT)];
-        assert!(ends.contains(&bytes), "{} ends with its last batch or its block", info.name);
+        let last_block = info.bytes..=info.bytes.next_multiple_of(UNIT);
+        assert!(last_block.contains(&bytes), "no block after the last batch of {}", info.name);
     }
 }

@@ -183,7 +183,7 @@ fn flipped(variant: support::Variant, dir: &Path) -> u64 {
     wal.shutdown().unwrap();
     let (_, path) = list_segments(&dir.join("wal")).unwrap().pop().unwrap();
     let mut bytes = fs::read(&path).unwrap();
-    let at = bytes.len() - 1;
+    let at = support::batches_end(&bytes) - 1;
     bytes[at] ^= 1;
     fs::write(&path, bytes).unwrap();
     recover(&dir.join("wal")).unwrap().events.len() as u64

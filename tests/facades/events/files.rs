@@ -37,7 +37,7 @@ fn tiny_segments_take_a_batch_each_and_are_listed_in_order() {
 }
 
 #[test]
-fn after_a_clean_close_every_segment_ends_with_its_last_batch() {
+fn after_a_clean_close_every_segment_ends_with_its_last_frame() {
     for variant in few_variants("clean_close") {
         let dir = tempfile::tempdir().unwrap();
         let config = WalConfig { segment_size: 16 * 1024, ..config(dir.path()) };
@@ -54,7 +54,7 @@ fn after_a_clean_close_every_segment_ends_with_its_last_batch() {
                 let header = *batch.header();
                 let next = end as u64 + header.frame_bytes();
                 if next >= bytes.len() as u64 {
-                    assert_eq!(bytes.len() as u64, end as u64 + header.end_bytes(), "{variant:?}");
+                    assert_eq!(bytes.len() as u64, next, "{variant:?}");
                     end = bytes.len();
                     break;
                 }

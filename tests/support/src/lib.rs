@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
+use ringwal::format::BatchHeader;
 use ringwal::io::{Access, StdStorage, Storage};
 use ringwal::replication::{Follower, InProcessTransport, Progress, WalShipper};
 use ringwal::{Backend, BackendKind, Builder, Log, Seq, Strategy};
@@ -203,6 +204,17 @@ pub fn files(dir: &Path) -> Vec<String> {
 pub fn segments(dir: &Path) -> Vec<PathBuf> {
     let names = files(dir).into_iter().filter(|name| name.ends_with(".seg"));
     names.map(|name| dir.join(name)).collect()
+}
+
+/// The end of the last batch of a padded segment, without its padding.
+pub fn batches_end(segment: &[u8]) -> usize {
+    let mut at = 0;
+    let mut end = 0;
+    while let Some(Ok((header, _))) = segment.get(at..).map(BatchHeader::parse) {
+        end = at + header.end_bytes() as usize;
+        at += header.frame_bytes() as usize;
+    }
+    end
 }
 
 /// Asks the system to evict the segments of a closed log from the page cache.

@@ -167,6 +167,10 @@ proptest! {
         let recovered = repair(&memory);
         let next_seq = recovered.next_seq.get();
         prop_assert!([1, 4, 5, 7].contains(&next_seq));
+        for info in &recovered.segments {
+            let block_end = info.bytes.next_multiple_of(UNIT) as usize;
+            prop_assert_eq!(memory.get(&info.name).unwrap().len(), cut.min(block_end));
+        }
         is_settled(&memory, next_seq);
     }
 
