@@ -139,7 +139,7 @@ fn attempt(
     let kind = options.kind;
     let mut probe =
         ProbeWriter { queue: &mut queue, kind, refuse: &mut refuse, unit, depth, next: 0 };
-    let choice = match *wanted {
+    let mut choice = match *wanted {
         [only] => {
             probe.try_out(only)?;
             let is_requested = options.strategy == Some(only);
@@ -147,12 +147,30 @@ fn attempt(
         }
         _ => choose(wanted, synced_in, &mut probe)?,
     };
+    let mut dsync_refusal = None;
+    if choice.strategy == Strategy::Dsync {
+        dsync_refusal = leader_refusal(probe.queue, unit);
+    }
+    if dsync_refusal.is_some() {
+        probe.try_out(Strategy::LinkedFsync)?;
+        choice = Choice::unmeasured(Strategy::LinkedFsync, "as a fallback");
+    }
     queue.release(PROBE_FILE);
     if queue.has_failed() {
         refuse("measuring".to_owned(), &io::Error::other("the ring failed"));
         return None;
     }
+    refused.extend(dsync_refusal);
     Some((queue, choice))
+}
+
+/// Why a commit leader cannot use the strategy dsync, if it cannot. It writes without the ring,
+/// with a call that a system call filter may refuse.
+fn leader_refusal(queue: &UringQueue, unit: u64) -> Option<Refusal> {
+    let file = queue.commit_file(PROBE_FILE).expect("the queue has adopted the test file");
+    let error = file.commit(&AlignedBuf::zeroed(unit as usize), 0, Some(Strategy::Dsync)).err()?;
+    let advice = "it needs `pwritev2`; a linked sync is used instead".to_owned();
+    Some(Refusal::new("the strategy dsync", &io_error(error), advice))
 }
 
 /// Writes consecutive units of the test file.

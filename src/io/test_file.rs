@@ -2,8 +2,8 @@
 //! backend.
 //!
 //! A file system may accept `O_DIRECT` and reject only the first write, which would poison the log.
-//! So the file is filled with zeros in that way first. The probe of io_uring then overwrites it, as
-//! commits do. It is always removed.
+//! So the file is filled with zeros in that way first. Each backend then overwrites it with the
+//! calls of its commits. It is always removed.
 
 use std::io;
 use std::sync::Arc;
@@ -11,12 +11,15 @@ use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
-use crate::io::raw_file::open_for_commits;
+use crate::io::file_worker::QueueFile;
+use crate::io::raw_file::{RawFile, open_for_commits};
 use crate::io::refuse::{RefuseAt, refused_by_test};
 use crate::io::{Access, AlignedBuf, BUF_ALIGN, QueueOptions, Refusal, Storage};
 use crate::sys;
 
 pub(super) const TEST_BYTES: u64 = 1 << 17;
+
+const BUFFERED: &str = "writes use the page cache and are equally durable";
 
 /// A file of zeros that is removed on drop.
 pub(super) struct TestFile<'a> {
@@ -77,6 +80,20 @@ impl<'a> TestFile<'a> {
         probe.synced_in = started.elapsed();
         Ok(probe)
     }
+
+    /// The alignment of direct I/O, if that also works with `pwritev`, which a system call filter
+    /// may refuse. Only the std backend makes that call, so a log with a ring must not try it.
+    pub(super) fn unit_for_std(&self, refused: &mut Vec<Refusal>) -> Option<u64> {
+        let unit = self.unit?;
+        let zeros = AlignedBuf::zeroed(unit as usize);
+        let file = RawFile::open(self.storage, self.name, true);
+        if let Err(error) = file.and_then(|file| file.write(&[&zeros, &zeros], 0)) {
+            let advice = format!("the std backend needs `pwritev` for it; {BUFFERED}");
+            refused.push(Refusal::new("direct I/O", &io_error(error), advice));
+            return None;
+        }
+        Some(unit)
+    }
 }
 
 impl Drop for TestFile<'_> {
@@ -92,7 +109,7 @@ fn fill_direct(
     filesystem: &Filesystem,
     name: &str,
 ) -> std::result::Result<u64, (Arc<io::Error>, String)> {
-    let buffered = "writes use the page cache and are equally durable".to_owned();
+    let buffered = BUFFERED.to_owned();
     let unsupported =
         |why: String| (io::Error::new(io::ErrorKind::Unsupported, why).into(), buffered.clone());
     if let Some(source) = refused_by_test(RefuseAt::DirectWrite) {
