@@ -160,6 +160,13 @@ impl AlignedBuf {
         AlignedBuf::whole(Allocation::zeroed(bytes, BUF_ALIGN, false))
     }
 
+    /// Like [`zeroed`](Self::zeroed), with a start and a length that are multiples of `align`.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn aligned_to(bytes: usize, align: usize) -> AlignedBuf {
+        assert!(align.is_power_of_two() && align >= BUF_ALIGN, "an alignment of {align} bytes");
+        AlignedBuf::whole(Allocation::zeroed(bytes, align, false))
+    }
+
     /// Like [`zeroed`](Self::zeroed), but on Linux a large buffer returns to the system when it is
     /// dropped. The heap would keep it resident.
     pub(crate) fn mapped(bytes: usize) -> AlignedBuf {

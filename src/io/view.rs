@@ -39,7 +39,7 @@ pub(crate) trait FileView: Send + Sync + Debug {
     }
 }
 
-/// A file as it is on the disk.
+/// A file as it is on the disk, as far as [`StorageFile::read_uncached_at`] can tell.
 ///
 /// After a failed writeback, Linux keeps the pages and marks them clean. The cache then shows bytes
 /// that no later sync writes, and that a reboot removes. Evicting the file does not suffice,

@@ -63,18 +63,23 @@ const THIN_EXT4: &str = "mkdir \"$IMAGE.pool\" && mount -t tmpfs -o size=41m poo
     && ln -s \"$IMAGE.pool/image\" \"$IMAGE\" && truncate -s 40M \"$IMAGE\" \
     && mkfs.ext4 -q -b 4096 \"$IMAGE\" && fallocate -l 40M \"$IMAGE\"";
 
-fn shell(script: &str) {
+pub(crate) fn shell(script: &str) {
     assert!(Command::new("sh").args(["-c", script]).status().unwrap().success(), "{script}");
 }
 
-/// Makes the writes to some later blocks of the log's only segment fail, until the returned file is
-/// removed.
-fn exhaust_pool(dir: &Path) -> PathBuf {
+pub(crate) fn remount(options: &str) {
+    shell(&format!("umount \"$DISK\" && mount -o {options} \"$IMAGE\" \"$DISK\""));
+}
+
+/// Makes the writes to the next blocks of the log's only segment fail, until the returned file is
+/// removed. A loop device may report a write as complete if its first block succeeds.
+fn exhaust_pool(log: &Log) -> PathBuf {
     let image = fs::canonicalize(std::env::var_os("IMAGE").unwrap()).unwrap();
-    let header = &fs::read(&segments(dir)[0]).unwrap()[..64];
+    let header = &fs::read(&segments(log.dir())[0]).unwrap()[..64];
     let block = fs::read(&image).unwrap().chunks(4096).position(|it| it.starts_with(header));
-    let offset = (block.unwrap() * 4096 + (64 << 10)).next_multiple_of(64 << 10);
-    shell(&format!("fallocate -p -o {offset} -l 64K \"$IMAGE\""));
+    let used_bytes = log.segments()[0].bytes.next_multiple_of(log.backend().unit_bytes);
+    let offset = block.unwrap() as u64 * 4096 + used_bytes;
+    shell(&format!("fallocate -p -o {offset} -l 128K \"$IMAGE\""));
     fill(&image)
 }
 
@@ -89,7 +94,7 @@ fn an_open_takes_no_record_from_the_mapped_pages_of_a_failed_writeback() {
             let builder = builder.spare_segments(0).preallocate(Some(Blocks::Written));
             let log = builder.clone().open().unwrap();
             log.at(Durability::Synced).append(record(1)).unwrap();
-            let filler = exhaust_pool(dir);
+            let filler = exhaust_pool(&log);
             let appended = (2..30).try_for_each(|seq| log.append(record(seq)).map(drop));
             if appended.and_then(|()| log.flush()).is_ok() {
                 return skip("no writeback has failed");
@@ -102,12 +107,38 @@ fn an_open_takes_no_record_from_the_mapped_pages_of_a_failed_writeback() {
             again.at(Durability::Synced).append("later").unwrap();
             let records = support::contents(&again);
             drop((log, again, mapping));
-            shell("umount \"$DISK\" && mount -o loop \"$IMAGE\" \"$DISK\"");
+            remount("loop");
             assert!(support::contents(&builder.open().unwrap()) == records, "{level:?}");
             fs::remove_dir_all(dir).unwrap();
         }
     };
     let test = "an_open_takes_no_record_from_the_mapped_pages_of_a_failed_writeback";
+    run_case(test, case, Some(THIN_EXT4));
+}
+
+#[test]
+fn a_log_opens_after_a_failed_writeback_at_the_latest_with_the_advised_mount() {
+    let case: Case = |dir, backend| {
+        let builder = builder(dir, backend).durability(Durability::Written).spare_segments(0);
+        let builder = builder.segment_bytes(2 << 20).first_segment_bytes(2 << 20);
+        let log = builder.clone().preallocate(Some(Blocks::Reserved)).open().unwrap();
+        // A small batch would write zeros to the following blocks.
+        log.at(Durability::Synced).append(vec![1; 200_000]).unwrap();
+        let filler = exhaust_pool(&log);
+        if log.at(Durability::Synced).append(vec![2; 400_000]).is_ok() {
+            return skip("no writeback has failed");
+        }
+        log.close().unwrap_err();
+        drop(log);
+        fs::remove_file(filler).unwrap();
+        // Only some kernels fail this open.
+        if let Err(error) = builder.clone().open() {
+            assert_names(&error, dir, "mount the file system again or reboot");
+            remount("loop");
+        }
+        assert!(support::contents(&builder.open().unwrap()) == [vec![1; 200_000]]);
+    };
+    let test = "a_log_opens_after_a_failed_writeback_at_the_latest_with_the_advised_mount";
     run_case(test, case, Some(THIN_EXT4));
 }
 

@@ -3,7 +3,7 @@
 use super::*;
 
 /// A number from the status of this process.
-fn status(key: &str) -> u64 {
+pub(crate) fn status(key: &str) -> u64 {
     let text = fs::read_to_string("/proc/self/status").unwrap();
     let line = text.lines().find_map(|line| line.strip_prefix(key)).unwrap();
     line.split_whitespace().next().unwrap().parse().unwrap()

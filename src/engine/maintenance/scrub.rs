@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use crate::engine::options::{Builder, between};
 use crate::engine::recovery::Recovery;
 use crate::error::Result;
-use crate::io::{Access, FileView, StdStorage, Storage, StorageFile, StorageView};
+use crate::io::{FileView, StdStorage, Storage, StorageFile, StorageView};
 use crate::sync::plain::Mutex;
 
 /// The lowest rate, in bytes per second.
@@ -20,9 +20,8 @@ impl Builder {
     /// Like [`verify_telling`](Self::verify_telling), but reads at most `bytes_per_second`, and
     /// from the disk. Use it to find damage in segments that nobody reads, while the log is in use.
     ///
-    /// On Linux it bypasses the page cache, so a cached copy cannot hide damage. If the file system
-    /// has no direct I/O, it evicts each file from the cache instead. Other systems may read from
-    /// their cache.
+    /// On [some systems](crate::manual::recovery#reading-past-the-page-cache), a cached copy can
+    /// still hide damage.
     ///
     /// The scan starts again if a truncation overtakes it, so the rate should exceed the rate of
     /// appends.
@@ -77,7 +76,7 @@ impl StorageView for PacedStorage {
     }
 
     fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
-        let file = self.storage.open(name, Access::Read)?;
+        let file = self.storage.open_for_one_pass(name)?;
         Ok(Box::new(PacedFile { file, pace: Arc::clone(&self.pace) }))
     }
 }

@@ -5,6 +5,8 @@ pub(crate) mod queue;
 #[cfg(target_os = "linux")]
 mod read_ahead;
 mod storage;
+#[cfg(target_os = "linux")]
+mod uncached;
 
 pub use queue::StdQueue;
 pub use storage::StdStorage;

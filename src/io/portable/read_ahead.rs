@@ -8,13 +8,13 @@
 //!    caller requested.
 //! 2. A file has 2 MiB of chunks, or 8 MiB if it is one of the [`WIDE_FILES_MAX`].
 //! 3. A chunk may be older than the read that it serves, so the file must not change.
+//! 4. The threads evict nothing. A caller that needs the bytes of the disk evicts the file first.
 //!
 //! Threading: any thread may read. The threads exit after the last chunk, or on drop.
 
 use crate::sync::plain::Mutex;
 use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
@@ -22,6 +22,7 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::error::Result;
+use crate::io::portable::uncached::{DirectReads, read_blocks};
 use crate::io::{AlignedBuf, FileView, StorageFile};
 use crate::random::random_bytes;
 use crate::sys::{self, has_memory_limit};
@@ -127,6 +128,7 @@ pub(super) fn is_worth_reading_ahead(file: &File, bytes: u64) -> bool {
 
 impl Lane {
     fn new(shape: Shape, lane: usize, direct: Arc<File>, bytes: u64) -> io::Result<Lane> {
+        let unit = DirectReads::of(&direct)?.unit.min(shape.chunk_bytes);
         let (filled, chunks) = bounded(CHUNKS);
         let (used, empty) = bounded(CHUNKS);
         let offsets = (0..bytes).step_by(shape.chunk_bytes).skip(lane).step_by(shape.lanes);
@@ -135,7 +137,7 @@ impl Lane {
         let buffers = if shape == WIDE {
             AlignedBuf::in_huge_pages(shape.chunk_bytes)
         } else {
-            (0..CHUNKS).map(|_| AlignedBuf::zeroed(shape.chunk_bytes)).collect()
+            (0..CHUNKS).map(|_| AlignedBuf::aligned_to(shape.chunk_bytes, unit)).collect()
         };
         assert_eq!(buffers.len(), CHUNKS, "the channel has space for all buffers");
         for buf in buffers {
@@ -157,12 +159,7 @@ fn read_chunks(
         let Ok(mut buf) = empty.recv() else { return };
         let wanted = (bytes - offset).min(buf.len() as u64) as usize;
         // Do not continue a short read: its remainder may be misaligned.
-        let len = loop {
-            match direct.read_at(&mut buf, offset) {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                read => break read,
-            }
-        };
+        let len = read_blocks(direct, &mut buf, offset);
         if !matches!(len, Ok(len) if len >= wanted) {
             return;
         }

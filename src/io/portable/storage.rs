@@ -110,6 +110,14 @@ impl StdStorage {
         self.dir.entry(name).is_ok_and(|entry| !entry.is_file)
     }
 
+    /// Opens a file for one pass of [uncached reads](StorageFile::read_uncached_at), which share
+    /// one eviction. Bytes that are written during the pass may come from the cache.
+    pub(crate) fn open_for_one_pass(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        let mut file = self.open_file(name, Access::Read)?;
+        file.one_eviction = Some(std::sync::Once::new());
+        Ok(Box::new(file))
+    }
+
     fn open_file(&self, name: &str, access: Access) -> Result<StdFile> {
         self.dir.require_own_process()?;
         let is_new = access == Access::Create;

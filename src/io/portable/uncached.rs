@@ -1,0 +1,137 @@
+//! Reads the bytes that are on the disk, whatever the page cache has. Linux only.
+//!
+//! An accepted `O_DIRECT` proves nothing. ext4 with `data=journal` or fscrypt, and compressed files
+//! of btrfs and f2fs, silently serve such a read from the cache. btrfs does the same with any read
+//! that is misaligned, or whose buffer is not in memory.
+//!
+//! 1. Reads are aligned as the file system asks, or else to its blocks and to pages.
+//! 2. Unless `statx` confirms direct I/O for the file, the range is evicted first. The manual says
+//!    [where neither is sure](crate::manual::recovery#reading-past-the-page-cache).
+//! 3. A read of any size needs memory for one piece.
+//!
+//! Threading: any thread. Nothing is kept between two calls, so the file may be a live segment.
+
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, MetadataExt};
+
+use crate::io::dir::fs::read_at;
+use crate::io::{AlignedBuf, BUF_ALIGN};
+use crate::sys;
+
+const PIECE_BYTES: usize = 1 << 20;
+
+/// A larger block size is only a preferred size of transfers.
+const BLOCK_BYTES_MAX: u64 = 64 << 10;
+
+/// Reads `file` from the disk. `direct` is the same file with `O_DIRECT`, unless that was refused.
+/// `evict` removes the range from the cache. The count is short only at the end of the file.
+pub(super) fn read_uncached(
+    file: &File,
+    direct: Option<&File>,
+    evict: impl Fn(),
+    buf: &mut [u8],
+    offset: u64,
+) -> io::Result<usize> {
+    if let Some(direct) = direct {
+        let DirectReads { unit, is_confirmed } = DirectReads::of(direct)?;
+        if !is_confirmed {
+            evict();
+        }
+        match read_in_pieces(direct, unit, buf, offset) {
+            Err(error) if error.raw_os_error() == Some(libc::EINVAL) => {}
+            read => return read,
+        }
+    }
+    evict();
+    read_at(file, buf, offset)
+}
+
+/// What the file system says about the direct reads of a file.
+pub(super) struct DirectReads {
+    /// The alignment of offsets, lengths and memory. It is at least a page, so that no other data
+    /// shares a page with a buffer. After a `fork`, a write to such data would move the process to
+    /// a copy of the page, while the device fills the original.
+    pub(super) unit: usize,
+    is_confirmed: bool,
+}
+
+impl DirectReads {
+    pub(super) fn of(direct: &File) -> io::Result<DirectReads> {
+        let confirmed = sys::direct_alignment(direct).filter(|it| it.offset > 0 && it.mem > 0);
+        let needed = match confirmed {
+            Some(known) => u64::from(known.offset.max(known.mem)),
+            None => direct.metadata()?.blksize().min(BLOCK_BYTES_MAX),
+        };
+        let unit = BUF_ALIGN.max(needed.max(sys::page_bytes()) as usize).next_power_of_two();
+        Ok(DirectReads { unit, is_confirmed: confirmed.is_some() })
+    }
+}
+
+fn read_in_pieces(direct: &File, unit: usize, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+    let mut skipped = (offset % unit as u64) as usize;
+    let mut at = offset - skipped as u64;
+    let mut blocks = AlignedBuf::aligned_to(skipped + buf.len().min(PIECE_BYTES), unit);
+    let mut done = 0;
+    while done < buf.len() {
+        let len = (skipped + buf.len() - done).next_multiple_of(unit).min(blocks.len());
+        let read = read_blocks(direct, &mut blocks[..len], at)?;
+        let found = read.saturating_sub(skipped).min(buf.len() - done);
+        buf[done..][..found].copy_from_slice(&blocks[skipped..][..found]);
+        done += found;
+        // Only the end of the file makes a read end inside a block.
+        if read == 0 || !read.is_multiple_of(BUF_ALIGN) {
+            break;
+        }
+        at += read as u64;
+        skipped = skipped.saturating_sub(read);
+    }
+    Ok(done)
+}
+
+/// One aligned direct read, which may be short.
+pub(super) fn read_blocks(direct: &File, blocks: &mut [u8], offset: u64) -> io::Result<usize> {
+    // btrfs takes no page fault during a direct read, and reads from the cache instead. A buffer
+    // that is reused needs this too, because a `fork` write-protects its pages.
+    for page in blocks.chunks_mut(BUF_ALIGN) {
+        // The compiler could drop the store of a zero to memory that it knows to be zeroed.
+        page[0] = 1;
+    }
+    loop {
+        match direct.read_at(blocks, offset) {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            read => return read,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::{Access, StdStorage, Storage};
+
+    #[test]
+    fn any_range_is_read_exactly_with_any_alignment() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        for end in [2 * PIECE_BYTES + 70_001, 2 * PIECE_BYTES + BUF_ALIGN] {
+            let content: Vec<u8> = (0..end).map(|at| (at % 251) as u8).collect();
+            std::fs::write(&path, &content).unwrap();
+            let plain = sys::open_file(File::options().read(true), &path).unwrap();
+            let file = StdStorage::new(dir.path()).open("file", Access::Read).unwrap();
+            for at in [0, 1, 4096, 65_535, end - 1, end, end + 5000] {
+                for len in [0, 1, 4096, PIECE_BYTES + 1, 3 * PIECE_BYTES] {
+                    let check = |read: &dyn Fn(&mut [u8]) -> usize| {
+                        let mut buf = vec![0; len];
+                        let found = read(&mut buf);
+                        let expected = &content[at.min(end)..(at + len).min(end)];
+                        assert!(buf[..found] == *expected, "{len} bytes at {at} of {end}");
+                    };
+                    check(&|buf| file.read_uncached_at(buf, at as u64).unwrap());
+                    check(&|buf| read_uncached(&plain, None, || (), buf, at as u64).unwrap());
+                    check(&|buf| read_in_pieces(&plain, 64 << 10, buf, at as u64).unwrap());
+                }
+            }
+        }
+    }
+}
