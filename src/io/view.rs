@@ -39,7 +39,7 @@ pub(crate) trait FileView: Send + Sync + Debug {
     }
 }
 
-/// A file as it is on the disk.
+/// A file as it is on the disk, as far as [`StorageFile::read_uncached_at`] can tell.
 ///
 /// After a failed writeback, Linux keeps the pages and marks them clean. The cache then shows bytes
 /// that no later sync writes, and that a reboot removes. Evicting the file does not suffice,
@@ -132,6 +132,10 @@ impl<V: StorageView> Storage for V {
     }
 
     fn hold_headroom(&self, _hold: bool) {}
+
+    fn block_bytes(&self) -> u64 {
+        self.inner().block_bytes()
+    }
 
     fn ballast_lock(&self) -> Option<&BallastLock> {
         None

@@ -22,6 +22,7 @@ mod space;
 mod steps;
 mod streams;
 mod syncs;
+mod trims;
 mod upgrade;
 mod waits;
 mod wakeups;

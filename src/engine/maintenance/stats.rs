@@ -111,7 +111,8 @@ pub struct SegmentStats {
     pub record_bytes: u64,
     /// The bytes of padding between batches.
     pub padding_bytes: u64,
-    /// The bytes of all batches, including the padding that is in the file.
+    /// The bytes of all batches with their padding. That of the last batch counts only while the
+    /// segment is active.
     pub bytes: u64,
     /// The length of the file, including preallocated space.
     pub file_bytes: u64,
@@ -119,6 +120,8 @@ pub struct SegmentStats {
     pub first_time_nanos: u64,
     /// When the last batch was written.
     pub last_time_nanos: u64,
+    /// The end of the last batch, without its padding.
+    batches_end: u64,
     name: String,
     headers: Headers,
     /// Whether a later segment exists, so that this one is complete.
@@ -206,7 +209,7 @@ impl LogStats {
         let span = |it: &SegmentStats| Span {
             first_seq: it.first_seq,
             last_seq: it.last_seq,
-            bytes: it.file_bytes,
+            bytes: it.batches_end,
         };
         let before: Vec<_> = self.segments.iter().take_while(is_before).map(span).collect();
         let released = Consumers::of_files(Arc::clone(&self.storage), self.shard)
@@ -335,12 +338,15 @@ impl LogStats {
             && let Some((offset, header)) = segment.headers.next_in(&*file, &mut window)?
         {
             segment.add(&header, limit);
+            segment.batches_end = offset + header.end_bytes();
             self.batch_records.record(u64::from(header.records));
             self.batch_bytes.record(header.end_bytes());
             on_header(&segment.path, offset, &header);
         }
-        // Closing the log trims the padding after the last batch.
-        let trimmed = segment.bytes.saturating_sub(segment.file_bytes);
+        // No batch will follow the last padding of a finished segment, so it counts as unused.
+        let is_finished = is_sealed || self.is_closed;
+        let end = if is_finished { segment.batches_end } else { segment.bytes };
+        let trimmed = segment.bytes.saturating_sub(end.min(segment.file_bytes));
         segment.bytes -= trimmed;
         segment.padding_bytes = segment.padding_bytes.saturating_sub(trimmed);
         segment.is_sealed = is_sealed;
@@ -363,6 +369,7 @@ impl SegmentStats {
             file_bytes: 0,
             first_time_nanos: 0,
             last_time_nanos: 0,
+            batches_end: 0,
             name: name.to_owned(),
             headers,
             is_sealed: false,
