@@ -37,7 +37,7 @@ fn promote(dir: &Path) -> Result<Seq> {
     Follower::open(dir, NAME)?.promote()
 }
 
-/// The files of a replica after recovery, which trims the padding of the last batch.
+/// The files of a replica after recovery, which trims unused blocks.
 fn settled(dir: &Path) -> Vec<(String, Vec<u8>)> {
     drop(Follower::open(dir, NAME).unwrap());
     snapshot(dir)

@@ -167,7 +167,7 @@ impl World {
 
     fn size(&mut self) -> usize {
         if self.rng.percent(8) {
-            // Alone in its batch, the record ends with a block, so that no padding is trimmed.
+            // Alone in its batch, the record ends with a block, and so has no padding.
             return self.rng.pick(&[440, 952, 4024]);
         }
         let limit = self.rng.pick(&[20, 20, 200, 200, 1000, 6000]);
