@@ -192,3 +192,22 @@ fn the_batches_that_a_forgotten_cut_has_left_are_neither_records_nor_a_torn_tail
     let salvage = builder(Written).salvage_sim(&disk).unwrap();
     assert_eq!((salvage.records(), salvage.records_lost()), (CUTS_MAX as u64 + 3, 0));
 }
+
+#[test]
+fn the_batches_that_a_cut_has_left_do_not_decide_whether_damage_is_tolerated() {
+    let tolerant = || builder(Written).recovery(RecoveryPolicy::TolerateTail);
+    for last in 1..=4 {
+        for damaged in 1..=last {
+            // In the header, and in the record.
+            for offset in [0, 100] {
+                let (disk, log) = running(new_disk(1), Written);
+                log.truncate_after(Seq::new(last)).and(log.close()).unwrap();
+                disk.damage(SEGMENT, (damaged - 1) * FRAME + offset, b"rot");
+                assert!(builder(Written).open_sim(&disk).is_err());
+                let kept = tolerant().open_sim(&disk).ok().map(|log| contents(&log).len() as u64);
+                let expected = if damaged == last { Some(last - 1) } else { None };
+                assert_eq!(kept, expected, "record {damaged} of {last}, at {offset}");
+            }
+        }
+    }
+}

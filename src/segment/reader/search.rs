@@ -64,6 +64,13 @@ pub(crate) struct Beyond {
 impl SegmentScanner {
     /// Searches the file from a stop on for the missing batch and those that were written after it.
     pub(crate) fn search_beyond(&mut self, stop: &Stop) -> Result<Beyond> {
+        self.search_up_to(stop, u64::MAX)
+    }
+
+    /// Like [`search_beyond`](Self::search_beyond), in a segment whose live records end at `limit`.
+    /// A cut leaves later batches in its block. If they counted, damage to the last live batch
+    /// would seem to lie in the middle of the log, where it cannot be tolerated.
+    pub(crate) fn search_up_to(&mut self, stop: &Stop, limit: u64) -> Result<Beyond> {
         let step = self.unit.unwrap_or(1);
         let after_seq = stop.expected_seq.saturating_sub(1);
         let mut search = Search { at: stop.offset, after_seq, step, ..Search::of_all() };
@@ -89,7 +96,7 @@ impl SegmentScanner {
                 durable_seq = last_seq;
             }
             let is_best = beyond.batch.is_none_or(|best| durable_seq > best.durable_seq);
-            if is_valid && is_best && first_seq > stop.expected_seq {
+            if is_valid && is_best && first_seq > stop.expected_seq && header.first_seq <= limit {
                 beyond.batch = Some(LaterBatch { offset, first_seq, last_seq, durable_seq });
             }
         }
