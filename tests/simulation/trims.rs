@@ -60,7 +60,7 @@ fn survives_each_power_cut<T>(
             if is_done {
                 outcome.unwrap();
                 let after = length(&disk);
-                assert!(after == before || after % UNIT == 0, "{before} to {after} bytes");
+                assert!(after == before || after.is_multiple_of(UNIT), "{before} to {after} bytes");
             }
             let found = builder(level).verify_sim(&disk.crash()).unwrap();
             assert!(found.records >= kept as u64, "call {call}: {found:?}");
