@@ -233,13 +233,16 @@ fn beyond(dir: &Path, backend: BackendKind) {
     drop(log);
     let last = files(dir).max().unwrap();
     fs::File::options().append(true).open(last).unwrap().write_all(VALUE).unwrap();
+    // Some kernels charge a change of limits to the subvolume through which it is made.
+    let unlimited = disk.join("unlimited");
+    btrfs(&["subvolume", "create"], &unlimited);
     btrfs(&["quota", "enable"], disk);
     btrfs(&["quota", "rescan", "-w"], disk);
     btrfs(&["qgroup", "limit", "64K"], disk);
     let error = builder(dir, backend).open().unwrap_err();
     assert!(matches!(error, Error::NoSpace { .. }), "{error}");
     assert_eq!(builder(dir, backend).read_only().unwrap().count() as u64, count);
-    btrfs(&["qgroup", "limit", "2M"], disk);
+    btrfs(&["qgroup", "limit", "2M", "0/5"], &unlimited);
     let log = builder(dir, backend).open().unwrap();
     assert!(log.truncate_before(Seq::new(count)).unwrap().segments > 0);
 }
