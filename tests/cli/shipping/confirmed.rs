@@ -19,11 +19,11 @@ fn a_lone_writer_is_confirmed_without_the_idle_watermark() {
         assert!(shipper.wait_for("standby", seq, Duration::from_secs(60)).unwrap());
     }
     // `ship` commits after each acknowledgement, and an idle follower sends one every second.
-    let cursor = || std::fs::read(leader.join("consumer-standby.cursor")).unwrap();
-    let before = cursor();
+    let committed_at = || log.consumers().list().unwrap()[0].committed_nanos.unwrap();
+    let before = committed_at();
     assert!(
         !shipper.wait_for("standby", log.appended_seq().next(), Duration::from_secs(2)).unwrap()
     );
-    assert!(cursor() == before, "an idle shipper has written its cursor");
+    assert_eq!(committed_at(), before, "an idle shipper has written its cursor");
     kill(follower);
 }
