@@ -366,8 +366,7 @@ impl fmt::Display for Error {
                 next = last_common.next(),
             ),
             Error::Io { op, path, source } => {
-                let is_full = source.kind() == io::ErrorKind::StorageFull;
-                let advice = if is_full { "; free some disk space" } else { "" };
+                let advice = calls::advice(op, source);
                 let path = path.display();
                 match op.rsplit(' ').next() {
                     // The path completes the phrase.

@@ -84,6 +84,33 @@ fn a_recovery_leaves_no_lost_batch_in_the_cached_rest_of_a_block() {
     });
 }
 
+#[test]
+#[cfg(unix)]
+fn an_open_that_cannot_read_its_last_segment_advises_a_new_mount() {
+    let advised = std::cell::Cell::new(0);
+    let prepare = |disk: &SimDisk| {
+        for _ in 0..2 {
+            builder().open_sim(disk).unwrap().append("kept").unwrap();
+        }
+        disk.clone()
+    };
+    for is_fast in [false, true] {
+        let work = |disk: &mut SimDisk| {
+            let Err(error) = builder().fast_open(is_fast).open_sim(disk) else { return Ok(()) };
+            let message = error.to_string();
+            let is_read = message.starts_with("read failed");
+            assert_eq!(message.contains("mount the file system again"), is_read, "{message}");
+            advised.set(advised.get() + u32::from(is_read && message.contains("02.seg")));
+            Err(error)
+        };
+        let check = |disk: &SimDisk| {
+            assert_eq!(contents(&builder().open_sim(&disk.crash()).unwrap()).len(), 2);
+        };
+        after_each_fault(1, prepare, work, check);
+        assert!(advised.take() > 0);
+    }
+}
+
 // Checks promise 28.
 #[test]
 fn a_replica_confirms_no_record_that_is_only_in_the_cache() {
