@@ -38,11 +38,11 @@ const COUNT_MAX: u32 = 1000;
 /// let path = dir.path().join("log");
 /// let log = Log::open(&path)?;
 /// log.append("one")?;
-/// log.append("two")?;
+/// let two = log.submit("two")?.record_ref();
 /// log.close()?;
 /// let segment = path.join("wal-00000000000000000001.seg");
-/// let cut = std::fs::read(&segment)?;
-/// std::fs::write(&segment, &cut[..cut.len() - 1])?; // the last batch is not whole any more
+/// let bytes = std::fs::read(&segment)?;
+/// std::fs::write(&segment, &bytes[..two.offset() as usize])?; // the last batch is cut short
 ///
 /// let tolerant = || Log::builder(&path).recovery(RecoveryPolicy::TolerateTail).open();
 /// drop(tolerant()?);
