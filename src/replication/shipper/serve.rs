@@ -163,9 +163,11 @@ impl Server<'_> {
 /// How long the cursor stays as it is, after a commit that `took` this time.
 fn pause_after_commit(feed: &Feed, took: Duration) -> Duration {
     if feed.reads_files() {
-        // This process cannot know whether the writer waits for the cursor, and any pause would add
-        // to each confirmed write. The acknowledgements that arrive during a commit share the next.
-        Duration::ZERO
+        // The writer may be waiting for the cursor. But its next write takes three syncs before it
+        // is acknowledged here: of the batch, of its proof, and on the follower. So this pause has
+        // ended by then. Without one, a disk with slow flushes would delay all appends by a third,
+        // even if none waits for the follower.
+        COMMIT_INTERVAL.min(3 * took)
     } else if feed.has_small_limit() {
         // That takes at most a tenth of the disk's time.
         COMMIT_INTERVAL.min(9 * took)
@@ -180,7 +182,7 @@ mod tests {
     use crate::{ConsumerOptions, Log};
 
     #[test]
-    fn only_a_shipper_in_the_process_of_the_writer_pauses_after_a_commit() {
+    fn a_shipper_in_another_process_pauses_no_longer_than_the_syncs_of_the_next_write() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open(dir.path()).unwrap();
         let took = Duration::from_millis(1);
@@ -189,7 +191,7 @@ mod tests {
             let own = log.consumers().feed("own", options, None).unwrap();
             let other = Log::builder(dir.path()).consumers().feed("other", options, None).unwrap();
             assert_eq!(pause_after_commit(&own, took), in_process);
-            assert_eq!(pause_after_commit(&other, took), Duration::ZERO);
+            assert_eq!(pause_after_commit(&other, took), 3 * took);
         }
     }
 }

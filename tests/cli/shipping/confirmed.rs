@@ -18,7 +18,7 @@ fn a_lone_writer_is_confirmed_without_the_idle_watermark() {
         let seq = log.append("order").unwrap();
         assert!(shipper.wait_for("standby", seq, Duration::from_secs(60)).unwrap());
     }
-    // `ship` commits after each acknowledgement, and an idle follower sends one every second.
+    // An idle follower repeats its acknowledgement every second.
     let committed_at = || log.consumers().list().unwrap()[0].committed_nanos.unwrap();
     let before = committed_at();
     assert!(
