@@ -236,7 +236,7 @@ pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let times = latencies_of_one(setup, FEW_ROUNDS, Link::Commands)?;
     let name = format!("{name}, of the limit");
     let ratio = report(&name, "µs", &times);
-    Ok(vec![Figure::new(name, ratio, Bound::Cost(9.85))])
+    Ok(vec![Figure::new(name, ratio, Bound::Cost(8.0))])
 }
 
 /// The limit has no appender that skips the wait, so the baseline is a shipper in this process.
