@@ -88,6 +88,7 @@ impl Disk {
 }
 
 /// Called by every open of a real directory. It changes nothing outside [`Disk::open`].
+#[allow(clippy::type_complexity, reason = "an `impl Trait` can have no alias")]
 pub(crate) fn wrap(
     mut storage: Arc<dyn Storage>,
     make_queue: impl FnOnce(Arc<dyn Storage>, &QueueOptions, &str) -> Queue,

@@ -334,7 +334,8 @@ impl Subject for Records {
         // It calls no user code, so the panic comes in the middle of a scan.
         let scan = || {
             let log = self.0.lock();
-            log.as_ref().unwrap().scan_iter().unwrap().for_each(|_| super::panic_quietly());
+            let _records = log.as_ref().unwrap().scan_iter().unwrap();
+            super::panic_quietly();
         };
         assert!(std::panic::catch_unwind(std::panic::AssertUnwindSafe(scan)).is_err());
         false
