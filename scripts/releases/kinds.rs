@@ -21,7 +21,7 @@ fn value(number: u64) -> Vec<u8> {
     number.to_le_bytes().repeat(1 + number as usize * 37 % 700)
 }
 
-fn raw(builder: Builder, numbers: Range<u64>) -> Outcome<Handle> {
+fn raw(builder: Builder, numbers: Range<u64>) -> Outcome<Log> {
     let log = builder.open()?;
     let records = log.reader()?.collect::<Result<Vec<_>, _>>()?;
     assert!(records.iter().map(|record| record.data()).eq((0..numbers.start).map(value)));
@@ -30,6 +30,17 @@ fn raw(builder: Builder, numbers: Range<u64>) -> Outcome<Handle> {
         let level = if number % 7 == 0 { Durability::Synced } else { Durability::Written };
         log.at(level).append(value(number))?;
     }
+    Ok(log)
+}
+
+/// A dense log whose last block still has the batches that a cut has removed.
+fn cut(numbers: Range<u64>) -> Outcome<Handle> {
+    let log = raw(Log::builder("cut").durability(Durability::Written), numbers)?;
+    let last = log.appended_seq();
+    for _ in 0..100 {
+        log.append("removed")?;
+    }
+    log.truncate_after(last)?;
     Ok(Box::new(log))
 }
 
@@ -88,7 +99,7 @@ fn main() -> Outcome<()> {
     std::env::set_current_dir(dir)?;
 
     let spool = Retention::new().bytes(1 << 30).beyond_checkpoint(true).refuse_when_full(true);
-    let mut handles = Vec::new();
+    let mut handles: Vec<Handle> = Vec::new();
     for builder in [
         Log::builder("raw"),
         Log::builder("raw-std").backend(BackendKind::Std),
@@ -97,9 +108,9 @@ fn main() -> Outcome<()> {
         Log::builder("shard").shard(ShardId::new(7)),
         Log::builder("spool").retention(spool),
     ] {
-        handles.push(raw(builder, numbers.clone())?);
+        handles.push(Box::new(raw(builder, numbers.clone())?));
     }
-    for kind in [events, store, datawal_store, streams] {
+    for kind in [cut, events, store, datawal_store, streams] {
         handles.push(kind(numbers.clone())?);
     }
     if end == "exit" {
