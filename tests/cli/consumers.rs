@@ -178,6 +178,38 @@ fn append_and_truncate_apply_retention_up_to_the_checkpoint() {
 }
 
 #[test]
+#[cfg(feature = "sim")]
+fn truncate_counts_the_last_block_of_each_segment_whatever_its_size() {
+    const LIMIT: u64 = 1 << 20;
+    const RECORD_BYTES: u64 = 33_000;
+    for block_bytes in [4 << 10, 16 << 10, 64 << 10] {
+        for is_closed in [true, false] {
+            let disk = ringwal::SimDisk::new(1);
+            disk.set_unit(block_bytes);
+            let builder = ringwal::Log::builder("sim").segment_bytes(256 << 10);
+            let log = builder.open_sim(&disk).unwrap();
+            for _ in 0..30 {
+                log.rotate().unwrap();
+                log.append([7; RECORD_BYTES as usize]).unwrap();
+            }
+            if is_closed {
+                log.close().unwrap();
+            }
+            let dir = tempfile::tempdir().unwrap();
+            for name in disk.names() {
+                std::fs::write(dir.path().join(&name), disk.content(&name).unwrap()).unwrap();
+            }
+
+            expect(0, "truncate --retain-bytes 1MiB --beyond-checkpoint --execute", dir.path());
+            let bytes = support::disk_bytes(dir.path());
+            // The limit rounds up the three small files too.
+            let slack = RECORD_BYTES.next_multiple_of(block_bytes) + 3 * 4096;
+            assert!((LIMIT - slack..=LIMIT).contains(&bytes), "{bytes} in blocks of {block_bytes}");
+        }
+    }
+}
+
+#[test]
 fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
     let (_parent, dir) = new_dir();
     append("", &dir);

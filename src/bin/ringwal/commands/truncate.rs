@@ -121,18 +121,17 @@ fn retained_from(
     other_bytes: u64,
     max: Seq,
 ) -> Result<Seq, Failure> {
-    let size = |segment: &SegmentStats| segment.bytes.next_multiple_of(4096);
     let bytes_max = limits.retain_bytes.unwrap_or(u64::MAX);
     let newest = stats.segments.iter().rfind(|segment| segment.records > 0);
-    if let Some(newest) = newest.filter(|newest| other_bytes + size(newest) > bytes_max) {
+    if let Some(newest) = newest.filter(|newest| other_bytes + disk_bytes(newest) > bytes_max) {
         return Err(Failure::Request(format!(
             "with only its newest segment the log has {}, so --retain-bytes would delete every \
              record: raise it, or use --before {}",
-            BinaryBytes(other_bytes + size(newest)),
+            BinaryBytes(other_bytes + disk_bytes(newest)),
             stats.last_seq.next()
         )));
     }
-    let mut total = other_bytes + stats.segments.iter().map(size).sum::<u64>();
+    let mut total = other_bytes + stats.segments.iter().map(disk_bytes).sum::<u64>();
     let mut first_kept = stats.first_seq;
     for segment in &stats.segments {
         let age = history.age_of(segment.last_seq, segment.last_time_nanos);
@@ -151,7 +150,7 @@ fn retained_from(
             }
             break;
         }
-        (total, first_kept) = (total - size(segment), segment.last_seq.next());
+        (total, first_kept) = (total - disk_bytes(segment), segment.last_seq.next());
     }
     if stats.segments.iter().any(|it| it.last_seq >= max && it.last_seq < first_kept) {
         say(format_args!(
@@ -160,6 +159,15 @@ fn retained_from(
         ))?;
     }
     Ok(first_kept.min(max))
+}
+
+/// The disk space of a segment, once the open has freed its unused blocks.
+fn disk_bytes(segment: &SegmentStats) -> u64 {
+    const BLOCK_BYTES_MAX: u64 = 64 << 10;
+    // A trimmed file keeps its whole last block, and only its length shows how large that is.
+    let is_trimmed = segment.file_bytes <= segment.bytes.next_multiple_of(BLOCK_BYTES_MAX);
+    let bytes = if is_trimmed { segment.file_bytes } else { segment.bytes };
+    bytes.next_multiple_of(4096)
 }
 
 /// Truncates a log that does not open, if the damage is in records that nobody needs.
