@@ -48,6 +48,8 @@ fn no_spare_is_prepared_until_the_active_segment_has_its_name() {
     let dir = tempfile::tempdir().unwrap();
     let rig = rig(dir.path(), |builder| builder, None);
     rig.log.append("one").unwrap();
+    // A log that is closing prepares no spare.
+    spin_until!(rig.log.metrics().spares_prepared == 2);
     rig.log.close().unwrap();
     let ops = rig.ops.lock().clone();
     let at = |kind| ops.iter().rposition(|op| *op == kind);
