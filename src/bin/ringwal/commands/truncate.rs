@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 use indicatif::{BinaryBytes, HumanDuration};
+use ringwal::format::dense::BLOCK_BYTES_MAX;
 use ringwal::replication::{History, ShardId};
 use ringwal::{Error, Log, LogStats, SegmentStats, Seq, Truncated};
 use serde_json::json;
@@ -163,9 +164,8 @@ fn retained_from(
 
 /// The disk space of a segment, once the open has freed its unused blocks.
 fn disk_bytes(segment: &SegmentStats) -> u64 {
-    const BLOCK_BYTES_MAX: u64 = 64 << 10;
     // A trimmed file keeps its whole last block, and only its length shows how large that is.
-    let is_trimmed = segment.file_bytes <= segment.bytes.next_multiple_of(BLOCK_BYTES_MAX);
+    let is_trimmed = segment.file_bytes <= segment.bytes.next_multiple_of(BLOCK_BYTES_MAX as u64);
     let bytes = if is_trimmed { segment.file_bytes } else { segment.bytes };
     bytes.next_multiple_of(4096)
 }
