@@ -38,9 +38,9 @@
 //! afterwards.
 //!
 //! **Changed values that go undetected.** Values are compared by what they serialize, without the
-//! order of collections. It therefore cannot distinguish two values that `skip_serializing_if` both
-//! leaves out. Nor can it distinguish untagged variants with the same fields, unless that enum is
-//! the command itself.
+//! order of collections. The comparison therefore cannot distinguish two values that
+//! `skip_serializing_if` both leaves out. Nor can it distinguish untagged variants with the same
+//! fields, unless that enum is the command itself.
 //!
 //! **Harmless values that are refused.** In a struct with `flatten`, a field that has both
 //! `skip_deserializing` and `skip_serializing_if` is mistaken for data that decoding has lost. Mark
@@ -136,6 +136,10 @@ pub trait StateMachine:
     /// Raise this whenever [`apply`](Self::apply) changes what a logged command does, and to remove
     /// a field. Commands of another version are never replayed. Snapshots of an earlier one are
     /// loaded, without the fields that are gone.
+    ///
+    /// Also raise it for any change of fields inside a type that uses `tag`, `untagged`, `flatten`,
+    /// `alias` or `other`, or that recovers from decoding errors. Otherwise an older program may
+    /// open the log, and silently drop a field.
     const VERSION: u32 = 0;
 
     /// Changes the state. Opening the log calls this again for each command after the last
