@@ -31,8 +31,8 @@
 //!
 //! - An *appender* is a thread or task that appends. A *leader* is an appender thread that writes
 //!   its own batch instead of waking the ring thread.
-//! - A *flush* is the write and sync of one batch. The *commit delay* keeps a batch open so that
-//!   more appends share its flush.
+//! - A *flush* is the write and sync of one batch, not the request to the drive that the manual
+//!   calls so. The *commit delay* keeps a batch open so that more appends share its flush.
 //! - A *separate sync* is not part of a batch's write. A dense log has no other kind (O6).
 //! - *Capacity* is queue memory, *free space* is the unused part of a segment, and *disk space* is
 //!   that of the file system.
