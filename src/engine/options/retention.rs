@@ -55,7 +55,8 @@ impl Retention {
     /// Space is freed up to a 64th of the limit before it is needed. Appends also wait while a
     /// backup suspends truncation. Records or atomic batches that are larger than a segment can
     /// exceed the limit by about three times their size. An open log counts each segment as a whole
-    /// number of the blocks to which it pads batches.
+    /// number of the blocks to which it pads batches. So a log of tiny segments that has moved from
+    /// a disk with larger blocks can take several times the limit, until those segments are freed.
     pub fn bytes(self, bytes: u64) -> Retention {
         Retention { bytes: Some(bytes), ..self }
     }

@@ -119,7 +119,8 @@ impl Builder {
     /// than 256 MiB, or if its header and record heads have more damage than one bit of the header,
     /// one CRC, or one byte of a length.
     ///
-    /// An undamaged log can be salvaged too, without loss.
+    /// An undamaged log can be salvaged too, without loss. But if a writer calls
+    /// [`truncate_after`](crate::Log::truncate_after) meanwhile, that is reported as damage.
     ///
     /// # Errors
     ///
