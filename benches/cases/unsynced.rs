@@ -68,7 +68,7 @@ fn file_rate(setup: &Setup, sync_every: u64) -> Outcome<f64> {
 
 pub(crate) fn puts(setup: &Setup) -> Outcome<Vec<Figure>> {
     let mut figures = Vec::new();
-    let [unsynced, synced] = if setup.disk == "gp3" { [0.2, 1.36] } else { [0.13, 0.52] };
+    let [unsynced, synced] = if setup.disk == "gp3" { [0.25, 1.36] } else { [0.29, 0.52] };
     for (name, sync_every, expected) in [
         ("unsynced puts, of a loop of writes", u64::MAX, unsynced),
         ("the same with a sync every 100 puts", 100, synced),
