@@ -178,20 +178,53 @@ fn pause_after_commit(feed: &Feed, took: Duration) -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
     use super::*;
     use crate::{ConsumerOptions, Log};
 
+    /// A feed for each reason to pause differently.
+    struct Feeds {
+        /// Waits for the follower learn of its progress only through this one's cursor.
+        in_another_process: Feed,
+        /// An old cursor would make this one look as if it were over its limit.
+        with_small_limit: Feed,
+        /// Nothing depends on how recent its cursor is.
+        plain: Feed,
+    }
+
+    fn feeds(log: &Log, dir: &Path) -> Feeds {
+        let small = ConsumerOptions::new().lag_bytes_max(Some(1 << 20));
+        let large = ConsumerOptions::new().lag_bytes_max(Some(1 << 30));
+        Feeds {
+            in_another_process: Log::builder(dir).consumers().feed("other", large, None).unwrap(),
+            with_small_limit: log.consumers().feed("small", small, None).unwrap(),
+            plain: log.consumers().feed("plain", large, None).unwrap(),
+        }
+    }
+
     #[test]
-    fn a_shipper_in_another_process_pauses_no_longer_than_the_syncs_of_the_next_write() {
+    fn a_cursor_is_stored_sooner_the_more_depends_on_it_but_leaves_the_disk_mostly_free() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open(dir.path()).unwrap();
-        let took = Duration::from_millis(1);
-        for (limit, in_process) in [(1 << 20, 9 * took), (1 << 30, COMMIT_INTERVAL)] {
-            let options = ConsumerOptions::new().lag_bytes_max(Some(limit));
-            let own = log.consumers().feed("own", options, None).unwrap();
-            let other = Log::builder(dir.path()).consumers().feed("other", options, None).unwrap();
-            assert_eq!(pause_after_commit(&own, took), in_process);
-            assert_eq!(pause_after_commit(&other, took), 3 * took);
+        let feeds = feeds(&log, dir.path());
+        // The syncs of a local disk, a cloud volume and a disk with slow flushes.
+        for took in [100, 1000, 4000].map(Duration::from_micros) {
+            let awaited = pause_after_commit(&feeds.in_another_process, took);
+            let limited = pause_after_commit(&feeds.with_small_limit, took);
+            let plain = pause_after_commit(&feeds.plain, took);
+            assert!(took < awaited, "{took:?}: the cursor takes half of the disk's time");
+            assert!(awaited < limited && limited < plain, "{awaited:?}, {limited:?}, {plain:?}");
+        }
+    }
+
+    #[test]
+    fn a_commit_that_stalled_does_not_hold_back_the_next_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Log::open(dir.path()).unwrap();
+        let Feeds { in_another_process, with_small_limit, plain } = feeds(&log, dir.path());
+        for feed in [in_another_process, with_small_limit, plain] {
+            assert!(pause_after_commit(&feed, Duration::from_secs(5)) <= COMMIT_INTERVAL);
         }
     }
 }
