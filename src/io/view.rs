@@ -196,6 +196,10 @@ macro_rules! refuse_changes {
             Err(Error::ReadOnly)
         }
 
+        fn replace_with_prefix(&self, _bytes: usize) -> Result<()> {
+            Err(Error::ReadOnly)
+        }
+
         fn write_back(&self) -> Result<()> {
             Err(Error::ReadOnly)
         }

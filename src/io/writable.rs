@@ -11,6 +11,9 @@
 //! 4. On SMB, no copy is made, and the change fails in the same way. The client replaces an open
 //!    file by deleting it first, so a crash could leave no file under the name.
 //!
+//! A copy also shortens a file inside its last block, which a trim must not do
+//! ([`StorageFile::replace_with_prefix`]).
+//!
 //! Threading: any thread may call any method. Only one handle at a time may change a file.
 
 use std::fmt::Debug;
@@ -41,6 +44,9 @@ pub(super) trait LinkedDir: Send + Sync + Debug {
 
     /// Creates the empty file `temp` with the owner and the mode of `old`.
     fn create_like(&self, temp: &str, old: &Self::File) -> Result<Self::File>;
+
+    /// Whether `copy` has got the owner and the mode of `old`, and can replace it safely.
+    fn can_stand_in(&self, copy: &Self::File, old: &Self::File) -> Result<bool>;
 
     /// Gives the name of the file `old` to its copy `temp`.
     fn replace(&self, name: &str, old: &Self::File, temp: &str) -> Result<()>;
@@ -126,6 +132,24 @@ impl<D: LinkedDir> WritableFile<D> {
         let failure = Error::io(calls::SYNC_DIR, self.dir.path(), io::Error::other(source));
         current.failure = Some(failure.clone());
         Err(failure)
+    }
+
+    /// Does the work of [`StorageFile::replace_with_prefix`], but may leave `temp` behind.
+    fn install_prefix(&self, file: &D::File, temp: &str, bytes: usize) -> Result<()> {
+        // A reader that raced with a direct write can have left the old block in the page cache,
+        // and a copy of that would lose the records.
+        let mut prefix = vec![0; bytes];
+        if file.read_uncached_at(&mut prefix, 0)? < bytes {
+            return Ok(());
+        }
+        let copy = self.dir.create_like(temp, file)?;
+        if !self.dir.can_stand_in(&copy, file)? {
+            return Ok(());
+        }
+        copy.write_at(&prefix, 0)?;
+        copy.sync()?;
+        self.dir.announce_resize(&self.name, &|| self.dir.replace(&self.name, file, temp))?;
+        self.dir.sync_names()
     }
 
     /// Adds why a change needed a new file.
@@ -219,6 +243,13 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
         }
         let replaced = self.unshare(&mut current, u64::MAX);
         replaced.inspect_err(|_| self.dir.discard(&temp_name(&self.name)))
+    }
+
+    fn replace_with_prefix(&self, bytes: usize) -> Result<()> {
+        let temp = temp_name(&self.name);
+        let replaced = self.install_prefix(&self.current()?.file, &temp, bytes);
+        self.dir.discard(&temp);
+        replaced
     }
 
     fn write_back(&self) -> Result<()> {

@@ -266,6 +266,10 @@ impl WalHandle {
 
     /// Makes everything durable and closes the log.
     ///
+    /// If the last segment is a single block, a copy that ends with its last batch replaces it, so
+    /// a test that shortens the file tears a batch. The padding stays on Windows, on SMB, on a full
+    /// disk, and if the copy cannot have the same owner and mode.
+    ///
     /// # Errors
     ///
     /// [`Error::Poisoned`] if the log has failed. It is closed even then.

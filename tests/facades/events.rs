@@ -6,6 +6,8 @@ mod files;
 mod model;
 #[cfg(feature = "sim")]
 mod replay;
+#[cfg(unix)]
+mod shutdown;
 mod tasks;
 
 use std::collections::BTreeSet;

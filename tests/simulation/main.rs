@@ -18,6 +18,7 @@ mod page_cache;
 mod recycling_replica;
 mod seeds;
 mod shipping;
+mod shutdown;
 mod space;
 mod steps;
 mod streams;

@@ -59,6 +59,12 @@ impl LinkedDir for WritableDir {
         Ok(StdFile::new(file, Arc::clone(&self.dir), temp, 0, true))
     }
 
+    fn can_stand_in(&self, copy: &StdFile, old: &StdFile) -> Result<bool> {
+        let access = |found: Metadata| (found.uid(), found.gid(), found.mode() & 0o777);
+        let is_like = access(copy.metadata()?) == access(old.metadata()?);
+        Ok(is_like && !self.dir.has_mandatory_locks)
+    }
+
     fn replace(&self, name: &str, old: &StdFile, temp: &str) -> Result<()> {
         let old = identity(&old.metadata()?);
         self.kept.lock().replace(&self.dir, name, old, temp)
@@ -97,7 +103,11 @@ pub(crate) fn replace_lock_file(dir: &Dir, name: &str, old: &Metadata) -> io::Re
 fn create_like(dir: &Dir, temp: &str, old: &Metadata) -> io::Result<File> {
     let (file, _) = dir.open(temp, OpenMode::Buffered(Access::Create))?;
     // Best effort: not every file system has modes, and only root can give a file away.
-    let _mode = file.set_permissions(Permissions::from_mode(old.mode() & 0o777));
+    let mode = old.mode() & 0o777;
+    // A service's system call filter may kill the process for a call that it has never needed.
+    if file.metadata()?.mode() & 0o777 != mode {
+        let _mode = file.set_permissions(Permissions::from_mode(mode));
+    }
     try_set_owner(&file, old.uid(), old.gid());
     Ok(file)
 }

@@ -65,6 +65,10 @@ impl LinkedDir for SimDisk {
         self.open_file(temp, Access::Create)
     }
 
+    fn can_stand_in(&self, _copy: &SimFile, _old: &SimFile) -> Result<bool> {
+        Ok(true)
+    }
+
     fn replace(&self, name: &str, _old: &SimFile, temp: &str) -> Result<()> {
         self.rename(temp, name)
     }

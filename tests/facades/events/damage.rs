@@ -129,6 +129,27 @@ fn a_last_segment_cut_to_seventy_percent_loses_its_end_and_takes_appends_again()
 }
 
 #[test]
+fn a_last_segment_of_one_block_cut_to_seventy_percent_loses_its_batch() {
+    if !cfg!(unix) {
+        return support::skipped!("a last segment of one block: only Unix removes its padding");
+    }
+    for variant in few_variants("one_block") {
+        let dir = tempfile::tempdir().unwrap();
+        let mut small = config(dir.path());
+        small.segment_size = 4096;
+        let (wal, _, _) = builder(variant, small).open().unwrap();
+        for n in 0..3 {
+            wal.append(event(n)).unwrap();
+        }
+        wal.shutdown().unwrap();
+        assert_eq!(cut_last_segment(dir.path()), 3);
+        let (wal, replayed, report) = open(variant, dir.path());
+        assert_eq!((replayed, report.events_lost), (events(0..2), 1), "{variant:?}");
+        assert_eq!(wal.append(event(2)).unwrap(), 3);
+    }
+}
+
+#[test]
 fn events_appended_after_a_checkpoint_was_cut_off_are_replayed() {
     for variant in few_variants("checkpoint_cut_off") {
         let dir = tempfile::tempdir().unwrap();
