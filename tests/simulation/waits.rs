@@ -156,3 +156,39 @@ fn a_failure_outside_the_committer_ends_every_wait_without_a_close() {
         }
     });
 }
+
+/// A callback may wait for a lock that the program holds during any of these waits.
+#[test]
+fn every_wait_has_its_answer_before_a_callback_learns_of_the_failure() {
+    crate::seeds::assert_each_seed(24, |seed| {
+        let (mut rng, disk) = (Rng::new(seed), SimDisk::new(seed));
+        let log = Log::builder("sim")
+            .durability(rng.pick(&[Written, Synced]))
+            .segment_bytes(65_536)
+            .batch_records(1)
+            .batch_bytes(4096)
+            .queue_bytes(rng.pick(&[16_384, 1 << 20]))
+            .open_sim(&disk)
+            .unwrap();
+        log.at(Synced).append("active").unwrap();
+        let mut waiters = Waiters::of(&log, &mut rng);
+        support::repeat_while(|| {
+            waiters.poll_woken();
+            log.step()
+        });
+        let first = log.at(Synced).try_submit("first").unwrap();
+        for _ in 0..rng.between(1, 8) {
+            waiters.spawn(log.at(Synced).append_async("in a later batch, or waiting for capacity"));
+        }
+        let wakes: Vec<_> = waiters.tasks.iter().map(|task| Arc::clone(&task.wakes)).collect();
+        let (sender, asleep) = std::sync::mpsc::channel();
+        first.on_done(move |outcome| {
+            let asleep = wakes.iter().filter(|wakes| wakes.0.load(SeqCst) == 0).count();
+            sender.send((outcome.is_err(), asleep)).unwrap();
+        });
+        disk.fail_from(0, SimFault::Errno(libc::EIO));
+        log.run_until(|| false);
+        assert_eq!(asleep.try_recv(), Ok((true, 0)));
+        waiters.assert_answered();
+    });
+}

@@ -3,11 +3,12 @@
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
 use std::fmt::Write;
+use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringwal::io::{Completion, IoQueue, Op, Wake};
-use ringwal::{Log, Result, SimDisk, SimFault};
+use ringwal::{Error, Log, Result, SimDisk, SimFault};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
@@ -104,6 +105,36 @@ fn a_log_emits_its_events() {
     lines.wait_for("the stall has ended");
     lines.expect("WARN", "the disk is stalled");
     lines.expect("INFO", "the stall has ended");
+}
+
+#[test]
+fn a_failure_is_answered_while_the_subscriber_is_blocked() {
+    // The subscriber is global.
+    if support::subprocess::own_dir().is_none() {
+        let name = "a_failure_is_answered_while_the_subscriber_is_blocked";
+        return support::subprocess::run(name, &tempfile::tempdir().unwrap(), None, &[]);
+    }
+    let lines = Lines::default();
+    tracing::subscriber::set_global_default(lines.clone()).unwrap();
+    let disk = SimDisk::new(1);
+    let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk).unwrap();
+    log.append("healthy").unwrap();
+    support::repeat_while(|| log.step());
+    let ticket = log.submit("lost").unwrap();
+    let (sender, callback) = channel();
+    ticket.on_done(move |outcome| sender.send(outcome).unwrap());
+    disk.fail_from(0, SimFault::Errno(5));
+    std::thread::scope(|scope| {
+        // As a program holds the lock of stdout, to which a subscriber prints.
+        let held = lines.0.lock().unwrap();
+        let ring_thread = scope.spawn(|| log.run_until(|| false));
+        let outcome = callback.recv_timeout(Duration::from_secs(60));
+        drop(held);
+        assert!(matches!(outcome, Ok(Err(Error::Poisoned(_)))), "{outcome:?}");
+        ring_thread.join().unwrap();
+    });
+    assert!(matches!(log.close(), Err(Error::Poisoned(_))));
+    lines.expect("ERROR", "the log has failed");
 }
 
 struct Hanging(Box<dyn IoQueue>, Lines);

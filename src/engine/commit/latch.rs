@@ -271,26 +271,43 @@ impl Latch {
 
     /// Raises the latch to `stage` and wakes its waiters.
     pub(crate) fn reach(&self, stage: Stage) {
-        self.raise(stage as u32);
+        let word = stage as u32;
+        if self.word.raise(word) < word {
+            self.wake_threads();
+            self.notify_tasks_and_callbacks(word);
+        }
     }
 
     /// Fails the latch, unless its batch is already synced.
     pub(crate) fn fail(&self, cause: &Arc<Error>) {
-        if self.word.get() < Stage::Synced as u32 {
-            let _ = self.failure.set(Arc::clone(cause));
-            self.raise(FAILED);
+        self.fail_blocked(cause);
+        if self.word.get() == FAILED {
+            self.notify_tasks_and_callbacks(FAILED);
         }
     }
 
-    fn raise(&self, word: u32) {
-        let before = self.word.raise(word);
-        if before >= word {
+    /// The first half of [`fail`](Self::fail): it wakes threads and tasks, but runs no callback.
+    pub(crate) fn fail_blocked(&self, cause: &Arc<Error>) {
+        if self.word.get() >= Stage::Synced as u32 {
             return;
         }
+        let _ = self.failure.set(Arc::clone(cause));
+        self.word.raise(FAILED);
+        self.wake_threads();
+        for stage in [Stage::Written, Stage::Synced] {
+            let mut wakers = std::mem::take(&mut self.waiting()[index(stage)].wakers);
+            wakers.wake();
+        }
+    }
+
+    fn wake_threads(&self) {
         // Read this after raising the word, or a thread could fall asleep between the two (L2).
         if self.sleepers.load(Ordering::SeqCst) > 0 {
             self.word.wake_all();
         }
+    }
+
+    fn notify_tasks_and_callbacks(&self, word: u32) {
         for stage in [Stage::Written, Stage::Synced] {
             if word >= stage as u32 {
                 let Waiting { mut wakers, callbacks } =

@@ -75,6 +75,10 @@
 //!      thread empties both under that lock.
 //!   2. A queue that has ended accepts neither a record nor a waiter for capacity.
 //!   3. A waiter for the watermark, or a tail, checks the queue after it has registered.
+//!
+//!   It answers blocked calls before it runs their callbacks and the tracing subscriber. But user
+//!   code can always block the ring thread, also before a failure, and no waiter gets an answer
+//!   meanwhile. Only the rule on locks at [`on_done`](crate::Commit::on_done) prevents that.
 
 use std::time::Instant;
 

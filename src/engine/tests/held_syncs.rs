@@ -335,3 +335,21 @@ fn a_slow_sync_of_a_dense_log_is_a_slow_commit_whichever_thread_makes_it() {
         assert_eq!(metrics.slow_batches, metrics.slow_commits.len() as u64);
     }
 }
+
+#[test]
+fn a_rotation_fails_before_a_callback_that_waits_for_it_learns_of_the_failure() {
+    let dir = tempfile::tempdir().unwrap();
+    let (log, holds) = open_slow(quiet(dir.path()), "spare");
+    let (rotated, rotation) = unbounded();
+    let (seen, outcome) = unbounded();
+    let release = hold_back(&holds, || {
+        let ticket = log.at(Durability::Synced).submit("one").unwrap();
+        ticket.on_done(move |_| seen.send(rotation.recv_timeout(LONG)).unwrap());
+    });
+    std::thread::scope(|scope| {
+        scope.spawn(|| rotated.send(log.rotate()).unwrap());
+        spin_until!(log.shared().committer().is_quiescing());
+        release.send(Err(Error::io("sync", "held", ErrorKind::Other.into()))).unwrap();
+        assert!(matches!(outcome.recv().unwrap(), Ok(Err(Error::Poisoned(_)))));
+    });
+}

@@ -195,6 +195,11 @@ fn run_round<S: Subject>(setup: &Setup, service: &Arc<Service>, ending: Ending) 
         close(&subject, service, S::CLOSE_REPORTS_FAILURE);
     } else {
         assert!(matches!(refusal, Error::Closed), "{refusal}");
+        service.assert_errors(|error| {
+            // A state machine refuses all calls after a panic of its code.
+            let is_of_panic = ending == Ending::Panic && error.to_string().contains("panicked");
+            is_of_panic || matches!(error, Error::Closed)
+        });
     }
 }
 

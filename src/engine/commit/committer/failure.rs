@@ -38,26 +38,36 @@ impl Shared {
             // No completion may follow that would return the retained buffers.
             committer.conclude(self, now());
         }
-        let notifications = committer.take_notifications();
+        let mut notifications = committer.take_notifications();
         let mut latches = committer.pipeline.abandon();
         latches.extend(committer.unregistered.take());
         latches.extend(self.queue().drop_batches());
         drop(committer);
 
-        // The metrics and the event come first, because a program may exit at its first error.
+        // This reports the metrics first, because a program may export them at its first error.
+        let events = std::mem::take(&mut notifications.events);
         self.notify(notifications);
-        if let Some(failure) = self.failure() {
-            run_callback(|| trace_failure(&self.dir, failure));
-        }
         let queue = self.queue();
         let cause = match queue.ended().expect("a failure and a close both end the queue") {
             Ended::Closed => Arc::new(Error::Closed),
             Ended::Poisoned(cause) => cause,
         };
         self.notify_end(queue);
-        for latch in latches {
-            latch.fail(&cause);
+        for latch in &latches {
+            latch.fail_blocked(&cause);
         }
         self.watermarks.fail(&cause);
+
+        // These come last, because they may wait for a lock that a blocked caller holds, such as
+        // that of stdout.
+        for latch in &latches {
+            latch.fail(&cause);
+        }
+        for event in events {
+            run_callback(|| event.emit(&self.dir));
+        }
+        if let Some(failure) = self.failure() {
+            run_callback(|| trace_failure(&self.dir, failure));
+        }
     }
 }
