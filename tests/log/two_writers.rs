@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use ringwal::{Error, Log, Salvage, Seq};
+use ringwal::{Durability, Error, Log, Salvage, Seq};
 use support::{contents, files, snapshot};
 use tempfile::{TempDir, tempdir};
 
@@ -20,9 +20,17 @@ fn copy(dir: &Path) -> TempDir {
 
 /// Locks work here, so the second writer gets a copy, to which the first one's segments are added.
 fn with_two_writers(first: impl FnOnce(&Log), second: impl FnOnce(&Log)) -> TempDir {
+    with_two_writers_at(Durability::Synced, first, second)
+}
+
+fn with_two_writers_at(
+    level: Durability,
+    first: impl FnOnce(&Log),
+    second: impl FnOnce(&Log),
+) -> TempDir {
     let dir = tempdir().unwrap();
     let builder = Log::builder(&dir).first_segment_bytes(support::sixteen_units());
-    let log = builder.note_after(None).open().unwrap();
+    let log = builder.durability(level).sync_after(None).note_after(None).open().unwrap();
     log.append("both").unwrap();
     let shared = copy(dir.path());
     second(&Log::open(&shared).unwrap());
@@ -88,6 +96,40 @@ fn salvage_lists_each_displaced_record_once_if_the_first_writer_has_rotated() {
     let found = Log::builder(&dir).salvage().unwrap();
     assert_eq!(lost(&found), [(2, 4)]);
     assert_eq!(saved(&found), ["both", "b2", "a5"]);
+}
+
+#[test]
+fn displaced_records_are_saved_or_refused_wherever_they_lie_in_their_block() {
+    let unit = support::cached_unit_bytes() as usize;
+    let layouts: [&[usize]; 5] = [&[9], &[9, 9, 9], &[unit], &[9, unit], &[9, unit, 9]];
+    for level in [Durability::Written, Durability::Synced] {
+        for sizes in layouts {
+            let record = |at: usize| vec![b'A' + at as u8; sizes[at]];
+            let first = |log: &Log| {
+                for at in 0..sizes.len() {
+                    log.append(record(at)).unwrap();
+                }
+            };
+            let dir = with_two_writers_at(level, first, |log| append(log, &["b2"]));
+            let log = match Log::open(&dir) {
+                Err(Error::Corrupt(damage)) if damage.to_string().contains("two writers") => {
+                    continue;
+                }
+                opened => opened.unwrap(),
+            };
+            assert_eq!(contents(&log), [&b"both"[..], b"b2"]);
+            let [path] = &log.recovery().torn_tails[..] else {
+                panic!("{level:?}, {sizes:?}: {:?}", log.recovery());
+            };
+            let saved = fs::read(path).unwrap();
+            for (at, &size) in sizes.iter().enumerate() {
+                assert!(saved.windows(size).any(|it| it == record(at)), "{level:?}, {sizes:?}");
+            }
+            log.close().unwrap();
+            assert!(Log::open(&dir).unwrap().recovery().torn_tails.contains(path));
+            assert_eq!(fs::read(path).unwrap(), saved);
+        }
+    }
 }
 
 #[cfg(unix)]

@@ -7,6 +7,7 @@
 //! |---|---|
 //! | filler or zeros | it stays |
 //! | removed batches, or tolerated damage | it stays; a cut or the next segment's name hides it |
+//! | batches that a second writer has displaced | they stay, and are saved as a torn tail |
 //! | a damaged gap after the durable watermark | it stays, and is ignored (G3) |
 //! | a torn batch | it is cut off; no sync had ended the block, so it had no durable record |
 

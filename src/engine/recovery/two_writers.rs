@@ -69,9 +69,7 @@ pub(super) fn two_writers(
     if !tail.is_overlap_durable {
         return Ok(None);
     }
-    let file = Arc::from(storage.open(next_name, Access::Read)?);
-    let scanner = SegmentScanner::new(file, state.shard, origin, *next)?;
-    let mut scanner = scanner.with_cuts(&state.cuts);
+    let mut scanner = scanner_of(storage, state, origin, *next, next_name)?;
     let Scan::Batch(first) = scanner.next_batch()? else { return Ok(None) };
     if !are_rivals(last.salt, first.header().salt) {
         return Ok(None);
@@ -86,4 +84,31 @@ pub(super) fn two_writers(
     let kind = CorruptionKind::Missing;
     let damage = Corruption::new(path, tail.offset, range, kind, Witness::LaterBatch);
     Ok(Some(Corruption { remedy: Some(Arc::new(remedy)), ..damage }))
+}
+
+/// Whether the batches after `tail` were displaced by the next segment, and not removed by a cut
+/// that `state` has forgotten. For a log that has no such batches, this reads nothing.
+pub(super) fn has_displaced(
+    storage: &dyn Storage,
+    state: &State,
+    origin: Origin,
+    tail: &SegmentEnd,
+    next: Option<&(u64, String)>,
+) -> Result<bool> {
+    let (Some(_), Some((next, next_name))) = (tail.beyond.last, next) else { return Ok(false) };
+    let mut scanner = scanner_of(storage, state, origin, *next, next_name)?;
+    let Scan::Batch(first) = scanner.next_batch()? else { return Ok(false) };
+    // A stand-alone batch has no count, and is older than any cut.
+    Ok(first.cuts().unwrap_or(0) == tail.cuts.unwrap_or(0))
+}
+
+fn scanner_of(
+    storage: &dyn Storage,
+    state: &State,
+    origin: Origin,
+    first_seq: u64,
+    name: &str,
+) -> Result<SegmentScanner> {
+    let file = Arc::from(storage.open(name, Access::Read)?);
+    Ok(SegmentScanner::new(file, state.shard, origin, first_seq)?.with_cuts(&state.cuts))
 }
