@@ -235,6 +235,8 @@ impl<S: StateMachine> Durable<S> {
             }
         });
         stop(snapshots, thread.take());
+        #[cfg(feature = "metrics")]
+        snapshots.clear_gauge();
         let closed = self.log().close();
         taken.and(closed)
     }

@@ -43,16 +43,29 @@ pub(super) struct SnapshotOptions {
 
 /// A machine and its snapshots.
 pub(super) struct Snapshots<S> {
+    /// `None` once the machine is closed, because the next open uses the same series. It is dropped
+    /// before the machine, which releases the log.
+    #[cfg(feature = "metrics")]
+    gauge: Mutex<Option<FailureGauge>>,
     pub(super) machine: Machine<S>,
     progress: Mutex<Progress<S>>,
     options: SnapshotOptions,
     /// The growth of the log at which the next snapshot is due.
     due_bytes: AtomicU64,
     failure: Mutex<Option<Arc<Error>>>,
-    #[cfg(feature = "metrics")]
-    gauge: metrics::Gauge,
     thread: OnceLock<Thread>,
     is_stopped: AtomicBool,
+}
+
+/// Becomes 0 when it is dropped, so that the alert ends for a machine that is not opened again.
+#[cfg(feature = "metrics")]
+struct FailureGauge(metrics::Gauge);
+
+#[cfg(feature = "metrics")]
+impl Drop for FailureGauge {
+    fn drop(&mut self) {
+        run_callback(|| self.0.set(0));
+    }
 }
 
 struct Progress<S> {
@@ -95,9 +108,11 @@ impl<S: StateMachine> Snapshots<S> {
             encoding,
             is_from_background: false,
         };
+        #[cfg(feature = "metrics")]
+        let gauge = crate::snapshot_gauge(machine.log.dir(), machine.log.options().shard);
         Snapshots {
             #[cfg(feature = "metrics")]
-            gauge: crate::snapshot_gauge(machine.log.dir(), machine.log.options().shard),
+            gauge: Mutex::new(Some(FailureGauge(gauge))),
             machine,
             progress: Mutex::new(progress),
             options,
@@ -312,13 +327,20 @@ impl<S: StateMachine> Snapshots<S> {
 
     fn report(&self, failure: Option<&Error>) {
         #[cfg(feature = "metrics")]
-        run_callback(|| self.gauge.set(u8::from(failure.is_some())));
+        if let Some(FailureGauge(gauge)) = &*self.gauge.lock() {
+            run_callback(|| gauge.set(u8::from(failure.is_some())));
+        }
         let before = std::mem::replace(&mut *self.failure.lock(), failure.cloned().map(Arc::new));
         if before.is_none()
             && let Some(cause) = failure
         {
             run_callback(|| trace_snapshot_failure(self.machine.log.dir(), cause));
         }
+    }
+
+    #[cfg(feature = "metrics")]
+    pub(super) fn clear_gauge(&self) {
+        *self.gauge.lock() = None;
     }
 
     pub(super) fn failure(&self) -> Option<Arc<Error>> {

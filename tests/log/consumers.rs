@@ -266,3 +266,50 @@ fn the_gauges_follow_a_dead_consumer_that_another_handle_created() {
     log.consumers().remove("dead").unwrap();
     wait_for([("lag_records", 0), ("lost", 0)]);
 }
+
+#[cfg(all(feature = "metrics", unix))]
+#[test]
+fn the_end_of_a_log_clears_every_gauge_of_an_alert_except_that_of_a_failure() {
+    let Some(parent) = support::subprocess::own_dir() else {
+        let name =
+            "consumers::the_end_of_a_log_clears_every_gauge_of_an_alert_except_that_of_a_failure";
+        return support::subprocess::run(name, &tempfile::tempdir().unwrap(), None, &[]);
+    };
+    let recorder =
+        metrics_exporter_prometheus::PrometheusBuilder::new().install_recorder().unwrap();
+    let alerts = include_str!("../../examples/prometheus-alerts.yml");
+    for ending in ["close", "drop", "failure"] {
+        let dir = parent.join(ending);
+        let raised = || -> Vec<String> {
+            let scraped = recorder.render();
+            let is_raised =
+                |line: &&str| line.contains(&format!("{ending}\"")) && !line.ends_with(" 0");
+            let names = scraped.lines().filter(is_raised).map(|it| it.split('{').next().unwrap());
+            let has_alert = |name: &str| alerts.split_whitespace().any(|word| word == name);
+            let is_wanted = |name: &&str| name.contains("consumer") || has_alert(name);
+            names.filter(is_wanted).map(str::to_owned).collect()
+        };
+        let log = builder(&dir).open().unwrap();
+        let options = ConsumerOptions::new().lag_bytes_max(Some(1000));
+        drop(log.consumers().open_with("dead", options).unwrap());
+        append(&log, 2);
+        free_all(&log);
+        append(&log, 1);
+        support::poll_until(|| raised().len() == 4);
+        match ending {
+            "close" => log.close().unwrap(),
+            "drop" => drop(log),
+            _ => {
+                fs::remove_file(support::segments(&dir).pop().unwrap()).unwrap();
+                support::poll_until(|| raised().len() == 5);
+                assert!(log.close().is_err());
+                assert_eq!(raised(), ["ringwal_poisoned"]);
+                assert!(builder(&dir).open().is_err());
+                assert_eq!(raised(), ["ringwal_poisoned"], "the log has not been opened again");
+                fs::remove_dir_all(&dir).unwrap();
+                builder(&dir).open().unwrap().close().unwrap();
+            }
+        }
+        assert_eq!(raised(), [""; 0], "{ending}");
+    }
+}

@@ -21,24 +21,35 @@ struct Checked {
     result: Result<()>,
 }
 
-/// The consumer gauges of one log.
-#[derive(Default)]
+/// The consumer gauges of one log. They become 0 when this is dropped: the next open would not
+/// know the names of the consumers that are removed meanwhile, so their alerts would never end.
 pub(crate) struct ConsumerGauges {
+    dir: String,
+    shard: String,
     /// The consumers of the last report.
     reported: BTreeMap<String, Option<Checked>>,
 }
 
 impl ConsumerGauges {
+    pub(crate) fn new(log: &Log) -> ConsumerGauges {
+        let dir = log.dir().display().to_string();
+        let shard = log.options().shard.to_string();
+        ConsumerGauges { dir, shard, reported: BTreeMap::new() }
+    }
+
     /// Reads the cursors and sets the gauges. Those of a removed consumer become 0.
     pub(crate) fn report(&mut self, log: &Log) {
         let consumers = log.consumers().recent();
-        let Ok(listed) = consumers.list_checking(|view, name, it| self.check(view, name, it))
-        else {
-            return;
-        };
+        if let Ok(listed) = consumers.list_checking(|view, name, it| self.check(view, name, it)) {
+            self.show(&listed);
+        }
+    }
+
+    /// Sets the gauges of `listed`, and those of all other consumers to 0.
+    fn show(&mut self, listed: &[ConsumerInfo]) {
         let set = |name: &str, values: [f64; 4]| {
-            let dir = log.dir().display().to_string();
-            let shard = log.options().shard.to_string();
+            let dir = self.dir.clone();
+            let shard = self.shard.clone();
             let labels = [("log", dir), ("shard", shard), ("consumer", name.to_owned())];
             for ((gauge, meaning), value) in CONSUMER_GAUGES.into_iter().zip(values) {
                 describe_gauge!(gauge, meaning);
@@ -48,7 +59,7 @@ impl ConsumerGauges {
         let is_removed = |name: &String, _: &mut _| !listed.iter().any(|it| it.name == *name);
         run_callback(|| {
             self.reported.extract_if(.., is_removed).for_each(|(name, _)| set(&name, [0.0; 4]));
-            for ConsumerInfo { name, lag_records, lag_bytes, limit_used, error, .. } in &listed {
+            for ConsumerInfo { name, lag_records, lag_bytes, limit_used, error, .. } in listed {
                 self.reported.entry(name.clone()).or_default();
                 let is_lost = f64::from(error.is_some());
                 set(name, [*lag_records as f64, *lag_bytes as f64, *limit_used, is_lost]);
@@ -75,5 +86,11 @@ impl ConsumerGauges {
                 last.insert(Checked { cursor: *cursor, cuts, epoch, result }).result.clone()
             }
         }
+    }
+}
+
+impl Drop for ConsumerGauges {
+    fn drop(&mut self) {
+        self.show(&[]);
     }
 }

@@ -68,7 +68,7 @@ impl Upkeep {
             log: log.second_handle(),
             found: Findings::default(),
             #[cfg(feature = "metrics")]
-            gauges: ConsumerGauges::default(),
+            gauges: ConsumerGauges::new(log),
             report_at: Instant::now(),
             obstacle: None,
         }
@@ -81,9 +81,13 @@ impl Upkeep {
                 park_timeout(pause);
             }
             if is_stopped.load(Ordering::Acquire) || self.log.check().is_err() {
-                return;
+                break;
             }
             pause = self.round();
+        }
+        // The end of this thread clears the gauges, which a failed log keeps until it is closed.
+        while cfg!(feature = "metrics") && !is_stopped.load(Ordering::Acquire) {
+            thread::park();
         }
     }
 

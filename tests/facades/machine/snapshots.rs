@@ -266,6 +266,30 @@ fn a_gauge_is_set_while_snapshots_fail() {
 }
 
 #[test]
+#[cfg(all(feature = "metrics", feature = "sim"))]
+fn the_gauge_of_failing_snapshots_ends_with_its_own_open() {
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let disk = ringwal::SimDisk::new(1);
+    let open_failing = || {
+        let open = || small::<Fragile>(Path::new("sim")).open_sim(&disk).unwrap();
+        let fragile = metrics::with_local_recorder(&recorder, open);
+        fragile.execute(&2).unwrap();
+        assert!(fragile.snapshot().is_err());
+        fragile
+    };
+    let line = r#"ringwal_snapshot_failing{log="/sim",shard="0"} 1"#;
+    let is_set = || recorder.handle().render().contains(line);
+    let closed = open_failing();
+    assert!(closed.close().is_err());
+    assert!(!is_set());
+    let dropped = open_failing();
+    drop(closed);
+    assert!(is_set());
+    drop(dropped);
+    assert!(!is_set());
+}
+
+#[test]
 fn every_backup_during_snapshots_has_the_commands_that_were_acknowledged_before_it() {
     let parent = tempfile::tempdir().unwrap();
     let diary = small::<Diary>(&parent.path().join("log")).open().unwrap();
