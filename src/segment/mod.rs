@@ -4,6 +4,7 @@
 //! file is a *spare* until it gets such a name, *active* while batches are written to it, and
 //! *sealed* once a later segment is active.
 
+pub(crate) mod end;
 pub(crate) mod gap;
 pub(crate) mod headers;
 pub(crate) mod name;

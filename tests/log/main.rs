@@ -14,6 +14,7 @@ mod fast_open;
 mod get;
 mod idle_watermark;
 mod kind;
+mod lag;
 mod model;
 mod outliving;
 #[cfg(unix)]

@@ -12,6 +12,7 @@
 //!
 //! Threading: any thread may read; a cache hit takes a shared lock.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -23,7 +24,8 @@ use crate::engine::recovery::{Recovery, SegmentInfo, sealed_damage};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{RECORD_HEAD_SIZE, RecordHead, State};
 use crate::io::{Access, Storage, StorageFile};
-use crate::segment::name::replica_name;
+use crate::segment::end::batches_end;
+use crate::segment::name::{replica_name, segment_filename};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::segment::window::Slice;
 use crate::seq::Seq;
@@ -59,6 +61,8 @@ pub(crate) struct FileCache {
     keeps_one: bool,
     is_of_replica: bool,
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
+    /// The results of [`batches_end`](Self::batches_end), by first and last record.
+    ends: RwLock<BTreeMap<(Seq, Seq), u64>>,
     /// The number of calls to `retain`, to detect a truncation during an open.
     releases: AtomicU64,
     /// The `state` with which the log was closed, and a watch that the next read opens.
@@ -78,6 +82,7 @@ impl FileCache {
             shard,
             keeps_one: false,
             open: RwLock::default(),
+            ends: RwLock::default(),
             releases: AtomicU64::new(0),
             closed: OnceLock::new(),
             process: Process::current(),
@@ -233,8 +238,29 @@ impl FileCache {
         }
     }
 
+    /// Whether recovery has skipped the segment, and knows only the length of its file.
+    pub(crate) fn is_skipped(&self, segment: &SegmentInfo) -> bool {
+        // After a cut, this open may have written a segment with such a number.
+        segment.first_seq < self.unverified_before && segment.payload_bytes.is_none()
+    }
+
+    /// Where the batches end in a segment that nobody has scanned; 0 if it has been freed.
+    pub(crate) fn batches_end(&self, first_seq: Seq, last_seq: Seq) -> Result<u64> {
+        if let Some(&end) = self.ends.read().get(&(first_seq, last_seq)) {
+            return Ok(end);
+        }
+        let file = match self.open(&segment_filename(self.shard, first_seq.get())) {
+            Err(error) if error.is_missing() => return Ok(0),
+            opened => opened?,
+        };
+        let end = batches_end(&*file, last_seq.get())?;
+        self.ends.write().insert((first_seq, last_seq), end);
+        Ok(end)
+    }
+
     /// Closes the files of segments that are not live.
     pub(crate) fn retain(&self, is_live: impl Fn(Seq) -> bool) {
+        self.ends.write().retain(|(first_seq, _), _| is_live(*first_seq));
         let mut open = self.open.write();
         self.releases.fetch_add(1, Ordering::AcqRel);
         open.retain(|(first_seq, _)| is_live(*first_seq));

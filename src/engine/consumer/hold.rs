@@ -87,20 +87,21 @@ fn released_by(
         return Ok(released);
     }
     let view = consumed.view(TailFrom::First)?;
-    let spans = view.tail.spans()?;
-    let allowance = snapshot_allowance(&view, oldest, &spans);
+    let allowance = snapshot_allowance(&view, oldest)?;
     let is_unlimited = consumed.is_unlimited()?;
-    let by_unreadable = if is_unlimited { 0 } else { released_by_unreadable(oldest) };
+    let by_unreadable = || -> Result<usize> {
+        if is_unlimited { Ok(0) } else { Ok(released_by_unreadable(&measured(oldest, &view)?)) }
+    };
     let mut relied_on = Vec::new();
     for (name, cursor) in cursors {
         let Ok(cursor) = cursor else {
-            released.limit(by_unreadable, name);
+            released.limit(by_unreadable()?, name);
             continue;
         };
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
         let kept = match is_unlimited {
             true => Some(view.last_released(cursor)),
-            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, &spans),
+            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view)?,
         };
         if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
@@ -112,7 +113,7 @@ fn released_by(
             && released.segments > 0
             && consumed.dir.sync(name, cursor).is_err()
         {
-            released.limit(by_unreadable, name);
+            released.limit(by_unreadable()?, name);
         }
     }
     // If a consumer's record is the last one to go, nobody can compare it later (C5).
@@ -132,14 +133,16 @@ fn released_by(
 }
 
 /// The bytes by which a consumer of a state machine may exceed its lag limit.
-fn snapshot_allowance(view: &View, oldest: &[Span], spans: &[Span]) -> u64 {
+fn snapshot_allowance(view: &View, oldest: &[Span]) -> Result<u64> {
     // A snapshot can be larger than any lag limit, and the truncation follows it at once, so even a
     // consumer that was caught up would be lost. What the truncation keeps is that snapshot. It
     // counts twice, because the consumer may still be reading the previous one. Deriving it from
     // the segments gives a replica's consumers the same protection.
     match (view.state.kind, oldest.last()) {
-        (Some(Kind::Machine), Some(last)) => bytes_after(last.last_seq, spans).saturating_mul(2),
-        _ => 0,
+        (Some(Kind::Machine), Some(&Span { last_seq, .. })) => {
+            Ok(bytes_after(last_seq, &view.tail.spans_after(last_seq)?).saturating_mul(2))
+        }
+        _ => Ok(0),
     }
 }
 
@@ -171,11 +174,23 @@ pub(super) fn known_allowance(_: &View, _: Seq, _: &[Span]) -> Option<(Seq, u64)
 }
 
 /// The record after which the consumer holds all others; `None` if it is lost or over a limit.
-fn holds_after(cursor: &Cursor, view: &View, spans: &[Span]) -> Option<Seq> {
-    let kept = view.last_released(cursor);
+fn holds_after(cursor: &Cursor, view: &View) -> Result<Option<Seq>> {
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
-    let is_over = view.limit_used(cursor, kept, spans) > 1.0;
-    (!is_lost && !is_over).then_some(kept)
+    if is_lost {
+        return Ok(None);
+    }
+    let kept = view.last_released(cursor);
+    let is_over = view.limit_used(cursor, kept, &view.tail.spans_after(kept)?) > 1.0;
+    Ok((!is_over).then_some(kept))
+}
+
+/// `oldest` with the sizes that count as lag. After a fast open, it has the lengths of the files.
+fn measured(oldest: &[Span], view: &View) -> Result<Vec<Span>> {
+    let mut spans = oldest.to_vec();
+    for (span, measured) in spans.iter_mut().zip(view.tail.spans_after(Seq::NONE)?) {
+        span.bytes = span.bytes.min(measured.bytes);
+    }
+    Ok(spans)
 }
 
 /// A consumer whose cursor cannot be read may need any record. It keeps the newest of the segments

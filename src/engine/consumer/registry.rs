@@ -60,6 +60,9 @@ pub struct ConsumerInfo {
     /// The number of records written after the position, including those that were freed.
     pub lag_records: u64,
     /// The bytes of the log after the position. The part in the position's segment is an estimate.
+    ///
+    /// Another process, or a writer after a fast open, reads only the last 64 KiB of each sealed
+    /// segment. If its last batch is larger, zeros at the end of that batch do not count.
     pub lag_bytes: u64,
     /// See [`ConsumerOptions::lag_bytes_max`]. Both limits are `None` while
     /// [`Retention::refuse_when_full`](crate::Retention::refuse_when_full) suspends them.
@@ -199,11 +202,13 @@ impl Consumers {
             return Ok(Vec::new());
         }
         let view = self.0.view(TailFrom::First)?;
-        let spans = view.tail.spans()?;
         let is_unlimited = self.0.is_unlimited()?;
         let spool_bytes = if is_unlimited { self.0.spool_bytes() } else { None };
         let earliest = cursors.iter().filter_map(|(_, read)| Some(read.as_ref().ok()?.seq)).min();
-        let snapshot = earliest.and_then(|seq| hold::known_allowance(&view, Seq::new(seq), &spans));
+        let snapshot = match earliest.map(Seq::new) {
+            Some(seq) => hold::known_allowance(&view, seq, &view.tail.spans_after(seq)?),
+            None => None,
+        };
         let info = |(name, read): (String, Result<Cursor>)| {
             let stored = read.as_ref().ok().copied();
             let error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
@@ -224,13 +229,14 @@ impl Consumers {
             let lag_bytes_max = limits.lag_bytes_max.saturating_add(allowance.map_or(0, |it| it.1));
             let applied = Cursor { idle_nanos_max, lag_bytes_max, ..limits };
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
+            let spans = view.tail.spans_after(kept)?;
             let lag_bytes = bytes_after(kept, &spans);
             let limit_used = match spool_bytes {
                 // More than 1 would mean that its records may be freed.
                 Some(limit) => (lag_bytes as f64 / limit as f64).min(1.0),
                 None => view.limit_used(&applied, kept, &spans),
             };
-            ConsumerInfo {
+            Ok(ConsumerInfo {
                 name,
                 committed: stored.as_ref().map(position_of),
                 committed_nanos: stored.map(|cursor| cursor.committed_nanos),
@@ -240,9 +246,9 @@ impl Consumers {
                 idle_max: finite(limits.idle_nanos_max).map(Duration::from_nanos),
                 limit_used,
                 error,
-            }
+            })
         };
-        let mut listed: Vec<_> = cursors.into_iter().map(info).collect();
+        let mut listed = cursors.into_iter().map(info).collect::<Result<Vec<_>>>()?;
         if listed.iter().any(|info| info.error.is_some()) {
             // A consumer that has moved on since its cursor was read only looks lost.
             let again = self.0.dir.read_all()?;

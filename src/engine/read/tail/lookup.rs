@@ -93,8 +93,8 @@ impl Tail {
         }
     }
 
-    /// The live segments, oldest first.
-    pub(crate) fn spans(&self) -> Result<Vec<Span>> {
-        self.source.spans()
+    /// The live segments that have records after `seq`, oldest first.
+    pub(crate) fn spans_after(&self, seq: Seq) -> Result<Vec<Span>> {
+        self.source.spans_after(seq)
     }
 }

@@ -147,17 +147,17 @@ impl Proof {
         Segments::Fixed(Arc::clone(&self.segments), Some(Arc::clone(&self.watch)))
     }
 
-    /// The listed segments, each with the bytes that it uses.
-    pub(super) fn sized_segments(&self) -> Result<Vec<(Seq, u64)>> {
-        let sized = |segment: &SegmentInfo| {
-            let last = self.last_batch.filter(|last| last.segment == segment.first_seq.get());
-            let of_file = || self.storage.open(&segment.name, Access::Read)?.bytes();
-            match last.map_or_else(of_file, |last| Ok(last.offset + last.header.frame_bytes())) {
-                Err(error) if error.is_missing() => Ok((segment.first_seq, 0)),
-                bytes => Ok((segment.first_seq, bytes?)),
-            }
+    pub(super) fn files(&self) -> &Arc<FileCache> {
+        &self.files
+    }
+
+    /// The first record of each listed segment, and the end of its batches if that is known.
+    pub(super) fn known_ends(&self) -> Vec<(Seq, Option<u64>)> {
+        let end = |segment: &SegmentInfo| match self.last_batch {
+            Some(last) if last.segment == segment.first_seq.get() => Some(last.end()),
+            _ => None,
         };
-        self.segments.iter().map(sized).collect()
+        self.segments.iter().map(|segment| (segment.first_seq, end(segment))).collect()
     }
 
     /// The last record that survives the cuts since this proof was built; `None` if there were

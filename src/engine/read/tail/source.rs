@@ -115,22 +115,29 @@ impl Source {
         }
     }
 
-    /// The live segments, oldest first. One that is being sealed has no bytes.
-    pub(super) fn spans(&self) -> Result<Vec<Span>> {
-        let sized = match self {
-            Source::InProcess { shared, .. } => {
-                let active = shared.queue().active();
-                let of_active = |first: Seq| active.filter(|(seq, _)| *seq == first.get());
-                let sized = |it: &SegmentInfo| {
-                    (it.first_seq, of_active(it.first_seq).map_or(it.bytes, |(_, bytes)| bytes))
-                };
-                shared.segments().iter().map(sized).collect()
-            }
-            Source::Files { proof, .. } => proof.sized_segments()?,
+    /// The live segments that have records after `seq`, oldest first. This measures every lag.
+    ///
+    /// A segment counts up to the end of its last batch, whoever asks. By the lengths of files, a
+    /// command or a fast open would give up a consumer that the writer keeps. A segment that is
+    /// being sealed has no bytes.
+    pub(super) fn spans_after(&self, seq: Seq) -> Result<Vec<Span>> {
+        let (known, files) = match self {
+            Source::InProcess { shared, files, .. } => (known_ends(shared, files), files),
+            Source::Files { proof, .. } => (proof.known_ends(), proof.files()),
         };
-        let ends = sized.iter().skip(1).map(|(next, _)| next.prev()).chain([self.written()]);
-        let span = |(&(first_seq, bytes), last_seq)| Span { first_seq, last_seq, bytes };
-        Ok(sized.iter().zip(ends).map(span).collect())
+        let lasts = known.iter().skip(1).map(|(next, _)| next.prev()).chain([self.written()]);
+        let mut spans = Vec::new();
+        for (&(first_seq, end), last_seq) in known.iter().zip(lasts) {
+            if last_seq <= seq {
+                continue;
+            }
+            let bytes = match end {
+                Some(end) => end,
+                None => files.batches_end(first_seq, last_seq)?,
+            };
+            spans.push(Span { first_seq, last_seq, bytes });
+        }
+        Ok(spans)
     }
 
     /// The updated segment list for a reader; `None` for a log of this process, whose list is
@@ -170,6 +177,17 @@ impl Source {
             }
         }
     }
+}
+
+/// The first record of each segment of an open log, and the end of its batches if that is known.
+fn known_ends(shared: &Shared, files: &FileCache) -> Vec<(Seq, Option<u64>)> {
+    let active = shared.queue().active_end();
+    let end = |segment: &SegmentInfo| match active {
+        Some((first_seq, end)) if first_seq == segment.first_seq.get() => Some(end),
+        _ if files.is_skipped(segment) => None,
+        _ => Some(segment.bytes),
+    };
+    shared.segments().iter().map(|segment| (segment.first_seq, end(segment))).collect()
 }
 
 /// The last record that survives the cuts by the next writer of a log that this process has closed.
