@@ -14,10 +14,9 @@ pub(crate) const SYNC_PARENT: &str = "sync the directory above";
 
 /// The next step after a failed call, as the end of its message.
 pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
-    const EIO: i32 = 5;
     if source.kind() == std::io::ErrorKind::StorageFull {
         "; free some disk space"
-    } else if cfg!(unix) && op == READ && source.raw_os_error() == Some(EIO) {
+    } else if op == READ && is_disk_error(source) {
         // After a failed writeback into preallocated blocks, ext4 can fail every read of them until
         // the next mount. Recovery must not take that for a torn tail, because a bad sector with
         // acknowledged records gives the same error.
@@ -25,5 +24,33 @@ pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
          the error remains, check the disk, and restore or salvage the log"
     } else {
         ""
+    }
+}
+
+fn is_disk_error(source: &std::io::Error) -> bool {
+    const EIO: i32 = 5;
+    // Linux reports a drive's medium error to a direct read with this code.
+    #[cfg(target_os = "linux")]
+    if source.raw_os_error() == Some(libc::ENODATA) {
+        return true;
+    }
+    cfg!(unix) && source.raw_os_error() == Some(EIO)
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use crate::Error;
+
+    #[test]
+    fn only_a_read_that_the_disk_has_failed_is_told_to_check_it() {
+        let is_told = |op, errno| {
+            let source = std::io::Error::from_raw_os_error(errno);
+            Error::io(op, std::path::Path::new("log"), source)
+                .to_string()
+                .contains("check the disk")
+        };
+        assert!(is_told(super::READ, libc::EIO) && is_told(super::READ, libc::ENODATA));
+        assert!(!is_told(super::READ, libc::EINVAL) && !is_told(super::OPEN, libc::ENODATA));
     }
 }
