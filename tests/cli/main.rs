@@ -23,6 +23,8 @@ mod interface;
 mod lab;
 mod operator;
 mod probe;
+#[cfg(target_os = "linux")]
+mod restarts;
 mod round_trip;
 mod shipping;
 mod soak;

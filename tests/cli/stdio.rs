@@ -6,7 +6,7 @@ mod escapes;
 mod limits;
 mod reasons;
 mod sink;
-mod terminal;
+pub(crate) mod terminal;
 
 use std::fs;
 use std::io::Write;

@@ -3,8 +3,8 @@
 //! It prints only records that are proven durable, so it may withhold the last records of a log
 //! that is in use or whose writer was killed.
 //!
-//! The records are its work, so it waits for their reader. A signal ends it at once, even then.
-//! That is safe, because a consumer commits only after the write has returned.
+//! The records are its work, so it waits for their reader. A signal ends it at the end of a
+//! record, without a commit. That is safe, because a consumer commits only what is written.
 
 use std::iter::from_fn;
 use std::path::{Path, PathBuf};
@@ -22,6 +22,7 @@ use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
 use crate::output::shortage::lacks_threads_or_descriptors;
 use crate::output::stdio::{say, say_also, say_in_background, sync_stdout};
+use crate::output::whole_records::end_between_records;
 
 /// The number of records printed without `--from`.
 const LAST: u64 = 10;
@@ -52,7 +53,10 @@ threads or descriptors only delays the records.
 
 With --consumer, records are committed once they are written to standard output. A file is synced
 first; a pipe cannot tell whether the next program has read them. After a crash, some may be printed
-again.";
+again.
+
+SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
+for 2 seconds or a second signal arrives. A kill or a crash can tear the last record.";
 
 /// `ringwal tail`.
 #[derive(Debug, clap::Args)]
@@ -164,6 +168,10 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     if args.follow {
         say_in_background();
     }
+    end_between_records(|| print_log(args))
+}
+
+fn print_log(args: &TailArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
     require_log(&dir, shard)?;

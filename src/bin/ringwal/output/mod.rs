@@ -16,3 +16,4 @@ pub(crate) mod relay;
 pub(crate) mod shortage;
 pub(crate) mod stdio;
 pub(crate) mod usage;
+pub(crate) mod whole_records;

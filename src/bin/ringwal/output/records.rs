@@ -1,7 +1,7 @@
 //! Prints records to standard output in each of the formats.
 
 use std::fmt;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, Write};
 use std::path::Path;
 
 use ringwal::cli_support::escape::Escaped;
@@ -15,7 +15,8 @@ use crate::options::format::{Format, Framing};
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, Weight};
 use crate::output::machine::write_entry;
-use crate::output::stdio::{say_also, stdout, stdout_is_terminal, unless_closed};
+use crate::output::stdio::{say_also, stdout_is_terminal, unless_closed};
+use crate::output::whole_records::RecordWriter;
 
 /// The first 16 hex digits of the BLAKE3 hash of a record, as acknowledgements and `--format
 /// digest` show it.
@@ -57,10 +58,11 @@ pub(crate) fn print_each(
     records: impl Iterator<Item = Result<Record>>,
     mut show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
 ) -> Result<bool, Failure> {
-    let mut out = BufWriter::with_capacity(BUFFER_BYTES, stdout());
+    let mut out = RecordWriter::new();
     for record in records {
         match record.map_err(Failure::from).and_then(|record| show(&mut out, &record)) {
             Ok(written) => {
+                let written = written.and_then(|()| out.end_record());
                 if !unless_closed(written).map_err(Failure::Output)? {
                     return Ok(false);
                 }
@@ -224,8 +226,6 @@ fn write_event(out: &mut dyn Write, seq: u64, event: &EventRecord) -> io::Result
          \"weight\":{weight},\"timestamp_nanos\":{timestamp_nanos}}}"
     )
 }
-
-const BUFFER_BYTES: usize = 256 << 10;
 
 #[cfg(test)]
 mod tests {

@@ -41,6 +41,10 @@ pub(crate) struct Stderr(StderrLock<'static>);
 #[derive(Debug)]
 pub(crate) struct Stdin(StdinLock<'static>);
 
+/// Standard input without a buffer. A signal can make a read fail with `Interrupted`.
+#[derive(Debug)]
+pub(crate) struct RawStdin(StdinLock<'static>);
+
 pub(crate) fn stdout() -> Stdout {
     Stdout(io::stdout().lock())
 }
@@ -51,6 +55,10 @@ pub(crate) fn stderr() -> Stderr {
 
 pub(crate) fn stdin() -> Stdin {
     Stdin(io::stdin().lock())
+}
+
+pub(crate) fn raw_stdin() -> RawStdin {
+    RawStdin(io::stdin().lock())
 }
 
 pub(crate) fn stdout_is_terminal() -> bool {
@@ -149,7 +157,7 @@ pub(crate) fn unless_closed(written: io::Result<()>) -> io::Result<bool> {
 }
 
 #[cfg(unix)]
-fn write_some(stream: &mut impl std::os::fd::AsFd, bytes: &[u8]) -> io::Result<usize> {
+fn write_once(stream: &mut impl std::os::fd::AsFd, bytes: &[u8]) -> io::Result<usize> {
     // Bypass the standard library's buffer, which does not report how many bytes it accepted before
     // the stream would block.
     loop {
@@ -157,20 +165,55 @@ fn write_some(stream: &mut impl std::os::fd::AsFd, bytes: &[u8]) -> io::Result<u
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 system::wait_until(stream.as_fd(), Ready::ToWrite)?;
             }
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             other => return other,
         }
     }
 }
 
 #[cfg(not(unix))]
-fn write_some(stream: &mut impl Write, bytes: &[u8]) -> io::Result<usize> {
+fn write_once(stream: &mut impl Write, bytes: &[u8]) -> io::Result<usize> {
     stream.write(bytes)
+}
+
+#[cfg(unix)]
+fn read_once(stream: &mut impl std::os::fd::AsFd, buf: &mut [u8]) -> io::Result<usize> {
+    // Bypass the standard library's buffer, which takes more bytes than were asked for.
+    loop {
+        match system::read(stream.as_fd(), buf) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                system::wait_until(stream.as_fd(), Ready::ToRead)?;
+            }
+            // `nohup` replaces a terminal with a descriptor that cannot be read.
+            Err(error) if error.raw_os_error() == Some(libc::EBADF) => return Ok(0),
+            other => return other,
+        }
+    }
+}
+
+#[cfg(not(unix))]
+fn read_once(stream: &mut impl Read, buf: &mut [u8]) -> io::Result<usize> {
+    stream.read(buf)
+}
+
+fn uninterrupted(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
+    loop {
+        match call() {
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            other => return other,
+        }
+    }
+}
+
+impl Stdout {
+    /// Like `write`, but a signal can make it fail with `Interrupted`.
+    pub(crate) fn write_once(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        write_once(&mut self.0, bytes)
+    }
 }
 
 impl Write for Stdout {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        write_some(&mut self.0, bytes)
+        uninterrupted(|| write_once(&mut self.0, bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -180,7 +223,7 @@ impl Write for Stdout {
 
 impl Write for Stderr {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        write_some(&mut self.0, bytes)
+        uninterrupted(|| write_once(&mut self.0, bytes))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -190,15 +233,22 @@ impl Write for Stderr {
 
 impl Read for Stdin {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        loop {
-            match self.0.read(buf) {
-                #[cfg(unix)]
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    system::wait_until(std::os::fd::AsFd::as_fd(&self.0), Ready::ToRead)?;
+        uninterrupted(|| {
+            loop {
+                match self.0.read(buf) {
+                    #[cfg(unix)]
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                        system::wait_until(std::os::fd::AsFd::as_fd(&self.0), Ready::ToRead)?;
+                    }
+                    other => return other,
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                other => return other,
             }
-        }
+        })
+    }
+}
+
+impl Read for RawStdin {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        read_once(&mut self.0, buf)
     }
 }

@@ -5,8 +5,11 @@
 use std::io;
 #[cfg(unix)]
 use std::sync::LazyLock;
+#[cfg(unix)]
+use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender};
 #[cfg(unix)]
@@ -14,6 +17,12 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 #[cfg(unix)]
 use crate::util::system::is_ignored;
+
+/// After a signal, a read or write that is blocked inside a record is interrupted at this interval.
+pub(crate) const STOP_TICK: Duration = Duration::from_millis(50);
+/// The ticks for which a stop waits for the other end of the stream: 2 seconds. They are counted,
+/// so that a pause of this process uses up only one of them.
+pub(crate) const STOP_TICKS_MAX: u32 = 40;
 
 /// The stop flag. Clones share its state.
 #[derive(Clone, Debug)]
@@ -90,7 +99,7 @@ pub(crate) fn end_on_signals() -> io::Result<()> {
 
 /// Ends the process as if `signal` had no handler.
 #[cfg(unix)]
-fn die_of(signal: i32) -> ! {
+pub(crate) fn die_of(signal: i32) -> ! {
     if let Some(code) = code_of_pid_1(signal) {
         signal_hook::low_level::exit(code);
     }
@@ -138,6 +147,35 @@ pub(crate) fn clean_up_on_signals() -> io::Result<()> {
         ringwal::remove_unfinished();
         die_of(signal);
     })
+}
+
+/// Leaves it to `finish` to end the process after the first SIGINT, SIGTERM or SIGHUP. It runs on a
+/// new thread, and gets that signal and a test for a further one. Ignored signals stay ignored.
+///
+/// The handler itself stores each signal in `caught`. Ctrl-C also ends the other programs of a
+/// pipeline, and the closed pipe could end this one with code 0 before the thread has run.
+#[cfg(unix)]
+pub(crate) fn defer_signals(
+    caught: &'static AtomicUsize,
+    finish: fn(i32, &mut dyn FnMut() -> bool) -> !,
+) -> io::Result<()> {
+    let mut signals = signal_hook::iterator::Signals::new([0; 0])?;
+    let handle = signals.handle();
+    // The thread comes first: if it could not start, a handler would swallow the signals.
+    std::thread::Builder::new().name("signals".into()).spawn(move || {
+        let first = signals.forever().next();
+        if let Some(signal) = first {
+            finish(signal, &mut || signals.pending().next().is_some());
+        }
+    })?;
+    for signal in [SIGINT, SIGTERM, SIGHUP] {
+        if !is_ignored(signal) {
+            handle.add_signal(signal)?;
+            signal_hook::flag::register_usize(signal, caught, signal as usize)?;
+        }
+    }
+    IS_UNHANDLED.store(false, Ordering::SeqCst);
+    Ok(())
 }
 
 /// Other systems treat all processes alike.

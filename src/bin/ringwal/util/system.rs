@@ -20,7 +20,8 @@ pub(crate) enum Limit {
 
 #[cfg(unix)]
 pub(crate) use unix::{
-    Ready, available_bytes, ignore_file_size_signal, is_ignored, soft_limit, wait_until, write,
+    Ready, available_bytes, ignore_file_size_signal, is_ignored, read, reap_children, soft_limit,
+    unread_bytes, wait_until, write,
 };
 
 /// Error codes without a stable `ErrorKind`. `None` if the platform has no such code.
@@ -61,6 +62,11 @@ pub(crate) fn soft_limit(_limit: Limit) -> Option<u64> {
     None
 }
 
+#[cfg(not(unix))]
+pub(crate) fn reap_children(_wanted: Option<u32>) -> Option<std::process::ExitStatus> {
+    None
+}
+
 /// Makes all threads share one heap if the address space is limited (`ulimit -v`).
 ///
 /// glibc maps 64 MiB of it for each thread's heap for as long as that succeeds. A command that
@@ -71,6 +77,75 @@ pub(crate) fn share_heap_if_limited() {
         // SAFETY: the call takes only numbers, and `main` makes it before it starts a thread.
         unsafe { libc::mallopt(libc::M_ARENA_MAX, 1) };
     }
+}
+
+pub(crate) use interruption::{interrupt, interruptible};
+
+/// Lets one thread end a read or write in which another is blocked. Making the stream non-blocking
+/// instead would affect every process that shares it.
+#[cfg(unix)]
+mod interruption {
+    use std::sync::{Mutex, MutexGuard, PoisonError};
+
+    /// It is ignored by default, so a handler that does nothing changes nothing for other senders.
+    const SIGNAL: libc::c_int = libc::SIGURG;
+
+    /// The thread that is inside [`interruptible`]. With musl, a `pthread_t` is not `Send`.
+    static THREAD: Mutex<Option<usize>> = Mutex::new(None);
+
+    fn thread() -> MutexGuard<'static, Option<usize>> {
+        THREAD.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    struct Entered;
+
+    impl Drop for Entered {
+        fn drop(&mut self) {
+            *thread() = None;
+        }
+    }
+
+    /// Runs `work` as the target of [`interrupt`]. There is one target at a time.
+    pub(crate) fn interruptible<T>(work: impl FnOnce() -> T) -> T {
+        // The parent process may have left the signal blocked.
+        let mut set = std::mem::MaybeUninit::<libc::sigset_t>::zeroed();
+        // SAFETY: `set` is valid for writing one `sigset_t`.
+        unsafe { libc::sigemptyset(set.as_mut_ptr()) };
+        // SAFETY: `set` is initialized.
+        unsafe { libc::sigaddset(set.as_mut_ptr(), SIGNAL) };
+        // SAFETY: `set` is initialized, and the previous mask is not asked for.
+        unsafe { libc::pthread_sigmask(libc::SIG_UNBLOCK, set.as_ptr(), std::ptr::null_mut()) };
+        let _entered = Entered;
+        // SAFETY: the call has no arguments and cannot fail.
+        *thread() = Some(unsafe { libc::pthread_self() } as usize);
+        work()
+    }
+
+    /// Makes a blocked call of the target return what it has done so far, or `Interrupted`. A call
+    /// that has yet to block is not affected, so repeat this.
+    pub(crate) fn interrupt() {
+        extern "C" fn do_nothing(_signal: libc::c_int) {}
+
+        let locked = thread();
+        let Some(target) = *locked else { return };
+        // SAFETY: zeros are a valid value of this plain C struct. Its flags lack `SA_RESTART`.
+        let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
+        action.sa_sigaction = do_nothing as *const () as libc::sighandler_t;
+        // SAFETY: `action` is valid, and its handler does nothing.
+        unsafe { libc::sigaction(SIGNAL, &raw const action, std::ptr::null_mut()) };
+        // SAFETY: the thread is alive, because it needs the lock to leave `interruptible`.
+        unsafe { libc::pthread_kill(target as libc::pthread_t, SIGNAL) };
+    }
+}
+
+/// On other systems, no signal asks for a clean stop.
+#[cfg(not(unix))]
+mod interruption {
+    pub(crate) fn interruptible<T>(work: impl FnOnce() -> T) -> T {
+        work()
+    }
+
+    pub(crate) fn interrupt() {}
 }
 
 pub(crate) use cpu_clock::CpuClock;
@@ -137,12 +212,14 @@ mod unix {
     use std::io;
     use std::os::fd::{AsRawFd, BorrowedFd};
     use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::process::ExitStatusExt;
     use std::path::Path;
+    use std::process::ExitStatus;
 
     use super::Limit;
 
-    /// The longest single write that every Unix accepts.
-    const WRITE_BYTES_MAX: usize = 1 << 30;
+    /// The longest single read or write that every Unix accepts.
+    const CALL_BYTES_MAX: usize = 1 << 30;
 
     /// The readiness to wait for.
     #[derive(Clone, Copy, Debug)]
@@ -203,14 +280,51 @@ mod unix {
 
     /// Writes some of `bytes` in one call.
     pub(crate) fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
-        let len = bytes.len().min(WRITE_BYTES_MAX);
+        let len = bytes.len().min(CALL_BYTES_MAX);
         // SAFETY: the descriptor and `len` bytes are borrowed for the call, and the kernel only
         // reads them.
         let written = unsafe { libc::write(fd.as_raw_fd(), bytes.as_ptr().cast(), len) };
         usize::try_from(written).map_err(|_| io::Error::last_os_error())
     }
 
-    /// Waits until a descriptor is ready or at its end. May return early.
+    /// Reads into `buf` in one call.
+    pub(crate) fn read(fd: BorrowedFd<'_>, buf: &mut [u8]) -> io::Result<usize> {
+        let len = buf.len().min(CALL_BYTES_MAX);
+        // SAFETY: the descriptor is borrowed for the call, and `len` bytes are valid for writing.
+        let read = unsafe { libc::read(fd.as_raw_fd(), buf.as_mut_ptr().cast(), len) };
+        usize::try_from(read).map_err(|_| io::Error::last_os_error())
+    }
+
+    /// How much of what was written to a socket, a terminal or a pipe is still in it, if known.
+    pub(crate) fn unread_bytes(fd: BorrowedFd<'_>) -> Option<i32> {
+        for request in [libc::TIOCOUTQ, libc::FIONREAD] {
+            let mut bytes: libc::c_int = 0;
+            // SAFETY: the descriptor is borrowed for the call, and both requests write one `int`.
+            if unsafe { libc::ioctl(fd.as_raw_fd(), request, &raw mut bytes) } == 0 {
+                return Some(bytes);
+            }
+        }
+        None
+    }
+
+    /// Reaps every child that has ended, without waiting. If the process `wanted` is among them,
+    /// returns its status, which nothing else can learn any more.
+    pub(crate) fn reap_children(wanted: Option<u32>) -> Option<ExitStatus> {
+        let mut found = None;
+        loop {
+            let mut status = 0;
+            // SAFETY: the call writes one number to a local.
+            let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
+            if pid <= 0 {
+                return found;
+            }
+            if wanted == Some(pid as u32) {
+                found = Some(ExitStatus::from_raw(status));
+            }
+        }
+    }
+
+    /// Waits until a descriptor is ready or at its end. A signal makes it fail with `Interrupted`.
     pub(crate) fn wait_until(fd: BorrowedFd<'_>, ready: Ready) -> io::Result<()> {
         const NO_TIMEOUT: libc::c_int = -1;
         let events = match ready {
@@ -220,11 +334,7 @@ mod unix {
         let mut request = libc::pollfd { fd: fd.as_raw_fd(), events, revents: 0 };
         // SAFETY: the descriptor is borrowed for the call, and `request` is one valid `pollfd`.
         let code = unsafe { libc::poll(&raw mut request, 1, NO_TIMEOUT) };
-        if code >= 0 {
-            return Ok(());
-        }
-        let error = io::Error::last_os_error();
-        if error.kind() == io::ErrorKind::Interrupted { Ok(()) } else { Err(error) }
+        if code >= 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
     }
 }
 

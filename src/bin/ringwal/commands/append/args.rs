@@ -21,9 +21,11 @@ Each line is stored byte for byte without its newline: a carriage return stays i
 and a blank line is an empty record. A record over --record-bytes-max stops the command with exit \
 code 1, after the records before it have been appended.
 
-On SIGINT, SIGTERM or SIGHUP, append stops reading, syncs and acknowledges the appended records, \
-closes the log and exits 0. A second SIGINT or SIGTERM ends the process immediately. If standard \
-output is closed while --acks is printing, append stops in the same way and exits 1.")]
+On SIGINT, SIGTERM or SIGHUP, append reads only to the end of a record that has begun, syncs and \
+acknowledges every record that it has read, closes the log and exits 0. If that end does not come \
+within 2 seconds, it says how many bytes it dropped. A second SIGINT or SIGTERM ends the process \
+immediately. If standard output is closed while --acks is printing, append syncs the appended \
+records, closes the log and exits 1.")]
 pub(crate) struct AppendArgs {
     /// The log directory, created if missing. Only raw logs are accepted.
     pub(crate) dir: PathBuf,
@@ -41,7 +43,7 @@ pub(crate) struct AppendArgs {
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_threads)]
     pub(crate) threads: NonZeroUsize,
     /// Maximum number of unacknowledged appends per thread. With 1, a thread waits for each record
-    /// before it appends the next.
+    /// before it appends the next. After a signal, it is at least 1024.
     #[arg(long, value_name = "N", default_value = "1024")]
     pub(crate) window: NonZeroUsize,
     /// Print an unbuffered `SEQ DIGEST` line for each record as soon as it is acknowledged. With

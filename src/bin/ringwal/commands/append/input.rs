@@ -5,14 +5,17 @@
 //!    record is an error as soon as it is known to exceed the limit.
 //! 3. Every record is sent exactly once, in order and unchanged. An error, such as input that ends
 //!    inside a length-prefixed record, is sent after the records that precede it.
+//! 4. After a stop, only the rest of the record that has begun is read. So the next program that
+//!    reads the stream starts at a record.
 //!
-//! The reading thread may be blocked when the command ends, so it is never joined.
+//! The reading thread may be blocked when the command fails, so it is never joined.
 
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Take};
 
 use crossbeam_channel::Sender;
 
 use crate::options::format::Framing;
+use crate::util::signal::{STOP_TICKS_MAX, Stop};
 
 /// Records sent together to one worker.
 #[derive(Debug, Default, PartialEq)]
@@ -51,39 +54,62 @@ impl Chunk {
 /// What workers receive: chunks, and at most one error, as the last message.
 pub(crate) type Message = io::Result<Chunk>;
 
-/// Reads `stream` to its end and sends its records, each of at most `limit` bytes. Returns early
-/// when the receivers are gone.
+/// Reads `stream` until its end or `stop`, and sends its records, each of at most `limit` bytes.
+/// Returns early when the receivers are gone.
+///
+/// After a stop, the caller interrupts a blocked read once per tick. Returns the number of bytes
+/// that were read of a record whose end did not come.
 pub(crate) fn read_records(
     stream: impl Read,
     framing: Framing,
     limit: usize,
+    stop: &Stop,
     chunks: &Sender<Message>,
-) {
-    let input = BufReader::with_capacity(READ_BYTES, stream);
-    let mut splitter = Splitter { input, limit, chunks, chunk: Chunk::default(), number: 1 };
+) -> usize {
+    let mut splitter = Splitter {
+        input: BufReader::with_capacity(READ_BYTES, stream.take(u64::MAX)),
+        limit,
+        stop,
+        chunks,
+        chunk: Chunk::default(),
+        number: 1,
+        waited_ticks: 0,
+        dropped_bytes: None,
+    };
     let result = match framing {
         Framing::Lines => splitter.lines(),
         Framing::Len32 => splitter.frames(),
     };
-    if let Err(error) = splitter.send().and(result) {
+    let result = splitter.send().and(result);
+    if let Some(bytes) = splitter.dropped_bytes {
+        return bytes;
+    }
+    if let Err(error) = result {
         // This fails only if the receivers are gone, and then the error does not matter.
         let _ = chunks.send(Err(error));
     }
+    0
 }
 
 struct Splitter<'a, R> {
-    input: BufReader<R>,
+    input: BufReader<Take<R>>,
     limit: usize,
+    stop: &'a Stop,
     chunks: &'a Sender<Message>,
     /// Complete records that are not sent yet, followed by the start of the current record.
     chunk: Chunk,
     /// The position of the current record in the input, from 1.
     number: u64,
+    /// The ticks since the stop that found no input. A slow log or a long line uses up none.
+    waited_ticks: u32,
+    /// What was read of the current record, if its end did not come after a stop.
+    dropped_bytes: Option<usize>,
 }
 
 impl<R: Read> Splitter<'_, R> {
     fn lines(&mut self) -> io::Result<()> {
-        while self.fill()? {
+        // Any byte may be the line's last, and a pipe takes none back.
+        while self.fill(self.chunk.partial().len(), 1)? {
             let buffered = self.input.buffer();
             let newline = buffered.iter().position(|&byte| byte == b'\n');
             let bytes = newline.unwrap_or(buffered.len());
@@ -100,10 +126,10 @@ impl<R: Read> Splitter<'_, R> {
     }
 
     fn frames(&mut self) -> io::Result<()> {
-        while self.fill()? {
+        while self.fill(0, 0)? {
             let mut prefix = [0; 4];
             for (index, byte) in prefix.iter_mut().enumerate() {
-                self.fill_inside_record(index)?;
+                self.fill_inside_record(index, 1)?;
                 *byte = self.input.buffer()[0];
                 self.input.consume(1);
             }
@@ -113,7 +139,7 @@ impl<R: Read> Splitter<'_, R> {
                 return Err(self.too_large(record));
             }
             while let missing @ 1.. = length - self.chunk.partial().len() {
-                self.fill_inside_record(prefix.len() + length - missing)?;
+                self.fill_inside_record(prefix.len() + length - missing, missing)?;
                 self.take(missing.min(self.input.buffer().len()))?;
             }
             self.end_record()?;
@@ -121,27 +147,49 @@ impl<R: Read> Splitter<'_, R> {
         Ok(())
     }
 
-    /// Reads if the buffer is empty, and returns `false` at the end of the input. A read may block,
-    /// so complete records are sent first.
-    fn fill(&mut self) -> io::Result<bool> {
-        if self.input.buffer().is_empty() {
-            self.send()?;
+    /// Reads if the buffer is empty, and returns `false` at the end of the input, or at a stop
+    /// between two records. `offset` bytes of the current record have been read, and at least
+    /// `missing` more belong to it.
+    fn fill(&mut self, offset: usize, missing: usize) -> io::Result<bool> {
+        if !self.input.buffer().is_empty() {
+            return Ok(true);
         }
+        // A read may block, so complete records are sent first.
+        self.send()?;
         loop {
-            match self.input.fill_buf() {
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                other => return other.map(|bytes| !bytes.is_empty()),
+            if self.stop.is_stopped() {
+                if offset == 0 {
+                    return Ok(false);
+                }
+                self.input.get_mut().set_limit(missing as u64);
+            }
+            let error = match self.input.fill_buf() {
+                Ok(bytes) => return Ok(!bytes.is_empty()),
+                Err(error) => error,
+            };
+            self.waited_ticks += u32::from(self.stop.is_stopped());
+            if error.kind() != io::ErrorKind::Interrupted || self.waited_ticks > STOP_TICKS_MAX {
+                return Err(self.cut_off(offset, error));
             }
         }
     }
 
-    /// Like [`fill`](Self::fill), `offset` bytes into a frame, where the input must not end.
-    fn fill_inside_record(&mut self, offset: usize) -> io::Result<()> {
-        if self.fill()? {
+    /// Like [`fill`](Self::fill), inside a frame, where the input must not end.
+    fn fill_inside_record(&mut self, offset: usize, missing: usize) -> io::Result<()> {
+        if self.fill(offset, missing)? {
             return Ok(());
         }
         let message = format!("it ends inside a record, {offset} bytes after its start");
-        Err(io::Error::new(io::ErrorKind::UnexpectedEof, message))
+        Err(self.cut_off(offset, io::Error::new(io::ErrorKind::UnexpectedEof, message)))
+    }
+
+    /// Notes that `error` ends the input `offset` bytes into a record. After a stop, that is no
+    /// failure, because the same signal may have ended the producer.
+    fn cut_off(&mut self, offset: usize, error: io::Error) -> io::Error {
+        if self.stop.is_stopped() {
+            self.dropped_bytes = Some(offset);
+        }
+        error
     }
 
     /// Moves `bytes` buffered bytes to the current record.
@@ -205,7 +253,7 @@ mod tests {
 
     fn records(bytes: &[u8], piece: usize, framing: Framing) -> (Vec<Vec<u8>>, Option<String>) {
         let (sender, receiver) = crossbeam_channel::unbounded();
-        read_records(Pieces(bytes, piece), framing, LIMIT, &sender);
+        read_records(Pieces(bytes, piece), framing, LIMIT, &Stop::new(), &sender);
         drop(sender);
         let mut records = Vec::new();
         let mut failure = None;
@@ -281,6 +329,49 @@ mod tests {
             let (records, failure) = records(&input, 5000, framing);
             assert!(records == [fits.clone()], "{framing:?}");
             assert!(failure.as_ref().is_some_and(|it| it.starts_with(named)), "{failure:?}");
+        }
+    }
+
+    /// Sets the stop flag during the read that takes the last byte of `before`. Then it has `after`,
+    /// and then it blocks.
+    struct Stopping<'a> {
+        before: &'a [u8],
+        after: &'a [u8],
+        stop: &'a Stop,
+    }
+
+    impl Read for Stopping<'_> {
+        fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+            if self.stop.stop("SIGTERM") && !self.before.is_empty() {
+                return self.before.read(buf);
+            }
+            if self.after.is_empty() {
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+            self.after.read(buf)
+        }
+    }
+
+    #[test]
+    fn a_stop_at_any_byte_reads_to_the_end_of_the_record_or_counts_what_it_drops() {
+        for (input, framing, ends) in [
+            (&b"one\n\nthree\n"[..], Framing::Lines, [0, 4, 5, 11]),
+            (b"\x03\0\0\0one\0\0\0\0\x05\0\0\0three", Framing::Len32, [0, 7, 11, 20]),
+        ] {
+            for at in 1..=input.len() {
+                let run = |after| {
+                    let (sender, receiver) = crossbeam_channel::unbounded();
+                    let stop = Stop::new();
+                    let mut stream = Stopping { before: &input[..at], after, stop: &stop };
+                    let dropped = read_records(&mut stream, framing, LIMIT, &stop, &sender);
+                    let sent = receiver.try_iter().map(|chunk| chunk.unwrap().records().count());
+                    (sent.sum::<usize>(), dropped, stream.after.len())
+                };
+                let begun = ends.partition_point(|&end| end < at);
+                assert_eq!(run(&input[at..]), (begun, 0, input.len() - ends[begun]), "{at}");
+                let whole = ends.partition_point(|&end| end <= at) - 1;
+                assert_eq!(run(b""), (whole, at - ends[whole], 0), "{at}");
+            }
         }
     }
 

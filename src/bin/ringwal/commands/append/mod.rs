@@ -12,10 +12,11 @@ mod worker;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, bounded};
+use crossbeam_channel::{Receiver, bounded, select};
 use ringwal::replication::ShardId;
 use ringwal::{Error, Kind, Log, Verdict};
 
@@ -30,8 +31,9 @@ use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
-use crate::output::stdio::{say, say_also, stdin};
-use crate::util::signal::{Stop, stop_on_signals};
+use crate::output::stdio::{raw_stdin, say, say_also};
+use crate::util::signal::{STOP_TICK, Stop, stop_on_signals};
+use crate::util::system::{interrupt, interruptible};
 
 pub(crate) use args::AppendArgs;
 
@@ -77,10 +79,14 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
         _ => say(found),
     };
     let progress = Progress::new(args.generate, args.acks);
+    // Generated records are not lost if a signal leaves them out.
+    let abort = if args.generate.is_some() { stop.clone() } else { Stop::new() };
+    let dropped_bytes = Arc::new(OnceLock::new());
     let run_state = AppendRun {
         log: &log,
-        chunks: start_input(args)?,
+        chunks: start_input(args, &stop, &dropped_bytes)?,
         stop: &stop,
+        abort: &abort,
         progress: &progress,
         window: args.window,
         acks: args.acks,
@@ -94,6 +100,12 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     let elapsed = start.elapsed();
     let closed = log.close();
     progress.clear();
+    if let Some(&bytes @ 1..) = dropped_bytes.get() {
+        say_also(format_args!(
+            "ringwal: dropped {bytes} bytes of a record whose end did not come within 2 seconds; \
+             if the input goes on, it starts inside that record"
+        ));
+    }
     let (metrics, backend) = (&log.metrics(), &backend);
     let (stopped, is_written) = (stop.reason(), args.engine.is_written());
     let summary = Summary { tally: &tally, metrics, backend, elapsed, stopped, is_written };
@@ -136,8 +148,12 @@ fn watching_consumers<T>(log: &Log, work: impl FnOnce() -> T) -> Result<T, Failu
     })
 }
 
-/// Starts the input thread. It ends when the receivers are gone, or with the process.
-fn start_input(args: &AppendArgs) -> Result<Receiver<Message>, Failure> {
+/// Starts the input thread. It sets `dropped_bytes` before the channel disconnects.
+fn start_input(
+    args: &AppendArgs,
+    stop: &Stop,
+    dropped_bytes: &Arc<OnceLock<usize>>,
+) -> Result<Receiver<Message>, Failure> {
     let (sender, receiver) = bounded(CHUNKS_PER_WORKER * args.threads.get());
     let input = thread::Builder::new().name("input".into());
     let limit = args.engine.record_bytes_max();
@@ -152,7 +168,12 @@ fn start_input(args: &AppendArgs) -> Result<Receiver<Message>, Failure> {
         }
         None => {
             let framing = args.framing;
-            input.spawn(move || read_records(stdin(), framing, limit, &sender))
+            let stop = stop.clone();
+            let dropped_bytes = Arc::clone(dropped_bytes);
+            input.spawn(move || {
+                let read = || read_records(raw_stdin(), framing, limit, &stop, &sender);
+                dropped_bytes.get_or_init(|| interruptible(read));
+            })
         }
     };
     started.map_err(|error| Failure::Setup("cannot start the input thread", error))?;
@@ -164,17 +185,25 @@ fn append_all(run_state: &AppendRun<'_>, threads: usize) -> (Tally, Result<(), F
     thread::scope(|scope| {
         let mut result = Ok(());
         let mut workers = Vec::with_capacity(threads);
+        let (running, ended) = bounded::<()>(0);
         for number in 0..threads {
+            let running = running.clone();
+            let work = move || {
+                let _running = running;
+                worker::run(run_state)
+            };
             let worker = thread::Builder::new().name(format!("append-{number}"));
-            match worker.spawn_scoped(scope, || worker::run(run_state)) {
+            match worker.spawn_scoped(scope, work) {
                 Ok(worker) => workers.push(worker),
                 Err(error) => {
-                    run_state.stop.stop("a failure");
+                    run_state.fail();
                     result = Err(Failure::Setup("cannot start an appending thread", error));
                     break;
                 }
             }
         }
+        drop(running);
+        interrupt_after_stop(run_state.stop, &ended);
         let mut tally = Tally::new();
         for worker in workers {
             match worker.join() {
@@ -187,4 +216,15 @@ fn append_all(run_state: &AppendRun<'_>, threads: usize) -> (Tally, Result<(), F
         }
         (tally, result)
     })
+}
+
+/// Waits until `ended` disconnects. After a stop, it interrupts the input thread once per tick.
+fn interrupt_after_stop(stop: &Stop, ended: &Receiver<()>) {
+    select! {
+        recv(ended) -> _ => return,
+        recv(stop.receiver()) -> _ => interrupt(),
+    }
+    while ended.recv_timeout(STOP_TICK).is_err_and(|error| error.is_timeout()) {
+        interrupt();
+    }
 }

@@ -5,6 +5,7 @@
 //! 3. An acknowledgement is one line in one write, after the log returned `Ok` for the record.
 //! 4. When it stops, it still waits for its pending appends and acknowledges those that succeed,
 //!    unless standard output has failed.
+//! 5. After a signal, it appends all that has been read, because the input cannot take it back.
 
 use std::collections::VecDeque;
 use std::io::Write;
@@ -22,15 +23,34 @@ use crate::output::records::Digest;
 use crate::output::stdio::stdout;
 use crate::util::signal::Stop;
 
+/// The smallest window after a stop. With one sync per record, storing what has been read could
+/// take minutes, and a supervisor would kill the process first.
+const STOPPING_WINDOW_MIN: usize = 1024;
+
 /// State shared by all workers.
 #[derive(Debug)]
 pub(crate) struct AppendRun<'a> {
     pub(crate) log: &'a Log,
     pub(crate) chunks: Receiver<Message>,
+    /// Ends the input.
     pub(crate) stop: &'a Stop,
+    /// Ends the workers, even if records are left.
+    pub(crate) abort: &'a Stop,
     pub(crate) progress: &'a Progress,
     pub(crate) window: NonZeroUsize,
     pub(crate) acks: bool,
+}
+
+impl AppendRun<'_> {
+    pub(crate) fn fail(&self) {
+        self.abort.stop("a failure");
+        self.stop.stop("a failure");
+    }
+
+    fn window(&self) -> usize {
+        let window = self.window.get();
+        if self.stop.is_stopped() { window.max(STOPPING_WINDOW_MIN) } else { window }
+    }
 }
 
 /// The results of one worker, or of several combined.
@@ -76,13 +96,15 @@ impl Tally {
     }
 }
 
-/// Appends until the input ends, the stop flag is set or an operation fails. A failure sets the
-/// flag for the other workers.
+/// Appends until the input ends, the run is aborted or an operation fails, which aborts the run.
 pub(crate) fn run(run_state: &AppendRun<'_>) -> (Tally, Result<(), Failure>) {
     let mut worker = Worker { run_state, tally: Tally::new(), pending: VecDeque::new() };
     let mut result = worker.append_all();
-    if result.is_err() {
-        run_state.stop.stop("a failure");
+    match result {
+        Ok(()) => {}
+        // Nothing follows this error, and the other workers may hold records that precede it.
+        Err(Failure::Input(_)) => _ = run_state.stop.stop("a failure"),
+        Err(_) => run_state.fail(),
     }
     while !matches!(result, Err(Failure::Output(_))) && !worker.pending.is_empty() {
         let acknowledged = worker.acknowledge_oldest();
@@ -113,10 +135,10 @@ impl Worker<'_> {
         while let Some(chunk) = self.next_chunk()? {
             let before = self.tally.records;
             for record in chunk.records() {
-                if self.run_state.stop.is_stopped() {
+                if self.run_state.abort.is_stopped() {
                     return Ok(());
                 }
-                if self.run_state.window.get() == 1 {
+                if self.run_state.window() == 1 {
                     self.append_and_wait(record)?;
                 } else {
                     self.append(record)?;
@@ -127,10 +149,10 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Returns the next chunk, or `None` at the end of the input or when the stop flag is set.
+    /// Returns the next chunk, or `None` at the end of the input or when the run is aborted.
     fn next_chunk(&mut self) -> Result<Option<Chunk>, Failure> {
         loop {
-            if self.run_state.stop.is_stopped() {
+            if self.run_state.abort.is_stopped() {
                 return Ok(None);
             }
             match self.run_state.chunks.try_recv() {
@@ -145,7 +167,7 @@ impl Worker<'_> {
                 Ok(message) => message.map(Some).map_err(Failure::Input),
                 Err(_) => Ok(None),
             },
-            recv(self.run_state.stop.receiver()) -> _ => Ok(None),
+            recv(self.run_state.abort.receiver()) -> _ => Ok(None),
         }
     }
 
@@ -171,7 +193,7 @@ impl Worker<'_> {
         while self.pending.front().is_some_and(|oldest| oldest.commit.is_done()) {
             self.acknowledge_oldest()?;
         }
-        if self.pending.len() >= self.run_state.window.get() {
+        if self.pending.len() >= self.run_state.window() {
             self.acknowledge_oldest()?;
         }
         Ok(())

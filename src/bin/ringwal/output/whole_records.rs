@@ -1,0 +1,141 @@
+//! Buffers records for standard output, and lets a signal end the process only between two of them.
+//!
+//! 1. `IS_INSIDE` is set whenever the output may end inside a record.
+//! 2. Each side sets its own flag before it reads the other's. So either the signal thread sees
+//!    that a write has begun, or the writer sees the signal and does not begin it.
+//! 3. After a signal, the writer finishes the record that has begun, and starts no other.
+//!
+//! One thread writes. Without [`end_between_records`], a signal ends the process wherever it is.
+
+use std::io::{self, Write};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use crate::output::stdio::{Stdout, stdout};
+#[cfg(unix)]
+use crate::util::signal::{STOP_TICK, STOP_TICKS_MAX, defer_signals, die_of};
+use crate::util::system;
+
+/// Also the longest write, because only one that returns shows that a slow disk is taking bytes.
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// The signal that is ending the process, or 0.
+static SIGNAL: AtomicUsize = AtomicUsize::new(0);
+static IS_INSIDE: AtomicBool = AtomicBool::new(false);
+/// The number of writes that standard output has taken bytes from.
+static WRITES: AtomicUsize = AtomicUsize::new(0);
+
+/// Runs `print`. From now on, a first signal ends the process at the end of a record.
+pub(crate) fn end_between_records<T>(print: impl FnOnce() -> T) -> T {
+    // Without a thread or descriptors to spare, a signal that acts at once beats not printing.
+    #[cfg(unix)]
+    let _undeferred = defer_signals(&SIGNAL, wait_for_writer);
+    let result = system::interruptible(print);
+    end_if_signalled();
+    result
+}
+
+/// Ends the process once the record is whole, its reader has stalled, or another signal arrives.
+#[cfg(unix)]
+fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
+    use std::os::fd::AsFd;
+
+    SIGNAL.store(signal as usize, SeqCst);
+    // A pipe accepts more only once a whole page was read, which can take a slow reader long.
+    let progress = || (WRITES.load(SeqCst), system::unread_bytes(io::stdout().as_fd()));
+    let mut seen = progress();
+    let mut idle_ticks = 0;
+    while IS_INSIDE.load(SeqCst) && idle_ticks < STOP_TICKS_MAX {
+        system::interrupt();
+        // The wait comes first, because `timeout` sends its one signal twice.
+        std::thread::park_timeout(STOP_TICK);
+        if has_another() {
+            break;
+        }
+        let now = progress();
+        idle_ticks = if now == seen { idle_ticks + 1 } else { 0 };
+        seen = now;
+    }
+    die_of(signal)
+}
+
+fn end_if_signalled() {
+    #[cfg(unix)]
+    if let signal @ 1.. = SIGNAL.load(SeqCst) {
+        die_of(signal as i32);
+    }
+}
+
+/// Standard output with a buffer. Dropping it discards what is not flushed.
+pub(crate) struct RecordWriter {
+    out: Stdout,
+    buffer: Vec<u8>,
+    /// The offsets in `buffer` at which records end, in ascending order.
+    ends: Vec<usize>,
+    /// Whether only a part of a record has been written.
+    is_torn: bool,
+}
+
+impl RecordWriter {
+    pub(crate) fn new() -> RecordWriter {
+        let buffer = Vec::with_capacity(BUFFER_BYTES);
+        RecordWriter { out: stdout(), buffer, ends: Vec::new(), is_torn: false }
+    }
+
+    /// Marks the end of a record.
+    pub(crate) fn end_record(&mut self) -> io::Result<()> {
+        if self.ends.last() != Some(&self.buffer.len()) {
+            self.ends.push(self.buffer.len());
+        }
+        // Otherwise its rest would wait for later records, which may be slow to read.
+        if self.is_torn { self.flush() } else { Ok(()) }
+    }
+
+    fn write_buffer(&mut self) -> io::Result<()> {
+        let mut done = 0;
+        while done < self.buffer.len() {
+            IS_INSIDE.store(true, SeqCst);
+            if !self.is_torn {
+                end_if_signalled();
+            }
+            let mut end = self.buffer.len();
+            if SIGNAL.load(SeqCst) != 0 {
+                let next = self.ends.partition_point(|&end| end <= done);
+                end = self.ends.get(next).copied().unwrap_or(end);
+            }
+            match self.out.write_once(&self.buffer[done..end]) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(bytes) => done += bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            }
+            WRITES.fetch_add(1, SeqCst);
+            self.is_torn = self.ends.binary_search(&done).is_err();
+        }
+        Ok(())
+    }
+}
+
+impl Write for RecordWriter {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        // Only when more comes, so that the end of a record is always in the buffer.
+        if self.buffer.len() == BUFFER_BYTES && !bytes.is_empty() {
+            self.flush()?;
+        }
+        let taken = bytes.len().min(BUFFER_BYTES - self.buffer.len());
+        self.buffer.extend_from_slice(&bytes[..taken]);
+        Ok(taken)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        let written = self.write_buffer();
+        self.buffer.clear();
+        self.ends.clear();
+        // After an error, there is nothing that a signal could wait for.
+        if !self.is_torn || written.is_err() {
+            IS_INSIDE.store(false, SeqCst);
+            end_if_signalled();
+        }
+        written.and_then(|()| self.out.flush())
+    }
+}
