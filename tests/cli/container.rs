@@ -1,5 +1,6 @@
 //! The command in the namespaces of a container. `scripts/container-runtimes.sh` uses real ones.
 
+mod orphans;
 mod overlays;
 mod sidecar;
 mod signals;

@@ -220,6 +220,30 @@ fn follow_reconnects_and_stops_cleanly_on_a_signal() {
 }
 
 #[test]
+#[cfg(unix)]
+fn text_in_place_of_the_greeting_is_retried_once_a_connection_has_worked() {
+    let (parent, leader) = new_dir();
+    let (replica, pids) = (leader.with_extension("replica"), parent.path().join("pids"));
+    append("one\n", &leader);
+    let script = r#"echo $$ >>"$0"; case $(($(wc -l <"$0"))) in
+        2) echo the service is restarting; exit 1;; 3) echo Welcome;; esac; exec "$@""#;
+    let prefix = ["sh", "-c", script, pids.to_str().unwrap()];
+    let mut follower = Writer::spawn(follow_via(&replica, &[], &prefix, &leader));
+    follower.read_acks(1);
+    let ship = std::fs::read_to_string(&pids).unwrap().trim().parse().unwrap();
+    crate::command::signal(ship, "-TERM");
+    append("two\n", &leader);
+    let said = message_with(&mut follower, "begin with \"Welcome");
+    assert!(said.contains("next try"), "{said}");
+    let deadline = support::Deadline::start();
+    while !follower.read_acks(1).starts_with(b"durable up to 2,") {
+        deadline.check();
+    }
+    follower.signal(libc::SIGTERM);
+    assert!(follower.end().success());
+}
+
+#[test]
 fn the_two_sides_swap_roles_and_an_old_leader_that_is_ahead_keeps_its_records() {
     let (_parent, first) = new_dir();
     let second = first.with_extension("second");

@@ -1,16 +1,24 @@
 //! Starts the command of a session, and ends and reaps it afterwards.
+//!
+//! As PID 1, the process also inherits what its commands leave behind, such as the proxy of ssh.
+//! Their zombies would use up the container's tasks, so every wait here reaps all that has ended.
+//! Only one thread waits at a time, so none takes the exit status that another needs.
+//!
+//! The command stays in this process group, or ssh could not ask for a password.
 
 use std::ffi::OsString;
-use std::process::{Child, Command, Stdio};
+use std::io;
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, select};
+use crossbeam_channel::{Receiver, RecvTimeoutError, select};
 use ringwal::replication::{Progress, StreamTransport};
 
 use crate::commands::follow::attempt::Attempt;
 use crate::output::exit::Failure;
 use crate::output::relay::Relay;
 use crate::util::signal::Stop;
+use crate::util::system::reap_children;
 
 /// The interval at which the process checks that it is running. Three are shorter than any timeout.
 pub(super) const TICK: Duration = Duration::from_millis(250);
@@ -26,7 +34,7 @@ pub(super) fn connected(
     relay: &Relay,
     session: impl FnOnce(StreamTransport) -> ringwal::Result<Progress>,
 ) -> Result<(ringwal::Result<Progress>, Attempt), Failure> {
-    let (messages, writer) = std::io::pipe().map_err(|error| Failure::Setup("a pipe", error))?;
+    let (messages, writer) = io::pipe().map_err(|error| Failure::Setup("a pipe", error))?;
     let relayed = relay.start(messages).map_err(|error| Failure::Setup("a thread", error))?;
     let spawned = Command::new(&command[0])
         .args(&command[1..])
@@ -61,7 +69,9 @@ pub(super) fn connected(
 /// ends a session that is waiting for it.
 fn reap(child: &mut Child, stop: &Stop, ended: &Receiver<()>) -> Attempt {
     let (mut pause, mut ticks_since, mut is_over) = (None, 0, false);
+    let mut status = None;
     while !is_over {
+        reap_all(child, &mut status);
         let started = Instant::now();
         is_over = select! {
             recv(ended) -> _ => true,
@@ -79,10 +89,43 @@ fn reap(child: &mut Child, stop: &Stop, ended: &Receiver<()>) -> Attempt {
     // the time during which neither process ran.
     let poll = Duration::from_millis(2);
     for _ in 0..GRACE.as_millis() / poll.as_millis() {
-        let Ok(None) = child.try_wait() else { break };
+        reap_all(child, &mut status);
+        if status.is_some() {
+            break;
+        }
         std::thread::park_timeout(poll);
     }
-    // This fails only if the child is gone.
-    let _killed = child.kill();
-    Attempt { code: child.wait().ok().and_then(|status| status.code()), pause, worked: None }
+    // Once the child is reaped, its id may belong to another process.
+    let status = status.unwrap_or_else(|| {
+        // This fails only if the child is gone.
+        let _killed = child.kill();
+        child.wait()
+    });
+    Attempt { code: status.ok().and_then(|status| status.code()), pause, worked: None }
+}
+
+/// Reaps the processes that have ended, and sets `status` if `child` is one of them.
+fn reap_all(child: &mut Child, status: &mut Option<io::Result<ExitStatus>>) {
+    let reaped = reap_children(Some(child.id()));
+    if status.is_none() {
+        *status = match reaped {
+            Some(reaped) => Some(Ok(reaped)),
+            None => child.try_wait().transpose(),
+        };
+    }
+}
+
+/// Waits between two sessions. Returns whether a signal has ended the wait.
+pub(super) fn wait_between_sessions(stop: &Stop, delay: Duration) -> bool {
+    let end = Instant::now() + delay;
+    loop {
+        let left = end.saturating_duration_since(Instant::now());
+        if stop.receiver().recv_timeout(left.min(TICK)) == Err(RecvTimeoutError::Disconnected) {
+            return true;
+        }
+        reap_children(None);
+        if left <= TICK {
+            return false;
+        }
+    }
 }

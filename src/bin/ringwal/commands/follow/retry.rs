@@ -4,13 +4,12 @@ use std::ops::ControlFlow;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::RecvTimeoutError;
 use ringwal::replication::{Follower, ShardId};
 use ringwal::{Error, Log, ReplicationError};
 
 use crate::commands::follow::args::FollowArgs;
 use crate::commands::follow::attempt::{Attempt, SSH_FAILED};
-use crate::commands::follow::child::connected;
+use crate::commands::follow::child::{connected, wait_between_sessions};
 use crate::commands::follow::goal::Goal;
 use crate::commands::follow::report::Report;
 use crate::output::diverged;
@@ -63,7 +62,7 @@ pub(super) fn follow_with_retries(
         }
         delay = attempt.next_delay(delay);
         say_also(format_args!("ringwal: {cause}; next try in {delay:?}"));
-        if stop.receiver().recv_timeout(delay) == Err(RecvTimeoutError::Disconnected) {
+        if wait_between_sessions(stop, delay) {
             return Ok(ExitCode::SUCCESS);
         }
         opened = opened.or_else(|_| open());
@@ -127,7 +126,13 @@ fn passing_cause(
     has_worked: bool,
 ) -> Result<Option<String>, Failure> {
     let reason = match error.root_cause() {
-        Error::Replication(ReplicationError::Connection { reason }) => reason,
+        Error::Replication(ReplicationError::Connection { reason }) => reason.clone(),
+        // A wrapper may print an error in place of the greeting while its target restarts.
+        Error::Replication(text @ ReplicationError::Protocol { .. })
+            if has_worked && attempt.worked.is_none() =>
+        {
+            text.to_string()
+        }
         cause if lacks_resources(cause) && !args.once => {
             return Ok(Some(Failure::from(error).to_string()));
         }
@@ -147,7 +152,7 @@ fn passing_cause(
             format!("{program} exited with code {SSH_FAILED}, as after a failed login")
         }
         (.., Some(pause)) => format!("{reason}, after this process did not run for {pause:.1?}"),
-        _ => reason.clone(),
+        _ => reason,
     };
     match args.once {
         true => Err(Error::from(ReplicationError::Connection { reason }).into()),
