@@ -303,3 +303,32 @@ fn a_superseded_leader_is_demoted_or_followed_anyway() {
         }
     }
 }
+
+#[test]
+#[cfg(unix)]
+fn a_replica_is_promoted_once_its_follower_is_stopped() {
+    let (_parent, leader) = new_dir();
+    let replica = leader.with_extension("replica");
+    append("one\n", &leader);
+    let mut follower = crate::command::Writer::spawn(follow_via(&replica, &[], &[], &leader));
+    follower.read_acks(1);
+    assert_says(&run(&["promote"], &replica), 1, "stop it with SIGTERM");
+    follower.signal(libc::SIGTERM);
+    assert!(follower.end().success());
+    assert_says(&run(&["promote"], &replica), 0, "its next record is 2");
+}
+
+#[test]
+fn a_backup_succeeds_once_its_missing_parent_is_created() {
+    let (parent, log) = new_dir();
+    let missing = parent.path().join("backups");
+    let copy = missing.join("today");
+    append("one\n", &log);
+    let backup = || run(&["backup", copy.to_str().unwrap()], &log);
+    let refused = backup();
+    assert_says(&refused, 2, &format!("{}: ", missing.display()));
+    assert_says(&refused, 2, "create this directory");
+    std::fs::create_dir(&missing).unwrap();
+    assert_exit(&backup(), 0);
+    assert_eq!(run(&["dump"], &copy).stdout, b"one\n");
+}

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ringwal::replication::ShardId;
-use ringwal::{ConsumerInfo, Log, Seq};
+use ringwal::{ConsumerInfo, Error, Log, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
@@ -12,7 +12,7 @@ use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::losses::report_other_shards;
-use crate::output::stdio::{print, say};
+use crate::output::stdio::{print, say, say_also};
 
 /// `ringwal promote`.
 #[derive(Debug, clap::Args)]
@@ -45,7 +45,14 @@ pub(crate) struct PromoteArgs {
 pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let replica = Log::builder(&dir).shard(shard).replica()?;
+    let opened = Log::builder(&dir).shard(shard).replica();
+    if let Err(Error::Locked { .. }) = opened {
+        say_also(
+            "ringwal: if `ringwal follow` is running on this replica, stop it with SIGTERM or \
+             through its supervisor, and promote again",
+        );
+    }
+    let replica = opened?;
     let consumers = replica.consumers();
     // These only serve the report, so they must not stop a failover.
     let own = consumers.list().unwrap_or_default();

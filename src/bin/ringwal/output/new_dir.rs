@@ -1,6 +1,7 @@
 //! Checks the target directory of a command that writes a new log.
 
 use std::fs;
+use std::io;
 use std::path::Path;
 
 use ringwal::Error;
@@ -21,7 +22,13 @@ pub(crate) fn require_new(newdir: &Path) -> Result<(), Failure> {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
     };
-    fs::metadata(parent).map_err(|error| Failure::Raw(parent.to_path_buf(), error))?;
+    if let Err(mut error) = fs::metadata(parent) {
+        if error.kind() == io::ErrorKind::NotFound {
+            let advice = "create this directory or mount its file system, and try again";
+            error = io::Error::new(error.kind(), format!("{error}; {advice}"));
+        }
+        return Err(Failure::Raw(parent.to_path_buf(), error));
+    }
     if fs::metadata(newdir).is_ok_and(|found| !found.is_dir()) {
         let newdir = newdir.display();
         let message = format!("{newdir} is not a directory; name a missing or empty directory");
