@@ -136,7 +136,7 @@ fn append_and_tail_lose_and_tear_nothing_when_they_are_restarted_at_random() {
     for seed in 0..support::short_or_full(2, 20) {
         for framing in FRAMINGS {
             // The large records exceed the buffers of a pipe and of both commands.
-            for (count, bytes_max) in [(12_000, 120), (16, 400_000)] {
+            for (count, bytes_max) in [(8000, 160), (16, 400_000)] {
                 println!("seed {seed}, {framing}, up to {bytes_max} bytes");
                 undisturbed(|| {
                     let mut rng = Rng::of_step(seed, bytes_max + framing.as_bytes()[1] as u64);
@@ -205,12 +205,15 @@ fn restart_append(
 
 /// Stops `tail` with each signal on its way to a file and to a stream, and lets a consumer resume.
 fn restart_tail(rng: &mut Rng, log: &Path, framing: &str) -> Result<(), Late> {
-    let other = if framing == "lines" { rng.pick(&["jsonl", "digest"]) } else { "" };
+    let mut formats = vec![format!("--framing {framing}")];
+    if framing == "lines" {
+        formats.push(format!("--format {}", rng.pick(&["jsonl", "digest"])));
+    }
+    let dump = |format| command(&format!("dump {format}"), log).output().unwrap().stdout;
+    let outputs: Vec<_> = formats.iter().map(dump).collect();
     for (round, number) in SIGNALS.into_iter().chain(SIGNALS).enumerate() {
-        let is_framed = other.is_empty() || rng.percent(70);
-        let format =
-            if is_framed { format!("--framing {framing}") } else { format!("--format {other}") };
-        let all = command(&format!("dump {format}"), log).output().unwrap().stdout;
+        let format = &formats[round % formats.len()];
+        let all = &outputs[round % formats.len()][..];
         let is_consumer = rng.percent(50);
         let from = if is_consumer { format!("--consumer c{round}") } else { "--from 1".to_owned() };
         let follow = rng.pick(&["--follow", ""]);
@@ -243,7 +246,7 @@ fn restart_tail(rng: &mut Rng, log: &Path, framing: &str) -> Result<(), Late> {
         assert!(was_done || status.signal() == Some(number), "{status}");
 
         let mut ends = vec![0];
-        for record in split(&all, framing) {
+        for record in split(all, framing) {
             ends.push(ends[ends.len() - 1] + record.len());
         }
         assert!(all.starts_with(&printed));

@@ -297,7 +297,8 @@ mod unix {
 
     /// How much of what was written to a socket, a terminal or a pipe is still in it, if known.
     pub(crate) fn unread_bytes(fd: BorrowedFd<'_>) -> Option<i32> {
-        for request in [libc::TIOCOUTQ, libc::FIONREAD] {
+        // The types of the requests vary by platform.
+        for request in [libc::TIOCOUTQ as _, libc::FIONREAD as _] {
             let mut bytes: libc::c_int = 0;
             // SAFETY: the descriptor is borrowed for the call, and both requests write one `int`.
             if unsafe { libc::ioctl(fd.as_raw_fd(), request, &raw mut bytes) } == 0 {

@@ -332,8 +332,7 @@ mod tests {
         }
     }
 
-    /// Sets the stop flag during the read that takes the last byte of `before`. Then it has `after`,
-    /// and then it blocks.
+    /// Sets the stop flag during the read that returns `before`. It blocks once `after` is read.
     struct Stopping<'a> {
         before: &'a [u8],
         after: &'a [u8],
