@@ -35,6 +35,24 @@ fn a_stop_leaves_the_offset_of_a_file_after_the_last_stored_record() {
 }
 
 #[test]
+fn a_stop_inside_a_long_line_of_a_file_ends_after_that_line() {
+    if !can_reset_signals("a_stop_inside_a_long_line_of_a_file_ends_after_that_line") {
+        return;
+    }
+    let dir = memory_dir();
+    let (log, path) = (dir.path().join("log"), dir.path().join("input"));
+    let input = framed(&vec![b'x'; 3_000_000], "lines").repeat(10);
+    fs::write(&path, &input).unwrap();
+    let mut file = File::open(path).unwrap();
+    let mut append = Appender::start("", &log, &file.try_clone().unwrap().into());
+    support::poll_until(|| file.stream_position().unwrap() > 0);
+    send(&append.process, SIGTERM);
+    append.finish();
+    let offset = file.stream_position().unwrap() as usize;
+    assert!(stored(&log, "lines") == input[..offset], "{offset}");
+}
+
+#[test]
 fn a_stop_between_records_takes_nothing_from_a_terminal_a_socket_or_a_pipe() {
     let test = "a_stop_between_records_takes_nothing_from_a_terminal_a_socket_or_a_pipe";
     if !can_reset_signals(test) {

@@ -247,6 +247,21 @@ impl Read for Stdin {
     }
 }
 
+/// A stream that may be able to show its next bytes without giving them up.
+pub(crate) trait Peek: Read {
+    /// Fails with `WouldBlock` if no byte has arrived.
+    fn peek(&self, _buf: &mut [u8]) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+impl Peek for RawStdin {
+    #[cfg(unix)]
+    fn peek(&self, buf: &mut [u8]) -> io::Result<usize> {
+        system::peek(std::os::fd::AsFd::as_fd(&self.0), buf)
+    }
+}
+
 impl Read for RawStdin {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
         read_once(&mut self.0, buf)

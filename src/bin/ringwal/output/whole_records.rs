@@ -118,13 +118,19 @@ impl RecordWriter {
 
 impl Write for RecordWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        // Only when more comes, so that the end of a record is always in the buffer.
-        if self.buffer.len() == BUFFER_BYTES && !bytes.is_empty() {
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        // A full buffer waits until more comes, so that the end of a record is always in it.
+        while bytes.len() > BUFFER_BYTES - self.buffer.len() {
+            let (fitting, rest) = bytes.split_at(BUFFER_BYTES - self.buffer.len());
+            self.buffer.extend_from_slice(fitting);
             self.flush()?;
+            bytes = rest;
         }
-        let taken = bytes.len().min(BUFFER_BYTES - self.buffer.len());
-        self.buffer.extend_from_slice(&bytes[..taken]);
-        Ok(taken)
+        self.buffer.extend_from_slice(bytes);
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -20,8 +20,8 @@ pub(crate) enum Limit {
 
 #[cfg(unix)]
 pub(crate) use unix::{
-    Ready, available_bytes, ignore_file_size_signal, is_ignored, read, reap_children, soft_limit,
-    unread_bytes, wait_until, write,
+    Ready, available_bytes, ignore_file_size_signal, is_ignored, peek, read, reap_children,
+    soft_limit, unread_bytes, wait_until, write,
 };
 
 /// Error codes without a stable `ErrorKind`. `None` if the platform has no such code.
@@ -209,9 +209,10 @@ mod cpu_clock {
 #[cfg(unix)]
 mod unix {
     use std::ffi::CString;
-    use std::io;
+    use std::io::{self, Seek};
     use std::os::fd::{AsRawFd, BorrowedFd};
     use std::os::unix::ffi::OsStrExt;
+    use std::os::unix::fs::{FileExt, FileTypeExt};
     use std::os::unix::process::ExitStatusExt;
     use std::path::Path;
     use std::process::ExitStatus;
@@ -293,6 +294,34 @@ mod unix {
         // SAFETY: the descriptor is borrowed for the call, and `len` bytes are valid for writing.
         let read = unsafe { libc::read(fd.as_raw_fd(), buf.as_mut_ptr().cast(), len) };
         usize::try_from(read).map_err(|_| io::Error::last_os_error())
+    }
+
+    /// Copies the next bytes of a file, a socket or, on Linux, a pipe, and leaves them there. Fails
+    /// with `WouldBlock` if there are none yet.
+    pub(crate) fn peek(fd: BorrowedFd<'_>, buf: &mut [u8]) -> io::Result<usize> {
+        let mut file = std::fs::File::from(fd.try_clone_to_owned()?);
+        let kind = file.metadata()?.file_type();
+        if kind.is_file() {
+            let offset = file.stream_position()?;
+            return file.read_at(buf, offset);
+        }
+        let from = fd.as_raw_fd();
+        if kind.is_socket() {
+            let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
+            // SAFETY: the descriptor is borrowed for the call, and `buf` is valid for writing.
+            let copied = unsafe { libc::recv(from, buf.as_mut_ptr().cast(), buf.len(), flags) };
+            return usize::try_from(copied).map_err(|_| io::Error::last_os_error());
+        }
+        #[cfg(target_os = "linux")]
+        if kind.is_fifo() {
+            let (mut copy, writer) = io::pipe()?;
+            let flags = libc::SPLICE_F_NONBLOCK;
+            // SAFETY: the call takes only numbers, and both descriptors are open.
+            let copied = unsafe { libc::tee(from, writer.as_raw_fd(), buf.len(), flags) };
+            let copied = usize::try_from(copied).map_err(|_| io::Error::last_os_error())?;
+            return io::Read::read_exact(&mut copy, &mut buf[..copied]).map(|()| copied);
+        }
+        Err(io::ErrorKind::Unsupported.into())
     }
 
     /// How much of what was written to a socket, a terminal or a pipe is still in it, if known.

@@ -10,11 +10,12 @@
 //!
 //! The reading thread may be blocked when the command fails, so it is never joined.
 
-use std::io::{self, BufRead, BufReader, Read, Take};
+use std::io::{self, BufRead, BufReader, Take};
 
 use crossbeam_channel::Sender;
 
 use crate::options::format::Framing;
+use crate::output::stdio::Peek;
 use crate::util::signal::{STOP_TICKS_MAX, Stop};
 
 /// Records sent together to one worker.
@@ -60,7 +61,7 @@ pub(crate) type Message = io::Result<Chunk>;
 /// After a stop, the caller interrupts a blocked read once per tick. Returns the number of bytes
 /// that were read of a record whose end did not come.
 pub(crate) fn read_records(
-    stream: impl Read,
+    stream: impl Peek,
     framing: Framing,
     limit: usize,
     stop: &Stop,
@@ -75,6 +76,7 @@ pub(crate) fn read_records(
         number: 1,
         waited_ticks: 0,
         dropped_bytes: None,
+        can_peek: true,
     };
     let result = match framing {
         Framing::Lines => splitter.lines(),
@@ -104,12 +106,12 @@ struct Splitter<'a, R> {
     waited_ticks: u32,
     /// What was read of the current record, if its end did not come after a stop.
     dropped_bytes: Option<usize>,
+    can_peek: bool,
 }
 
-impl<R: Read> Splitter<'_, R> {
+impl<R: Peek> Splitter<'_, R> {
     fn lines(&mut self) -> io::Result<()> {
-        // Any byte may be the line's last, and a pipe takes none back.
-        while self.fill(self.chunk.partial().len(), 1)? {
+        while self.fill_line()? {
             let buffered = self.input.buffer();
             let newline = buffered.iter().position(|&byte| byte == b'\n');
             let bytes = newline.unwrap_or(buffered.len());
@@ -172,6 +174,25 @@ impl<R: Read> Splitter<'_, R> {
                 return Err(self.cut_off(offset, error));
             }
         }
+    }
+
+    /// Like [`fill`](Self::fill), in a line. Any byte may be its last, and a pipe takes none back.
+    fn fill_line(&mut self) -> io::Result<bool> {
+        let offset = self.chunk.partial().len();
+        let mut missing = 1;
+        // Byte by byte, a few megabytes would take longer than a supervisor waits. Short lines do
+        // not peek, because a seccomp filter may not expect that system call.
+        if offset >= READ_BYTES && self.stop.is_stopped() && self.can_peek {
+            let mut ahead = vec![0; READ_BYTES];
+            match self.input.get_ref().get_ref().peek(&mut ahead) {
+                Ok(bytes) => {
+                    let newline = ahead[..bytes].iter().position(|&byte| byte == b'\n');
+                    missing = newline.unwrap_or(bytes).max(1);
+                }
+                Err(error) => self.can_peek = error.kind() == io::ErrorKind::WouldBlock,
+            }
+        }
+        self.fill(offset, missing)
     }
 
     /// Like [`fill`](Self::fill), inside a frame, where the input must not end.
@@ -237,12 +258,16 @@ const READ_BYTES: usize = 64 << 10;
 
 #[cfg(test)]
 mod tests {
+    use std::io::Read;
+
     use super::*;
 
     const LIMIT: usize = 3 * READ_BYTES + 1;
 
     /// Returns its bytes in pieces of the given length.
     struct Pieces<'a>(&'a [u8], usize);
+
+    impl Peek for Pieces<'_> {}
 
     impl Read for Pieces<'_> {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
@@ -338,6 +363,8 @@ mod tests {
         after: &'a [u8],
         stop: &'a Stop,
     }
+
+    impl Peek for &mut Stopping<'_> {}
 
     impl Read for Stopping<'_> {
         fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
