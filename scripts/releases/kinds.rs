@@ -45,7 +45,16 @@ fn cut(numbers: Range<u64>) -> Outcome<Handle> {
 }
 
 fn events(numbers: Range<u64>) -> Outcome<Handle> {
-    let config = WalConfig { dir: "events".into(), ..WalConfig::default() };
+    events_in(WalConfig { dir: "events".into(), ..WalConfig::default() }, numbers)
+}
+
+/// A close replaces the last segment with a copy, because it is a single block.
+fn small_events(numbers: Range<u64>) -> Outcome<Handle> {
+    let config = WalConfig { dir: "small-events".into(), ..WalConfig::default() };
+    events_in(WalConfig { segment_size: 4096, ..config }, numbers)
+}
+
+fn events_in(config: WalConfig, numbers: Range<u64>) -> Outcome<Handle> {
     let (wal, events, _) = WalHandle::open(config)?;
     assert!(events.iter().map(|event| event.entity_id).eq(0..numbers.start));
     for entity_id in numbers {
@@ -110,7 +119,7 @@ fn main() -> Outcome<()> {
     ] {
         handles.push(Box::new(raw(builder, numbers.clone())?));
     }
-    for kind in [cut, events, store, datawal_store, streams] {
+    for kind in [cut, events, small_events, store, datawal_store, streams] {
         handles.push(kind(numbers.clone())?);
     }
     if end == "exit" {
