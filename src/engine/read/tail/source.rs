@@ -131,9 +131,14 @@ impl Source {
             if last_seq <= seq {
                 continue;
             }
-            let bytes = match end {
-                Some(end) => end,
-                None => files.batches_end(first_seq, last_seq)?,
+            let measured = match end {
+                Some(end) => Ok(end),
+                None => files.batches_end(first_seq, last_seq),
+            };
+            let bytes = match measured {
+                // A file that does not open must not stop the writer's retention.
+                Err(error) if matches!(self, Source::InProcess { .. }) && !error.is_shortage() => 0,
+                measured => measured?,
             };
             spans.push(Span { first_seq, last_seq, bytes });
         }
