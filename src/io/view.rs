@@ -196,7 +196,7 @@ macro_rules! refuse_changes {
             Err(Error::ReadOnly)
         }
 
-        fn replace_with_prefix(&self, _bytes: usize) -> Result<()> {
+        fn replace_with(&self, _content: &[u8]) -> Result<()> {
             Err(Error::ReadOnly)
         }
 

@@ -12,7 +12,7 @@
 //!    file by deleting it first, so a crash could leave no file under the name.
 //!
 //! A copy also shortens a file inside its last block, which a trim must not do
-//! ([`StorageFile::replace_with_prefix`]).
+//! ([`StorageFile::replace_with`]).
 //!
 //! Threading: any thread may call any method. Only one handle at a time may change a file.
 
@@ -134,19 +134,13 @@ impl<D: LinkedDir> WritableFile<D> {
         Err(failure)
     }
 
-    /// Does the work of [`StorageFile::replace_with_prefix`], but may leave `temp` behind.
-    fn install_prefix(&self, file: &D::File, temp: &str, bytes: usize) -> Result<()> {
-        // A reader that raced with a direct write can have left the old block in the page cache,
-        // and a copy of that would lose the records.
-        let mut prefix = vec![0; bytes];
-        if file.read_uncached_at(&mut prefix, 0)? < bytes {
-            return Ok(());
-        }
+    /// Does the work of [`StorageFile::replace_with`], but may leave `temp` behind.
+    fn install(&self, file: &D::File, temp: &str, content: &[u8]) -> Result<()> {
         let copy = self.dir.create_like(temp, file)?;
         if !self.dir.can_stand_in(&copy, file)? {
             return Ok(());
         }
-        copy.write_at(&prefix, 0)?;
+        copy.write_at(content, 0)?;
         copy.sync()?;
         self.dir.announce_resize(&self.name, &|| self.dir.replace(&self.name, file, temp))?;
         self.dir.sync_names()
@@ -245,9 +239,9 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
         replaced.inspect_err(|_| self.dir.discard(&temp_name(&self.name)))
     }
 
-    fn replace_with_prefix(&self, bytes: usize) -> Result<()> {
+    fn replace_with(&self, content: &[u8]) -> Result<()> {
         let temp = temp_name(&self.name);
-        let replaced = self.install_prefix(&self.current()?.file, &temp, bytes);
+        let replaced = self.install(&self.current()?.file, &temp, content);
         self.dir.discard(&temp);
         replaced
     }

@@ -78,6 +78,26 @@ fn a_fault_at_any_call_loses_no_event_and_only_a_power_cut_leaves_the_copy_behin
 }
 
 #[test]
+fn a_bad_read_of_the_last_segment_is_not_made_durable() {
+    seeds::assert_each_seed(24, |seed| {
+        let faults = [SimFault::RottenRead, SimFault::StaleRead, SimFault::MisdirectedRead];
+        for call in support::rounds() {
+            let disk = SimDisk::copying_on_write(seed);
+            let wal = running(&disk, Synced);
+            disk.fail_at(call, faults[seed as usize % 3]);
+            // The close also reads headers back, and reports one that is wrong.
+            let _may_fail = wal.shutdown();
+            let struck = disk.struck();
+            let (_wal, replayed, _) = builder(Synced).open_sim(&disk.crash()).unwrap();
+            assert_eq!(replayed, [event(1), event(2)], "{struck:?}");
+            if struck.is_empty() {
+                return assert!(call > 0, "the shutdown has read nothing");
+            }
+        }
+    });
+}
+
+#[test]
 fn on_a_full_disk_the_last_segment_keeps_its_block() {
     let disk = SimDisk::copying_on_write(1);
     let wal = running(&disk, Synced);

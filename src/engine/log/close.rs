@@ -10,7 +10,7 @@ use crate::engine::housekeeping::file_check::BatchCheck;
 use crate::engine::log::OpenLog;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
-use crate::io::{Access, LockGuard};
+use crate::io::LockGuard;
 use crate::kind::Kind;
 use crate::segment::sample::SampleCheck;
 use crate::seq::Seq;
@@ -109,7 +109,7 @@ impl OpenLog {
             self.batch_check().run(&self.shared, &*self.storage)?;
             if state.current().kind == Some(Kind::Events) {
                 // The segment and its copy have the same durable records, so either may remain.
-                let _best_effort = self.remove_padding_of_single_block();
+                let _best_effort = self.remove_padding_of_single_block(state.current());
             }
             self.leave_emergency_files()
         });
@@ -131,24 +131,6 @@ impl OpenLog {
 }
 
 impl OpenLog {
-    /// Makes a last segment of one block end with its last batch.
-    ///
-    /// Programs test their recovery of an event log by cutting a part off its last file, and such a
-    /// segment is nearly all padding. A trim would write a block with durable records again (G1),
-    /// so a copy replaces the file.
-    fn remove_padding_of_single_block(&self) -> Result<()> {
-        let Some(last) = self.shared.segments().last().cloned() else { return Ok(()) };
-        let block_bytes = self.backend.unit_bytes.max(self.storage.block_bytes());
-        if last.bytes >= block_bytes {
-            return Ok(());
-        }
-        let file = self.storage.open(&last.name, Access::Write)?;
-        if file.bytes()? > last.bytes {
-            file.replace_with_prefix(last.bytes as usize)?;
-        }
-        Ok(())
-    }
-
     /// In a forked child, leaks what belongs to the parent: its threads, and all state that may
     /// have been locked at the fork. The fork has already closed the locked files.
     fn leave_to_the_parent(&mut self) {

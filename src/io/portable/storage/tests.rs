@@ -203,14 +203,14 @@ fn sealed_files_are_checked_without_haste_while_the_directory_is_unchanged() {
 
 #[cfg(unix)]
 #[test]
-fn a_prefix_replaces_a_kept_file_except_on_smb_and_leaves_no_other_file() {
+fn a_shorter_file_replaces_a_kept_one_except_on_smb_and_leaves_no_other_file() {
     for (is_smb, expected) in [(false, "batch"), (true, "batch and padding")] {
         let (dir, mut storage) = storage();
         Arc::get_mut(&mut storage.dir).unwrap().has_mandatory_locks = is_smb;
         let file = storage.open("a", Access::Create).unwrap();
         file.write_at(b"batch and padding", 0).unwrap();
         storage.keep_sealed("a").unwrap();
-        file.replace_with_prefix(5).unwrap();
+        file.replace_with(b"batch").unwrap();
         assert_eq!(std::fs::read_to_string(dir.path().join("a")).unwrap(), expected);
         assert_eq!(storage.list().unwrap(), ["a"]);
         storage.check_present(1).unwrap();
