@@ -268,7 +268,8 @@ impl WalHandle {
     ///
     /// If the last segment is a single block, a copy that ends with its last batch replaces it, so
     /// a test that shortens the file tears a batch. The padding stays on Windows, on SMB, on a full
-    /// disk, and if the copy cannot have the same owner and mode.
+    /// disk, and if the copy cannot have the same owner and mode. Like every segment, the copy has
+    /// only the ACL that the directory gives it.
     ///
     /// # Errors
     ///

@@ -61,8 +61,9 @@ pub struct ConsumerInfo {
     pub lag_records: u64,
     /// The bytes of the log after the position. The part in the position's segment is an estimate.
     ///
-    /// Another process, or a writer after a fast open, reads only the last 64 KiB of each sealed
-    /// segment. If its last batch is larger, zeros at the end of that batch do not count.
+    /// The padding after the last batch of a segment does not count. To find that batch, another
+    /// process, or a writer after a fast open, reads only the last 64 KiB of a sealed segment. If
+    /// the batch is larger, it cannot tell zeros at its end from padding, and leaves them out too.
     pub lag_bytes: u64,
     /// See [`ConsumerOptions::lag_bytes_max`]. Both limits are `None` while
     /// [`Retention::refuse_when_full`](crate::Retention::refuse_when_full) suspends them.

@@ -195,7 +195,7 @@ fn read_once(stream: &mut impl Read, buf: &mut [u8]) -> io::Result<usize> {
     stream.read(buf)
 }
 
-fn uninterrupted(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
+fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match call() {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -233,17 +233,17 @@ impl Write for Stderr {
 
 impl Read for Stdin {
     fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
-        uninterrupted(|| {
-            loop {
-                match self.0.read(buf) {
-                    #[cfg(unix)]
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                        system::wait_until(std::os::fd::AsFd::as_fd(&self.0), Ready::ToRead)?;
-                    }
-                    other => return other,
+        loop {
+            match self.0.read(buf) {
+                #[cfg(unix)]
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    let fd = std::os::fd::AsFd::as_fd(&self.0);
+                    uninterrupted(|| system::wait_until(fd, Ready::ToRead))?;
                 }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                other => return other,
             }
-        })
+        }
     }
 }
 
@@ -253,12 +253,23 @@ pub(crate) trait Peek: Read {
     fn peek(&self, _buf: &mut [u8]) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())
     }
+
+    /// Whether it is a regular file, whose end does not depend on a running program.
+    fn is_file(&self) -> bool {
+        false
+    }
 }
 
 impl Peek for RawStdin {
     #[cfg(unix)]
     fn peek(&self, buf: &mut [u8]) -> io::Result<usize> {
         system::peek(std::os::fd::AsFd::as_fd(&self.0), buf)
+    }
+
+    #[cfg(unix)]
+    fn is_file(&self) -> bool {
+        let copy = std::os::fd::AsFd::as_fd(&self.0).try_clone_to_owned();
+        copy.and_then(|fd| std::fs::File::from(fd).metadata()).is_ok_and(|found| found.is_file())
     }
 }
 

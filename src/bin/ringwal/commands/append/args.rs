@@ -43,7 +43,7 @@ pub(crate) struct AppendArgs {
     #[arg(long, value_name = "N", default_value = "1", value_parser = parse_threads)]
     pub(crate) threads: NonZeroUsize,
     /// Maximum number of unacknowledged appends per thread. With 1, a thread waits for each record
-    /// before it appends the next. After a signal, it is at least 1024.
+    /// before it appends the next. It does not apply after a signal.
     #[arg(long, value_name = "N", default_value = "1024")]
     pub(crate) window: NonZeroUsize,
     /// Print an unbuffered `SEQ DIGEST` line for each record as soon as it is acknowledged. With

@@ -124,7 +124,15 @@ impl<R: Peek> Splitter<'_, R> {
                 self.end_record()?;
             }
         }
-        if self.chunk.partial().is_empty() { Ok(()) } else { self.end_record() }
+        let offset = self.chunk.partial().len();
+        if offset == 0 {
+            return Ok(());
+        }
+        // Ctrl-C also ends the producer, and that may be in the middle of a line.
+        if self.stop.is_stopped() && !self.input.get_ref().get_ref().is_file() {
+            return Err(self.cut_off(offset, io::ErrorKind::UnexpectedEof.into()));
+        }
+        self.end_record()
     }
 
     fn frames(&mut self) -> io::Result<()> {
@@ -398,6 +406,38 @@ mod tests {
                 let whole = ends.partition_point(|&end| end <= at) - 1;
                 assert_eq!(run(b""), (whole, at - ends[whole], 0), "{at}");
             }
+        }
+    }
+
+    /// Sets the stop flag during its first read.
+    struct Ending<'a> {
+        bytes: &'a [u8],
+        is_file: bool,
+        stop: &'a Stop,
+    }
+
+    impl Peek for Ending<'_> {
+        fn is_file(&self) -> bool {
+            self.is_file
+        }
+    }
+
+    impl Read for Ending<'_> {
+        fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+            self.stop.stop("SIGTERM");
+            self.bytes.read(buf)
+        }
+    }
+
+    #[test]
+    fn after_a_stop_only_the_end_of_a_file_completes_a_line() {
+        for (is_file, expected) in [(true, (2, 0)), (false, (1, 4))] {
+            let (sender, receiver) = crossbeam_channel::unbounded();
+            let stop = Stop::new();
+            let stream = Ending { bytes: b"one\nhalf", is_file, stop: &stop };
+            let dropped = read_records(stream, Framing::Lines, LIMIT, &stop, &sender);
+            let sent = receiver.try_iter().map(|chunk| chunk.unwrap().records().count());
+            assert_eq!((sent.sum::<usize>(), dropped), expected);
         }
     }
 

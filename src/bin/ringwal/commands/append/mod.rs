@@ -102,8 +102,8 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     progress.clear();
     if let Some(&bytes @ 1..) = dropped_bytes.get() {
         say_also(format_args!(
-            "ringwal: dropped {bytes} bytes of a record whose end did not come within 2 seconds; \
-             if the input goes on, it starts inside that record"
+            "ringwal: dropped {bytes} bytes of a record whose end did not come; if the input goes \
+             on, it starts inside that record"
         ));
     }
     let (metrics, backend) = (&log.metrics(), &backend);

@@ -23,10 +23,6 @@ use crate::output::records::Digest;
 use crate::output::stdio::stdout;
 use crate::util::signal::Stop;
 
-/// The smallest window after a stop. With one sync per record, storing what has been read could
-/// take minutes, and a supervisor would kill the process first.
-const STOPPING_WINDOW_MIN: usize = 1024;
-
 /// State shared by all workers.
 #[derive(Debug)]
 pub(crate) struct AppendRun<'a> {
@@ -47,9 +43,10 @@ impl AppendRun<'_> {
         self.stop.stop("a failure");
     }
 
+    /// A stop lifts the window. With one sync per record, storing what has been read could take
+    /// minutes, and a supervisor would kill the process first.
     fn window(&self) -> usize {
-        let window = self.window.get();
-        if self.stop.is_stopped() { window.max(STOPPING_WINDOW_MIN) } else { window }
+        if self.stop.is_stopped() { usize::MAX } else { self.window.get() }
     }
 }
 
