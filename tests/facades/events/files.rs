@@ -46,7 +46,9 @@ fn after_a_clean_close_every_segment_ends_with_its_last_frame() {
             wal.append(event(n)).unwrap();
         }
         wal.shutdown().unwrap();
-        for (segment, path) in list_segments(&dir.path().join("wal")).unwrap() {
+        let segments = list_segments(&dir.path().join("wal")).unwrap();
+        let last = segments.last().unwrap().0;
+        for (segment, path) in segments {
             let bytes = fs::read(&path).unwrap();
             let mut end = 0;
             let place = Place { log: None, segment };
@@ -54,7 +56,10 @@ fn after_a_clean_close_every_segment_ends_with_its_last_frame() {
                 let header = *batch.header();
                 let next = end as u64 + header.frame_bytes();
                 if next >= bytes.len() as u64 {
-                    assert_eq!(bytes.len() as u64, next, "{variant:?}");
+                    // With large blocks, the last segment is a single one, and loses its padding.
+                    let is_copy = cfg!(unix) && segment == last && next == header.unit();
+                    let expected = if is_copy { header.end_bytes() } else { next };
+                    assert_eq!(bytes.len() as u64, expected, "{variant:?}");
                     end = bytes.len();
                     break;
                 }
