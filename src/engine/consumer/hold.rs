@@ -87,7 +87,7 @@ fn released_by(
         return Ok(released);
     }
     let view = consumed.view(TailFrom::First)?;
-    let allowance = snapshot_allowance(&view, oldest)?;
+    let allowance = snapshot_allowance(&view, oldest, consumed.dir.storage.block_bytes())?;
     let is_unlimited = consumed.is_unlimited()?;
     let by_unreadable = || -> Result<usize> {
         if is_unlimited { Ok(0) } else { Ok(released_by_unreadable(&measured(oldest, &view)?)) }
@@ -133,14 +133,16 @@ fn released_by(
 }
 
 /// The bytes by which a consumer of a state machine may exceed its lag limit.
-fn snapshot_allowance(view: &View, oldest: &[Span]) -> Result<u64> {
+fn snapshot_allowance(view: &View, oldest: &[Span], block_bytes: u64) -> Result<u64> {
     // A snapshot can be larger than any lag limit, and the truncation follows it at once, so even a
     // consumer that was caught up would be lost. What the truncation keeps is that snapshot. It
     // counts twice, because the consumer may still be reading the previous one. Deriving it from
     // the segments gives a replica's consumers the same protection.
     match (view.state.kind, oldest.last()) {
         (Some(Kind::Machine), Some(&Span { last_seq, .. })) => {
-            Ok(bytes_after(last_seq, &view.tail.spans_after(last_seq)?).saturating_mul(2))
+            let bytes = bytes_after(last_seq, &view.tail.spans_after(last_seq)?).saturating_mul(2);
+            // The size leaves out the snapshot's last padding, which the next record adds to a lag.
+            Ok(bytes.saturating_add(block_bytes))
         }
         _ => Ok(0),
     }
