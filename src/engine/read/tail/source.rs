@@ -117,8 +117,8 @@ impl Source {
 
     /// The live segments that have records after `seq`, oldest first. This measures every lag.
     ///
-    /// A segment counts up to the end of its last batch, in every process. By the lengths of files, a
-    /// command or a fast open would give up a consumer that the writer keeps. A segment that is
+    /// A segment counts up to the end of its last batch, in every process. By the lengths of files,
+    /// a command or a fast open would give up a consumer that the writer keeps. A segment that is
     /// being sealed has no bytes.
     pub(super) fn spans_after(&self, seq: Seq) -> Result<Vec<Span>> {
         let (known, files) = match self {
