@@ -57,8 +57,9 @@ fn after_a_clean_close_every_segment_ends_with_its_last_frame() {
                 let next = end as u64 + header.frame_bytes();
                 if next >= bytes.len() as u64 {
                     // With large blocks, the last segment is a single one, and loses its padding.
-                    let is_copy = cfg!(unix) && segment == last && next == header.unit();
-                    let expected = if is_copy { header.end_bytes() } else { next };
+                    let is_block = next <= support::cached_unit_bytes();
+                    let is_copy = cfg!(unix) && segment == last && is_block;
+                    let expected = if is_copy { end as u64 + header.end_bytes() } else { next };
                     assert_eq!(bytes.len() as u64, expected, "{variant:?}");
                     end = bytes.len();
                     break;
