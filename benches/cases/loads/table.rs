@@ -111,6 +111,11 @@ impl Row {
             verified().map(|round| round.compared).sum::<u64>(),
             verified().map(|round| round.acknowledged).sum::<u64>(),
         );
+        println!(
+            "  median latency: {}; {} ms",
+            cell(self.on_backends(), |log| self.median_ratio(log).to_string()),
+            cell(&self.logs, |log| format!("{:.2}", log.median_seconds().median() * 1e3)),
+        );
         if verified().any(|round| round.is_outgrown) {
             println!("  warning: a log outgrew its prepared file, which slowed it; run this again");
         }
