@@ -6,8 +6,8 @@
 #   scripts/quiet-host.sh cargo bench --features cli --bench cases -- replay
 #
 # A disturbed run is repeated, at most three times. Nothing else causes a repetition, because one
-# that depended on the result would select lucky figures. Publish the last run, and mark its figures
-# if it was disturbed too. The exit code is that run's.
+# that depended on the result would select lucky figures. If all four runs are disturbed, publish the
+# least disturbed one, and mark its figures. The exit code is that of the last run.
 #
 # Build the benchmark first, or the build counts as part of the run.
 set -euo pipefail
