@@ -20,6 +20,8 @@ pub(crate) struct Filesystem {
     pub(crate) direct_known: bool,
     /// A server stores the data, so other machines may write to the same files.
     pub(crate) is_remote: bool,
+    /// A rename is known to replace an open file in one step. NFS, FUSE and SMB take two.
+    pub(crate) renames_atomically: bool,
     /// The block size that `statfs` reports.
     pub(crate) block_bytes: u64,
     /// Why a sync does not make data durable on this mount, if that is known.
@@ -228,6 +230,7 @@ mod platform {
             copy_on_write: class == Class::CopyOnWrite,
             direct_known: class == Class::Journaling,
             is_remote: class == Class::Remote,
+            renames_atomically: magic == OVERLAY || !matches!(class, Class::Remote | Class::Other),
             block_bytes,
             warning,
             lock_warning,
@@ -364,6 +367,7 @@ mod platform {
         let name = String::from_utf8_lossy(&name).into_owned();
         Some(Filesystem {
             copy_on_write: name == "apfs",
+            renames_atomically: name == "apfs",
             is_remote: found.f_flags & libc::MNT_LOCAL as u32 == 0,
             block_bytes: u64::from(found.f_bsize),
             name,
@@ -491,6 +495,20 @@ mod tests {
     fn the_warning_for_a_volume_of_gvisor_covers_containers_on_one_machine() {
         let warning = platform::describe(0x0102_1997, 4096, "", "4.4.0").lock_warning.unwrap();
         assert!(warning.contains("gVisor") && warning.contains("stop the old container"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn only_known_local_file_systems_rename_atomically() {
+        // ext4, xfs, btrfs, tmpfs and overlayfs
+        for magic in [0xef53, platform::XFS, 0x9123_683e, 0x0102_1994, 0x794c_7630] {
+            assert!(platform::describe(magic, 4096, "", "").renames_atomically, "{magic:x}");
+        }
+        // NFS, FUSE, SMB, 9p and an unknown one
+        for magic in [platform::NFS, 0x6573_5546, 0xfe53_4d42, 0x0102_1997, 0x1234] {
+            assert!(!platform::describe(magic, 4096, "", "").renames_atomically, "{magic:x}");
+        }
+        assert!(!Filesystem::of(None).renames_atomically);
     }
 
     #[test]

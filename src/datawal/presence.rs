@@ -6,6 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result};
 
 use crate::format::STATE_BYTES;
+use crate::io::copy_name;
 
 /// The file that every log has since its first opening.
 pub(crate) const STATE_NAME: &str = "state";
@@ -21,5 +22,6 @@ pub(crate) fn has_log(dir: &Path) -> Result<bool> {
     }
     // A log creates it with its full length.
     let is_state = |found: fs::Metadata| found.is_file() && found.len() == STATE_BYTES as u64;
-    Ok(fs::symlink_metadata(dir.join(STATE_NAME)).is_ok_and(is_state))
+    let has = |name: &str| fs::symlink_metadata(dir.join(name)).is_ok_and(is_state);
+    Ok(has(STATE_NAME) || has(&copy_name(STATE_NAME)))
 }

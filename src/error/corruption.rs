@@ -99,6 +99,9 @@ impl fmt::Display for Corruption {
         if self.kind == CorruptionKind::StateUnreadable {
             // No records are known to be missing.
             let path = self.path.display();
+            if let Some(remedy) = &self.remedy {
+                return write!(f, "{kind}: {path}; {remedy}");
+            }
             return write!(
                 f,
                 "{kind}: {path}; nothing was changed: restore the file, or salvage the records"

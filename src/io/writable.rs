@@ -10,9 +10,11 @@
 //! 3. If there is no space for the copy, the change fails as on a full disk, and has no effect.
 //! 4. On SMB, no copy is made, and the change fails in the same way. The client replaces an open
 //!    file by deleting it first, so a crash could leave no file under the name.
+//! 5. NFS and FUSE hide an open file before they replace it, so a failure or a crash there can
+//!    leave only the copy. It is then kept, and recovery says how to give it the name.
 //!
 //! A copy also shortens a file inside its last block, which a trim must not do
-//! ([`StorageFile::replace_with`]).
+//! ([`StorageFile::replace_with`]). That is optional, so it is done only where a rename is atomic.
 //!
 //! Threading: any thread may call any method. Only one handle at a time may change a file.
 
@@ -22,7 +24,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use crate::error::{Error, Result, calls};
-use crate::io::{LockGuard, StorageFile, UNSHARE_SUFFIX};
+use crate::io::{LockGuard, StorageFile, copy_name};
 use crate::sync::plain::{Mutex, MutexGuard};
 
 const COPY_BUFFER_BYTES: u64 = 256 << 10;
@@ -45,14 +47,17 @@ pub(super) trait LinkedDir: Send + Sync + Debug {
     /// Creates the empty file `temp` with the owner and the mode of `old`.
     fn create_like(&self, temp: &str, old: &Self::File) -> Result<Self::File>;
 
-    /// Whether `copy` has got the owner and the mode of `old`, and can replace it safely.
+    /// Whether `copy` has got the owner and the mode of `old`.
     fn can_stand_in(&self, copy: &Self::File, old: &Self::File) -> Result<bool>;
+
+    /// Whether a rename is known to replace an open file in one step.
+    fn renames_atomically(&self) -> bool;
 
     /// Gives the name of the file `old` to its copy `temp`.
     fn replace(&self, name: &str, old: &Self::File, temp: &str) -> Result<()>;
 
-    /// Removes `temp` if it can.
-    fn discard(&self, temp: &str);
+    /// Removes the copy of `name` if it can, unless the original has lost its name (invariant 5).
+    fn discard_copy(&self, name: &str);
 
     /// As [`Storage::sync_dir`](super::Storage::sync_dir).
     fn sync_names(&self) -> Result<()>;
@@ -105,7 +110,7 @@ impl<D: LinkedDir> WritableFile<D> {
         if self.dir.has_other_link(&current.file)? {
             self.unshare(&mut current, bytes_max).map_err(|error| {
                 // Best effort: the next attempt or the next recovery removes it otherwise.
-                self.dir.discard(&temp_name(&self.name));
+                self.dir.discard_copy(&self.name);
                 self.explained(error)
             })?;
         }
@@ -113,9 +118,9 @@ impl<D: LinkedDir> WritableFile<D> {
     }
 
     fn unshare(&self, current: &mut Current<D::File>, bytes_max: u64) -> Result<()> {
-        let temp = temp_name(&self.name);
+        let temp = copy_name(&self.name);
         // If a leftover cannot be removed, the creation fails.
-        self.dir.discard(&temp);
+        self.dir.discard_copy(&self.name);
         let mut copy = self.dir.create_like(&temp, &current.file)?;
         copy_durably(&current.file, &copy, current.file.bytes()?.min(bytes_max))?;
         let lock = current.lock.upgrade();
@@ -236,13 +241,16 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
             return Ok(());
         }
         let replaced = self.unshare(&mut current, u64::MAX);
-        replaced.inspect_err(|_| self.dir.discard(&temp_name(&self.name)))
+        replaced.inspect_err(|_| self.dir.discard_copy(&self.name))
     }
 
     fn replace_with(&self, content: &[u8]) -> Result<()> {
-        let temp = temp_name(&self.name);
+        if !self.dir.renames_atomically() {
+            return Ok(());
+        }
+        let temp = copy_name(&self.name);
         let replaced = self.install(&self.current()?.file, &temp, content);
-        self.dir.discard(&temp);
+        self.dir.discard_copy(&self.name);
         replaced
     }
 
@@ -261,10 +269,6 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
             current.file.start_writeback(offset, bytes);
         }
     }
-}
-
-pub(super) fn temp_name(name: &str) -> String {
-    format!("{name}{UNSHARE_SUFFIX}")
 }
 
 /// Zeros are written too, so that later overwrites need no space.

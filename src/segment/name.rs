@@ -22,7 +22,7 @@
 use std::ops::Range;
 
 use crate::error::CONSUMER_NAME_BYTES_MAX;
-use crate::io::UNSHARE_SUFFIX;
+use crate::io::{UNSHARE_SUFFIX, copy_name};
 use crate::shard::ShardId;
 
 /// The subdirectory in which an event log keeps its files.
@@ -56,10 +56,11 @@ pub(crate) fn count_truncated(segments: &[(u64, String)], first_seq: u64) -> usi
     segments.windows(2).take_while(|pair| pair[1].0 <= first_seq).count()
 }
 
-/// Whether the names in a directory include the `state` file or a segment of this shard.
+/// Whether the names in a directory include the `state` file, its copy or a segment of this shard.
 pub(crate) fn has_log(shard: ShardId, names: &[String]) -> bool {
     let state = state_name(shard);
-    names.iter().any(|name| *name == state || parse_segment(shard, name).is_some())
+    let copy = copy_name(&state);
+    names.iter().any(|name| *name == state || *name == copy || parse_segment(shard, name).is_some())
 }
 
 /// The name of a shard's `state` file.

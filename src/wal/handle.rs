@@ -267,9 +267,10 @@ impl WalHandle {
     /// Makes everything durable and closes the log.
     ///
     /// If the last segment is a single block, a copy that ends with its last batch replaces it, so
-    /// a test that shortens the file tears a batch. The padding stays on Windows, on SMB, on a full
-    /// disk, and if the copy cannot have the same owner and mode. Like every segment, the copy has
-    /// only the ACL that the directory gives it.
+    /// a test that shortens the file tears a batch. The padding stays unless the file system is
+    /// known to rename atomically, so it stays on NFS, SMB, FUSE and Windows. It also stays on a
+    /// full disk, and if the copy cannot have the same owner and mode. Like every segment, the copy
+    /// has only the ACL that the directory gives it.
     ///
     /// # Errors
     ///

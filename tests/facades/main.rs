@@ -16,6 +16,8 @@ mod events;
 mod existing;
 mod failover;
 mod first_release;
+#[cfg(target_os = "linux")]
+mod fuse;
 #[cfg(unix)]
 mod hard_links;
 mod idle_compaction;
@@ -24,6 +26,8 @@ mod keeping_up;
 mod kv;
 #[cfg(feature = "machine")]
 mod machine;
+#[cfg(unix)]
+mod orphans;
 mod periodic_sync;
 mod proof;
 mod shipping;

@@ -203,6 +203,7 @@ impl Replica {
     /// Whether the directory holds a replica. Any other log is an error.
     fn exists(&self) -> Result<bool> {
         let names = self.storage.list()?;
+        recovery::refuse_orphaned_marker(self.dir(), self.options.shard, &names)?;
         match has_log(self.options.shard, &names) {
             true if !self.is_marked(&names) => Err(self.not_replica()),
             exists => Ok(exists),

@@ -7,7 +7,7 @@
 //!    The decision tables ([`table`]) classify what it finds.
 //! 2. If a table refuses, or the log's kind or label is not the requested one
 //!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is
-//!    unchanged.
+//!    unchanged. The same holds if only a temporary copy of a file is left ([`copies`]).
 //! 3. The *repair* ([`repair`]) executes the scan's plan, and makes each step durable before the
 //!    next: save the bytes that will be cut ([`Loss`], [`torn`]); create a missing `state`, or
 //!    overwrite a torn slot; remove spares and truncated segments; [`trim`] segments to their last
@@ -27,6 +27,7 @@
 //! Recovery does not return records after damage; [`crate::engine::copy::salvage`] does.
 
 mod checkpoint;
+mod copies;
 pub(crate) mod live;
 pub(crate) mod lost;
 mod lost_state;
@@ -49,6 +50,7 @@ mod two_writers;
 pub use lost::Loss;
 pub use report::{Recovery, RecoveryPolicy, Verdict};
 
+pub(crate) use copies::refuse_orphaned_marker;
 pub(crate) use lost_state::lost_state;
 pub(crate) use older_state::{distrust_end, older_state};
 pub(crate) use recover::{RecoveryOptions, recover, recover_showing};

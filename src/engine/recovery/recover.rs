@@ -3,15 +3,16 @@
 use std::time::Instant;
 
 use crate::engine::manifest::identity::{Identity, Mode};
+use crate::engine::recovery::copies::{Copies, refuse_orphaned_marker};
 use crate::engine::recovery::recovered::{OnBatch, Recovered, list};
 use crate::engine::recovery::report::RecoveryPolicy;
 use crate::engine::recovery::scan::DirScan;
 use crate::engine::recovery::skip::Skip;
 use crate::engine::recovery::{lost, repair, torn};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::{State, v1};
 use crate::io::{Storage, ballast};
-use crate::segment::name::{is_emergency, is_spare, is_unfinished_copy, lost_temp_name};
+use crate::segment::name::{is_emergency, is_spare, lost_temp_name};
 use crate::shard::ShardId;
 
 /// Which log to recover, and how.
@@ -47,21 +48,34 @@ pub(crate) fn recover_showing(
     let RecoveryOptions { shard, policy, identity, mode, skip } = options;
     let start = Instant::now();
     let names = list(storage)?;
-    let copies: Vec<_> = names.iter().filter(|it| is_unfinished_copy(shard, it)).cloned().collect();
-    let scan = DirScan::new(storage, shard, policy, identity, mode, names)?;
-    on_state(scan.state())?;
-    let (mut plan, mut recovered) = scan.run(skip, on_batch)?;
+    let mut copies = Copies::among(storage, shard, &names);
     if mode == Mode::Repair {
-        assert!(recovered.report.corruption.is_none(), "refused damage is never repaired");
+        refuse_orphaned_marker(storage.dir(), shard, &names)?;
+        if let Some(refusal) = copies.of_state() {
+            return Err(Error::Corrupt(refusal));
+        }
+    }
+    let scan = DirScan::new(storage, shard, policy, identity, mode, names)?;
+    // A fast open would not notice that a sealed segment is missing, and would remove its copy.
+    let skip = if copies.examine_segments(scan.state())? { Skip::Nothing } else { skip };
+    on_state(scan.state())?;
+    let (mut plan, mut recovered) = match scan.run(skip, on_batch) {
+        Err(Error::Corrupt(damage)) => {
+            return Err(Error::Corrupt(copies.of_lost_segment(&damage).unwrap_or(damage)));
+        }
+        scanned => scanned?,
+    };
+    copies.amend(&mut recovered.report);
+    if mode == Mode::Repair {
+        if let Some(refusal) = recovered.report.corruption {
+            return Err(Error::Corrupt(refusal));
+        }
         assert!(
             policy == RecoveryPolicy::TolerateTail || plan.keep.is_none(),
             "only a tolerant policy cuts acknowledged records"
         );
         plan.assert_keeps(shard, &recovered.segments);
-        for name in &copies {
-            // Best effort: locking `state` may have used the name already, and nothing reads them.
-            let _removed = storage.remove(name);
-        }
+        copies.clear();
         // Other shards may create and remove these files at any time.
         plan.remove.retain(|name| !ballast::owns(name));
         let needs_space =

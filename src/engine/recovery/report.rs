@@ -69,7 +69,7 @@ pub struct Recovery {
     /// | R-B1 | a batch from an earlier use of a recycled file follows | stale |
     /// | R-B2 | bytes follow that are not a batch | torn tail |
     /// | R-B3 | valid batches follow, but they were in flight with the torn one | torn tail |
-    /// | R-C1 | a later segment proves the loss | corrupt |
+    /// | R-C1 | a later segment, or the copy of one, proves the loss | corrupt |
     /// | R-C2 | a later batch proves the loss | corrupt |
     /// | R-C3 | the checkpoint proves the loss | corrupt |
     /// | R-C4 | the watermark in `state` proves the loss | corrupt |
@@ -83,7 +83,7 @@ pub struct Recovery {
     /// | S-3 | the directory is empty | a new log is created |
     /// | S-4 | there are other files and no segments | not a log |
     /// | S-5 | segments of stand-alone batches, without `state` | adopted |
-    /// | S-6 | ordinary segments, without `state` | refused |
+    /// | S-6 | ordinary segments or a copy of `state`, without `state` | refused |
     /// | S-7 | S-6 under `TolerateTail` | `state` is recreated |
     /// | S-8 | a segment that does not start with a batch, without `state` | refused |
     /// | S-9 | `state` is older than the segments | refused |

@@ -7,14 +7,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{Error, Result, calls};
-use crate::filesystem::is_linked_on_server;
-use crate::io::Access;
+use crate::filesystem::{Filesystem, is_linked_on_server};
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{OpenMode, identity};
 use crate::io::dir::kept::{self, Kept};
 use crate::io::dir::owner::try_set_owner;
 use crate::io::portable::file::StdFile;
-use crate::io::writable::{LinkedDir, temp_name};
+use crate::io::writable::LinkedDir;
+use crate::io::{Access, copy_name};
 use crate::sync::plain::Mutex;
 
 /// The directory of a [`WritableFile`](crate::io::writable::WritableFile).
@@ -61,8 +61,11 @@ impl LinkedDir for WritableDir {
 
     fn can_stand_in(&self, copy: &StdFile, old: &StdFile) -> Result<bool> {
         let access = |found: Metadata| (found.uid(), found.gid(), found.mode() & 0o777);
-        let is_like = access(copy.metadata()?) == access(old.metadata()?);
-        Ok(is_like && !self.dir.has_mandatory_locks)
+        Ok(access(copy.metadata()?) == access(old.metadata()?))
+    }
+
+    fn renames_atomically(&self) -> bool {
+        Filesystem::of(self.dir.file()).renames_atomically
     }
 
     fn replace(&self, name: &str, old: &StdFile, temp: &str) -> Result<()> {
@@ -70,8 +73,16 @@ impl LinkedDir for WritableDir {
         self.kept.lock().replace(&self.dir, name, old, temp)
     }
 
-    fn discard(&self, temp: &str) {
-        let _best_effort = self.dir.remove(temp);
+    fn discard_copy(&self, name: &str) {
+        let copy = copy_name(name);
+        if self.dir.entry(&copy).is_err() {
+            return;
+        }
+        // After a failed rename on FUSE, a lookup still finds the hidden file under its old name
+        // in the kernel's cache. A listing asks the server.
+        if self.dir.list().is_ok_and(|names| names.iter().any(|listed| listed == name)) {
+            let _best_effort = self.dir.remove(&copy);
+        }
     }
 
     fn sync_names(&self) -> Result<()> {
@@ -86,7 +97,7 @@ impl LinkedDir for WritableDir {
 /// Replaces the lock file `name`, which the caller holds, with an empty one that is locked too.
 /// Nothing is synced, because no lock outlasts a crash.
 pub(crate) fn replace_lock_file(dir: &Dir, name: &str, old: &Metadata) -> io::Result<File> {
-    let temp = temp_name(name);
+    let temp = copy_name(name);
     // If a leftover cannot be removed, the creation fails.
     let _removed = dir.remove(&temp);
     let file = create_like(dir, &temp, old)?;

@@ -69,12 +69,16 @@ impl LinkedDir for SimDisk {
         Ok(true)
     }
 
+    fn renames_atomically(&self) -> bool {
+        true
+    }
+
     fn replace(&self, name: &str, _old: &SimFile, temp: &str) -> Result<()> {
         self.rename(temp, name)
     }
 
-    fn discard(&self, temp: &str) {
-        let _best_effort = self.remove(temp);
+    fn discard_copy(&self, name: &str) {
+        let _best_effort = self.remove(&crate::io::copy_name(name));
     }
 
     fn sync_names(&self) -> Result<()> {

@@ -130,8 +130,10 @@ fn a_last_segment_cut_to_seventy_percent_loses_its_end_and_takes_appends_again()
 
 #[test]
 fn a_last_segment_of_one_block_cut_to_seventy_percent_loses_its_batch() {
-    if !cfg!(unix) {
-        return support::skipped!("a last segment of one block: only Unix removes its padding");
+    if !support::removes_last_padding() {
+        return support::skipped!(
+            "a last segment of one block: this file system keeps its padding"
+        );
     }
     for variant in few_variants("one_block") {
         let dir = tempfile::tempdir().unwrap();

@@ -58,7 +58,7 @@ fn after_a_clean_close_every_segment_ends_with_its_last_frame() {
                 if next >= bytes.len() as u64 {
                     // With large blocks, the last segment is a single one, and loses its padding.
                     let is_block = next <= support::cached_unit_bytes();
-                    let is_copy = cfg!(unix) && segment == last && is_block;
+                    let is_copy = support::removes_last_padding() && segment == last && is_block;
                     let expected = if is_copy { end as u64 + header.end_bytes() } else { next };
                     assert_eq!(bytes.len() as u64, expected, "{variant:?}");
                     end = bytes.len();

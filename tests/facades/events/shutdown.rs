@@ -13,6 +13,9 @@ use super::{config, event, events};
 
 #[test]
 fn the_copy_has_the_owner_and_the_mode_and_leaves_a_hard_link_alone() {
+    if !support::removes_last_padding() {
+        return support::skipped!("the copy of a last segment: this file system makes none");
+    }
     let dir = tempfile::tempdir().unwrap();
     let (wal, _, _) = WalHandle::open(config(dir.path())).unwrap();
     wal.append(event(0)).unwrap();
@@ -37,6 +40,7 @@ fn the_copy_has_the_owner_and_the_mode_and_leaves_a_hard_link_alone() {
 
 #[test]
 fn readers_of_the_files_continue_across_the_copy() {
+    let is_copied = support::removes_last_padding();
     let dir = tempfile::tempdir().unwrap();
     WalHandle::open(config(dir.path())).unwrap().0.shutdown().unwrap();
     let files = || Log::builder(dir.path().join("wal"));
@@ -57,7 +61,7 @@ fn readers_of_the_files_continue_across_the_copy() {
         wal.shutdown().unwrap();
 
         let last = fs::read(segments(&dir.path().join("wal")).pop().unwrap()).unwrap();
-        assert_eq!(last.len(), batches_end(&last));
+        assert_eq!(last.len() == batches_end(&last), is_copied);
         assert!(tail.next_timeout(Duration::ZERO).unwrap().is_none());
         assert_eq!(late.next_timeout(Duration::ZERO).unwrap().unwrap().seq().get(), n);
         catch_up(&mut follower, &shipper).unwrap();

@@ -322,3 +322,10 @@ pub fn poll_until(mut is_done: impl FnMut() -> bool) {
         std::thread::park_timeout(Duration::from_millis(2));
     }
 }
+
+/// Whether an event log in a temporary directory removes the padding of its last block at a close.
+pub fn removes_last_padding() -> bool {
+    let atomic = "apfs bcachefs btrfs ext4 f2fs jfs overlayfs ramfs tmpfs xfs zfs";
+    let found = backend_in(&std::env::temp_dir(), BackendKind::Std).filesystem;
+    atomic.split(' ').any(|name| name == found)
+}
