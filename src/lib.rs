@@ -146,7 +146,7 @@ pub(crate) use engine::options::between;
 pub(crate) use engine::options::setters::engine_setters;
 pub(crate) use engine::read::slot::Slot;
 #[cfg(feature = "datawal")]
-pub(crate) use io::FileLock;
+pub(crate) use io::{FileLock, copy_name};
 pub(crate) use segment::name::EVENTS_DIR;
 pub(crate) use sys::open_file;
 

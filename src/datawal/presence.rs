@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 
+use crate::copy_name;
 use crate::format::STATE_BYTES;
-use crate::io::copy_name;
 
 /// The file that every log has since its first opening.
 pub(crate) const STATE_NAME: &str = "state";

@@ -1,4 +1,4 @@
-//! Finds where the batches of a sealed segment end, with one read.
+//! Estimates where the batches of a sealed segment end, with at most one read.
 //!
 //! A sealed file keeps its whole last block, so its length also counts padding, and batches that a
 //! cut has removed. A scan would be exact, but would read a consumer's whole backlog to measure it.
@@ -8,6 +8,31 @@ use crate::format::dense::{BLOCK_BYTES_MAX, FILLER};
 use crate::format::v1::parse_either;
 use crate::format::{HEADER_SIZE, MAGIC};
 use crate::io::StorageFile;
+
+/// From this many blocks on, one block is a small part of a file, and not worth a read.
+const LARGE_BLOCKS: u64 = 16;
+
+/// How to measure a segment that nobody has scanned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Measure {
+    /// The length of its file, which is never too low and takes no read.
+    Length,
+    /// The end of its last batch, or up to a block less. A small file is read.
+    Batches,
+}
+
+impl Measure {
+    /// The result for a file of this length, unless that takes a read.
+    pub(crate) fn unread(self, file_bytes: u64, block_bytes: u64) -> Option<u64> {
+        if self == Measure::Length {
+            Some(file_bytes)
+        } else if file_bytes >= LARGE_BLOCKS * block_bytes {
+            Some(file_bytes - block_bytes)
+        } else {
+            None
+        }
+    }
+}
 
 /// The end of the batch that has record `last_seq`, the last of the segment. Nothing is verified,
 /// so this is only a measure of size.

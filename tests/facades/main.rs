@@ -4,6 +4,7 @@
 
 #[cfg(feature = "sim")]
 mod clocks;
+mod compacted_lag;
 mod consumers;
 mod cooperation;
 #[cfg(feature = "datawal")]
@@ -24,6 +25,8 @@ mod idle_compaction;
 #[cfg(feature = "sim")]
 mod keeping_up;
 mod kv;
+#[cfg(feature = "sim")]
+mod lag_reads;
 #[cfg(feature = "machine")]
 mod machine;
 #[cfg(unix)]

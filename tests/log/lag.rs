@@ -1,4 +1,4 @@
-//! A consumer's lag is the same for the writer, after any kind of open, and for other processes.
+//! A consumer's lag for the writer, after any kind of open, and for other processes.
 
 use std::path::Path;
 
@@ -19,6 +19,21 @@ fn batch_bytes(dir: &Path) -> u64 {
     builder(dir).verify().unwrap().bytes
 }
 
+/// Compares the lags of someone who has not scanned the segments with the exact ones.
+#[track_caller]
+fn assert_close(dir: &Path, found: &[u64], exact: &[u64], context: &str) {
+    let block = support::cached_unit_bytes();
+    let mut large = support::segments(dir);
+    // Everyone scans the last segment.
+    large.pop();
+    large.retain(|path| path.metadata().unwrap().len() >= 16 * block);
+    assert_eq!(found.len(), exact.len());
+    for (found, exact) in found.iter().zip(exact) {
+        let least = exact.saturating_sub(large.len() as u64 * block);
+        assert!((least..=*exact).contains(found), "{found} of {exact}: {context}");
+    }
+}
+
 /// Fills a segment with a few small batches, and perhaps a large one.
 fn write_segment(log: &Log, rng: &mut Rng) {
     for _ in 0..rng.between(2, 4) {
@@ -35,7 +50,7 @@ fn write_segment(log: &Log, rng: &mut Rng) {
 }
 
 #[test]
-fn everyone_counts_each_segment_up_to_the_end_of_its_last_batch() {
+fn everyone_counts_each_segment_up_to_the_end_of_its_last_batch_or_a_block_less_if_it_is_large() {
     for seed in 0..u64::from(support::cases(4)) {
         let mut rng = Rng::new(seed);
         let dir = tempfile::tempdir().unwrap();
@@ -52,16 +67,19 @@ fn everyone_counts_each_segment_up_to_the_end_of_its_last_batch() {
             }
             let of_writer = lags(&log.consumers());
             assert_eq!(of_writer[0], batch_bytes(dir.path()), "seed {seed}, segment {segment}");
-            assert_eq!(lags(&builder().consumers()), of_writer, "seed {seed}, segment {segment}");
+            let context = format!("seed {seed}, segment {segment}");
+            assert_close(dir.path(), &lags(&builder().consumers()), &of_writer, &context);
         }
         let expected = lags(&log.consumers());
         log.checkpoint(log.durable_seq(), "").unwrap();
         log.close().unwrap();
-        assert_eq!(lags(&builder().consumers()), expected, "seed {seed}, closed");
+        let of_files = lags(&builder().consumers());
+        assert_close(dir.path(), &of_files, &expected, &format!("seed {seed}, closed"));
         for is_fast in [false, true] {
             let log = builder().fast_open(is_fast).open().unwrap();
             assert_eq!(log.recovery().unverified_before.is_some(), is_fast);
-            assert_eq!(lags(&log.consumers()), expected, "seed {seed}, fast: {is_fast}");
+            let expected = if is_fast { &of_files } else { &expected };
+            assert_eq!(lags(&log.consumers()), *expected, "seed {seed}, fast: {is_fast}");
         }
     }
 }

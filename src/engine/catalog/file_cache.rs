@@ -24,7 +24,7 @@ use crate::engine::recovery::{Recovery, SegmentInfo, sealed_damage};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{RECORD_HEAD_SIZE, RecordHead, State};
 use crate::io::{Access, Storage, StorageFile};
-use crate::segment::end::batches_end;
+use crate::segment::end::{Measure, batches_end};
 use crate::segment::name::{replica_name, segment_filename};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::segment::window::Slice;
@@ -61,8 +61,9 @@ pub(crate) struct FileCache {
     keeps_one: bool,
     is_of_replica: bool,
     open: RwLock<Vec<(Seq, Arc<dyn StorageFile>)>>,
-    /// The results of [`batches_end`](Self::batches_end), by first and last record.
-    ends: RwLock<BTreeMap<(Seq, Seq), u64>>,
+    /// The results of [`measure`](Self::measure), by first and last record.
+    sizes: RwLock<BTreeMap<(Seq, Seq, Measure), u64>>,
+    block_bytes: OnceLock<u64>,
     /// The number of calls to `retain`, to detect a truncation during an open.
     releases: AtomicU64,
     /// The `state` with which the log was closed, and a watch that the next read opens.
@@ -82,7 +83,8 @@ impl FileCache {
             shard,
             keeps_one: false,
             open: RwLock::default(),
-            ends: RwLock::default(),
+            sizes: RwLock::default(),
+            block_bytes: OnceLock::new(),
             releases: AtomicU64::new(0),
             closed: OnceLock::new(),
             process: Process::current(),
@@ -244,23 +246,31 @@ impl FileCache {
         segment.first_seq < self.unverified_before && segment.payload_bytes.is_none()
     }
 
-    /// Where the batches end in a segment that nobody has scanned; 0 if it has been freed.
-    pub(crate) fn batches_end(&self, first_seq: Seq, last_seq: Seq) -> Result<u64> {
-        if let Some(&end) = self.ends.read().get(&(first_seq, last_seq)) {
-            return Ok(end);
+    /// [`Storage::block_bytes`], which is too slow to ask for each segment.
+    pub(crate) fn block_bytes(&self) -> u64 {
+        *self.block_bytes.get_or_init(|| self.storage.block_bytes())
+    }
+
+    /// The size of a segment that nobody has scanned; 0 if it has been freed.
+    pub(crate) fn measure(&self, first_seq: Seq, last_seq: Seq, measure: Measure) -> Result<u64> {
+        if let Some(&bytes) = self.sizes.read().get(&(first_seq, last_seq, measure)) {
+            return Ok(bytes);
         }
         let file = match self.open(&segment_filename(self.shard, first_seq.get())) {
             Err(error) if error.is_missing() => return Ok(0),
             opened => opened?,
         };
-        let end = batches_end(&*file, last_seq.get())?;
-        self.ends.write().insert((first_seq, last_seq), end);
-        Ok(end)
+        let bytes = match measure.unread(file.bytes()?, self.block_bytes()) {
+            Some(bytes) => bytes,
+            None => batches_end(&*file, last_seq.get())?,
+        };
+        self.sizes.write().insert((first_seq, last_seq, measure), bytes);
+        Ok(bytes)
     }
 
     /// Closes the files of segments that are not live.
     pub(crate) fn retain(&self, is_live: impl Fn(Seq) -> bool) {
-        self.ends.write().retain(|(first_seq, _), _| is_live(*first_seq));
+        self.sizes.write().retain(|(first_seq, ..), _| is_live(*first_seq));
         let mut open = self.open.write();
         self.releases.fetch_add(1, Ordering::AcqRel);
         open.retain(|(first_seq, _)| is_live(*first_seq));

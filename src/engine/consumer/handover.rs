@@ -181,10 +181,10 @@ impl Consumers {
         };
         let own_resumes = resumes(own)?;
         let leader_resumes = resumes(&leader)?;
-        // A cursor that is over a limit may be lost at the next truncation.
-        let kept = Seq::new(own.seq);
-        let used = view.limit_used(own, kept, &view.tail.spans_after(kept)?);
-        let own_holds = own_resumes && (used <= 1.0 || self.0.is_unlimited()?);
+        // A cursor that is over a limit may be lost at the next truncation. What a compaction will
+        // leave unneeded is not known yet.
+        let is_over = view.is_over_limit(own, Seq::new(own.seq), Seq::NONE)?;
+        let own_holds = own_resumes && (!is_over || self.0.is_unlimited()?);
         Ok(match (own.is_of_copy(), leader.is_of_copy()) {
             // A copy knows its position, so its cursor only has to hold enough.
             (true, true) => is_open || own_holds && (own.seq < leader.seq || !leader_resumes),

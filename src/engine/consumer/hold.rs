@@ -11,6 +11,7 @@ use crate::error::Result;
 use crate::format::Cursor;
 use crate::io::Storage;
 use crate::kind::Kind;
+use crate::segment::end::Measure;
 use crate::seq::Seq;
 
 /// The number of attempts to lock the directory, a millisecond apart. Another program may lock it
@@ -86,11 +87,15 @@ fn released_by(
     if cursors.is_empty() {
         return Ok(released);
     }
+    let unneeded = oldest.last().expect("the caller has segments to free").last_seq;
     let view = consumed.view(TailFrom::First)?;
-    let allowance = snapshot_allowance(&view, oldest, consumed.dir.storage.block_bytes())?;
+    let allowance = snapshot_allowance(&view, unneeded, &*consumed.dir.storage)?;
     let is_unlimited = consumed.is_unlimited()?;
     let by_unreadable = || -> Result<usize> {
-        if is_unlimited { Ok(0) } else { Ok(released_by_unreadable(&measured(oldest, &view)?)) }
+        if is_unlimited || released_by_unreadable(oldest) == 0 {
+            return Ok(0);
+        }
+        Ok(released_by_unreadable(&measured(oldest, &view)?))
     };
     let mut relied_on = Vec::new();
     for (name, cursor) in cursors {
@@ -101,7 +106,7 @@ fn released_by(
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
         let kept = match is_unlimited {
             true => Some(view.last_released(cursor)),
-            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view)?,
+            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, unneeded)?,
         };
         if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
@@ -133,19 +138,17 @@ fn released_by(
 }
 
 /// The bytes by which a consumer of a state machine may exceed its lag limit.
-fn snapshot_allowance(view: &View, oldest: &[Span], block_bytes: u64) -> Result<u64> {
+fn snapshot_allowance(view: &View, unneeded: Seq, storage: &dyn Storage) -> Result<u64> {
+    if view.state.kind != Some(Kind::Machine) {
+        return Ok(0);
+    }
     // A snapshot can be larger than any lag limit, and the truncation follows it at once, so even a
     // consumer that was caught up would be lost. What the truncation keeps is that snapshot. It
     // counts twice, because the consumer may still be reading the previous one. Deriving it from
     // the segments gives a replica's consumers the same protection.
-    match (view.state.kind, oldest.last()) {
-        (Some(Kind::Machine), Some(&Span { last_seq, .. })) => {
-            let bytes = bytes_after(last_seq, &view.tail.spans_after(last_seq)?).saturating_mul(2);
-            // The size leaves out the snapshot's last padding, which the next record adds to a lag.
-            Ok(bytes.saturating_add(block_bytes))
-        }
-        _ => Ok(0),
-    }
+    let snapshot = bytes_after(unneeded, &view.tail.spans_after(unneeded, Measure::Length)?);
+    // The size leaves out the snapshot's last padding, which the next record adds to a lag.
+    Ok(snapshot.saturating_mul(2).saturating_add(storage.block_bytes()))
 }
 
 /// The part of [`snapshot_allowance`] that is known before a truncation, and the record at which
@@ -176,20 +179,22 @@ pub(super) fn known_allowance(_: &View, _: Seq, _: &[Span]) -> Option<(Seq, u64)
 }
 
 /// The record after which the consumer holds all others; `None` if it is lost or over a limit.
-fn holds_after(cursor: &Cursor, view: &View) -> Result<Option<Seq>> {
+fn holds_after(cursor: &Cursor, view: &View, unneeded: Seq) -> Result<Option<Seq>> {
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
     if is_lost {
         return Ok(None);
     }
     let kept = view.last_released(cursor);
-    let is_over = view.limit_used(cursor, kept, &view.tail.spans_after(kept)?) > 1.0;
+    let is_over = view.is_over_limit(cursor, kept, unneeded)?;
     Ok((!is_over).then_some(kept))
 }
 
 /// `oldest` with the sizes that count as lag. After a fast open, it has the lengths of the files.
 fn measured(oldest: &[Span], view: &View) -> Result<Vec<Span>> {
     let mut spans = oldest.to_vec();
-    for (span, measured) in spans.iter_mut().zip(view.tail.spans_after(Seq::NONE)?) {
+    for (span, measured) in
+        spans.iter_mut().zip(view.tail.spans_after(Seq::NONE, Measure::Batches)?)
+    {
         span.bytes = span.bytes.min(measured.bytes);
     }
     Ok(spans)

@@ -15,6 +15,7 @@ use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{Cursor, CursorRole, Trail};
 use crate::io::{StdStorage, Storage};
+use crate::segment::end::Measure;
 use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -61,9 +62,10 @@ pub struct ConsumerInfo {
     pub lag_records: u64,
     /// The bytes of the log after the position. The part in the position's segment is an estimate.
     ///
-    /// The padding after the last batch of a segment does not count. To find that batch, another
-    /// process, or a writer after a fast open, reads only the last 64 KiB of a sealed segment. If
-    /// the batch is larger, it cannot tell zeros at its end from padding, and leaves them out too.
+    /// The padding after the last batch of a segment does not count. Another process, or a writer
+    /// after a fast open, may count up to one block less for each segment of 16 blocks or more.
+    /// They assume the block size of this disk, so they count more in segments that come from a
+    /// disk with larger blocks, or that a crash or a hard link has left untrimmed.
     pub lag_bytes: u64,
     /// See [`ConsumerOptions::lag_bytes_max`]. Both limits are `None` while
     /// [`Retention::refuse_when_full`](crate::Retention::refuse_when_full) suspends them.
@@ -72,7 +74,8 @@ pub struct ConsumerInfo {
     pub idle_max: Option<Duration>,
     /// How much of the nearer of these two limits the consumer has used. Above 1, the log no longer
     /// keeps its records, and the next truncation may free them. For a consumer that has yet to
-    /// pass a state machine's snapshot, the lag limit includes a low estimate of the allowance.
+    /// pass a state machine's snapshot, the lag limit includes a low estimate of the allowance. In
+    /// a store or in streams, this counts more bytes than the limit does, so it warns early.
     ///
     /// In a log that refuses appends when it is full, this is the lag as a share of the log's byte
     /// limit, and at most 1. Refusals begin at about 0.9.
@@ -207,7 +210,9 @@ impl Consumers {
         let spool_bytes = if is_unlimited { self.0.spool_bytes() } else { None };
         let earliest = cursors.iter().filter_map(|(_, read)| Some(read.as_ref().ok()?.seq)).min();
         let snapshot = match earliest.map(Seq::new) {
-            Some(seq) => hold::known_allowance(&view, seq, &view.tail.spans_after(seq)?),
+            Some(seq) => {
+                hold::known_allowance(&view, seq, &view.tail.spans_after(seq, Measure::Batches)?)
+            }
             None => None,
         };
         let info = |(name, read): (String, Result<Cursor>)| {
@@ -230,7 +235,7 @@ impl Consumers {
             let lag_bytes_max = limits.lag_bytes_max.saturating_add(allowance.map_or(0, |it| it.1));
             let applied = Cursor { idle_nanos_max, lag_bytes_max, ..limits };
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
-            let spans = view.tail.spans_after(kept)?;
+            let spans = view.tail.spans_after(kept, Measure::Batches)?;
             let lag_bytes = bytes_after(kept, &spans);
             let limit_used = match spool_bytes {
                 // More than 1 would mean that its records may be freed.

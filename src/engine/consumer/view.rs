@@ -14,6 +14,8 @@ use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{Comparison, Cursor, EpochLink, History, State, Trail};
+use crate::kind::Kind;
+use crate::segment::end::Measure;
 use crate::seq::Seq;
 use crate::sync::Process;
 
@@ -112,6 +114,14 @@ pub(crate) fn bytes_after(seq: Seq, spans: &[Span]) -> u64 {
         (u128::from(span.bytes) * u128::from(after) / u128::from(records.max(1))) as u64
     };
     spans.iter().map(part).sum()
+}
+
+fn share(used: u64, limit: u64) -> f64 {
+    match limit {
+        UNLIMITED => 0.0,
+        0 => 2.0 * used as f64,
+        _ => used as f64 / limit as f64,
+    }
 }
 
 impl View {
@@ -235,14 +245,33 @@ impl View {
     /// The larger of the shares of its two limits that `cursor` uses. It needs the records after
     /// `kept`.
     pub(super) fn limit_used(&self, cursor: &Cursor, kept: Seq, spans: &[Span]) -> f64 {
-        let share = |used: u64, limit: u64| match limit {
-            UNLIMITED => 0.0,
-            0 => 2.0 * used as f64,
-            _ => used as f64 / limit as f64,
+        self.idle_used(cursor, kept, spans, share(bytes_after(kept, spans), cursor.lag_bytes_max))
+    }
+
+    /// Whether `cursor`, which needs the records after `kept`, is over a limit when the log would
+    /// free those up to `unneeded`.
+    pub(super) fn is_over_limit(&self, cursor: &Cursor, kept: Seq, unneeded: Seq) -> Result<bool> {
+        // One compaction can copy more than any limit, so it would lose even a consumer that was
+        // caught up. The copies stay with or without that consumer, so they do not count.
+        let compacts = matches!(self.state.kind, Some(Kind::Kv | Kind::Streams));
+        let exceeds = |spans: &[Span]| {
+            let exempt = if compacts { bytes_after(kept.max(unneeded), spans) } else { 0 };
+            bytes_after(kept, spans) - exempt > cursor.lag_bytes_max
         };
-        let of_lag = share(bytes_after(kept, spans), cursor.lag_bytes_max);
+        // Appends may be waiting for this truncation, and a replica asks at every heartbeat, so
+        // the lengths of the files decide if they can. They can only keep a consumer: they count
+        // padding, with which a command or a fast open would give up one that the writer keeps.
+        let lengths = self.tail.spans_after(kept, Measure::Length)?;
+        if exceeds(&lengths) && exceeds(&self.tail.spans_after(kept, Measure::Batches)?) {
+            return Ok(true);
+        }
+        Ok(self.idle_used(cursor, kept, &lengths, 1.0) > 1.0)
+    }
+
+    /// The share of its idle limit that `cursor` uses, or `floor` if that is larger.
+    fn idle_used(&self, cursor: &Cursor, kept: Seq, spans: &[Span], floor: f64) -> f64 {
         if cursor.idle_nanos_max == UNLIMITED || kept >= self.tail.written_seq() {
-            return of_lag;
+            return floor;
         }
         let read = |seq| self.tail.record_at(seq).ok().flatten();
         let clock = self.clock.clone().unwrap_or_else(|| {
@@ -251,14 +280,14 @@ impl View {
             Arc::new(LogClock::start(&self.history, last_seq, last_nanos, None))
         });
         let since_commit = clock.since(cursor.committed_nanos);
-        if share(since_commit, cursor.idle_nanos_max) <= of_lag {
-            return of_lag;
+        if share(since_commit, cursor.idle_nanos_max) <= floor {
+            return floor;
         }
         // A record that cannot be read is at least as old as a later one.
         let later = spans.iter().map(|span| span.first_seq).filter(|&first| first > kept.next());
         let next = std::iter::once(kept.next()).chain(later).find_map(read);
         let waited = next.map_or(0, |it| nanos(clock.age(it.seq(), it.time_nanos())));
-        share(waited.min(since_commit), cursor.idle_nanos_max).max(of_lag)
+        share(waited.min(since_commit), cursor.idle_nanos_max).max(floor)
     }
 
     /// The position before the tail's next record.

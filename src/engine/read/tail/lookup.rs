@@ -9,6 +9,7 @@ use crate::engine::read::tail::source::{Source, Span, left_in_process};
 use crate::engine::record::Record;
 use crate::error::{Error, Result};
 use crate::io::Storage;
+use crate::segment::end::Measure;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::wakers::budget::spend;
@@ -94,7 +95,7 @@ impl Tail {
     }
 
     /// The live segments that have records after `seq`, oldest first.
-    pub(crate) fn spans_after(&self, seq: Seq) -> Result<Vec<Span>> {
-        self.source.spans_after(seq)
+    pub(crate) fn spans_after(&self, seq: Seq, measure: Measure) -> Result<Vec<Span>> {
+        self.source.spans_after(seq, measure)
     }
 }

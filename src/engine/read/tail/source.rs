@@ -12,6 +12,7 @@ use crate::engine::read::tail::wakeup::DirWatcher;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Storage;
+use crate::segment::end::Measure;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -117,12 +118,11 @@ impl Source {
 
     /// The live segments that have records after `seq`, oldest first. This measures every lag.
     ///
-    /// A segment counts up to the end of its last batch, in every process. By the lengths of files,
-    /// a command or a fast open would give up a consumer that the writer keeps. A segment that is
-    /// being sealed has no bytes.
-    pub(super) fn spans_after(&self, seq: Seq) -> Result<Vec<Span>> {
+    /// A segment counts up to the end of its last batch if that is known, and otherwise as
+    /// `measure` says. A segment that is being sealed has no bytes.
+    pub(super) fn spans_after(&self, seq: Seq, measure: Measure) -> Result<Vec<Span>> {
         let (known, files) = match self {
-            Source::InProcess { shared, files, .. } => (known_ends(shared, files), files),
+            Source::InProcess { shared, files, .. } => (known_sizes(shared, files, measure), files),
             Source::Files { proof, .. } => (proof.known_ends(), proof.files()),
         };
         let lasts = known.iter().skip(1).map(|(next, _)| next.prev()).chain([self.written()]);
@@ -133,7 +133,7 @@ impl Source {
             }
             let measured = match end {
                 Some(end) => Ok(end),
-                None => files.batches_end(first_seq, last_seq),
+                None => files.measure(first_seq, last_seq, measure),
             };
             let bytes = match measured {
                 // A file that does not open must not stop the writer's retention.
@@ -184,12 +184,13 @@ impl Source {
     }
 }
 
-/// The first record of each segment of an open log, and the end of its batches if that is known.
-fn known_ends(shared: &Shared, files: &FileCache) -> Vec<(Seq, Option<u64>)> {
+/// The first record of each segment of an open log, and its size unless that takes a read.
+fn known_sizes(shared: &Shared, files: &FileCache, measure: Measure) -> Vec<(Seq, Option<u64>)> {
+    let block_bytes = files.block_bytes();
     let active = shared.queue().active_end();
     let end = |segment: &SegmentInfo| match active {
         Some((first_seq, end)) if first_seq == segment.first_seq.get() => Some(end),
-        _ if files.is_skipped(segment) => None,
+        _ if files.is_skipped(segment) => measure.unread(segment.bytes, block_bytes),
         _ => Some(segment.bytes),
     };
     shared.segments().iter().map(|segment| (segment.first_seq, end(segment))).collect()
