@@ -28,18 +28,22 @@ impl Compacting {
         };
         for nth in 0..RECORDS {
             for (group, part) in [(0, 20), (1, 6), (2, 1)] {
-                let data = vec![7; bytes as usize * part / 32];
-                match &log {
-                    Compacting::Store(store) => {
-                        store.put([group, nth], data).and(store.fsync()).unwrap();
-                    }
-                    Compacting::Streams(streams) => {
-                        streams.stream(u64::from(group)).unwrap().append(data).unwrap();
-                    }
-                }
+                log.write(group, nth, bytes * part / 32);
             }
         }
+        // Streams leave the garbage of the active segment to a second compaction.
+        log.write(3, 0, bytes * 7 / 8);
         log
+    }
+
+    fn write(&self, group: u8, nth: u8, bytes: u64) {
+        let data = vec![7; bytes as usize];
+        match self {
+            Compacting::Store(store) => store.put([group, nth], data).and(store.fsync()).unwrap(),
+            Compacting::Streams(streams) => {
+                streams.stream(u64::from(group)).unwrap().append(data).unwrap();
+            }
+        }
     }
 
     /// This writes little, and makes compaction copy the other groups.
@@ -74,7 +78,7 @@ impl Compacting {
 }
 
 fn limited() -> ConsumerOptions {
-    ConsumerOptions::new().lag_bytes_max(Some(2 * sixteen_units()))
+    ConsumerOptions::new().lag_bytes_max(Some(3 * sixteen_units()))
 }
 
 /// Commits all records, and returns the first one.
