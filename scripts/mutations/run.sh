@@ -87,11 +87,12 @@ suites_of() {
             echo simulation consumers::
             echo log consumers:: retention::
             echo lib upkeep::
+            echo facades compacted_lag::
             echo archive
             ;;
         datawal) echo facades datawal:: ;;
         machine) printf '%s machine\n' simulation facades format ;;
-        streams) printf '%s streams:: space:: batch_cache::\n' lib facades simulation ;;
+        streams) printf '%s streams:: space:: batch_cache:: neighbours::\n' lib facades simulation ;;
         kv)
             printf '%s kv::\n' lib facades simulation
             suites_of engine
@@ -103,7 +104,7 @@ suites_of() {
             echo format releases::
             echo simulation --skip machine:: --skip shipping::
             echo limits
-            echo facades kv:: events::damage::
+            echo facades kv:: events::damage:: orphans::
             ;;
     esac
 }

@@ -117,6 +117,11 @@ pub struct Record {
 }
 
 impl Record {
+    /// A record that was read by its location, with a buffer of its own.
+    pub(crate) fn of(record_ref: RecordRef, data: Vec<u8>) -> Record {
+        Record { data: Slice::after(data, 0), record_ref, time_nanos: 0 }
+    }
+
     /// The sequence number.
     #[inline]
     pub fn seq(&self) -> Seq {

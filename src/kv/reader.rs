@@ -19,7 +19,8 @@ use crate::{Error, Reader, Recovery, Result, Verdict};
 ///
 /// It keeps the oldest segments open, using up to a quarter of the process's file descriptors.
 /// Reading from any other segment that the writer has since freed fails with [`Error::Truncated`].
-/// On Windows, that holds for every freed segment.
+/// On Windows, that holds for every freed segment. An iterator may still return the records that it
+/// had read ahead.
 ///
 /// ```
 /// use ringwal::kv::{DataReader, DataWal};

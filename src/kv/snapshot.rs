@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::compaction::Pin;
 use crate::kv::index::Index;
 use crate::kv::record::{self, KvRecord};
-use crate::{Error, Reader, Record, RecordRef, Result, Seq, Slot};
+use crate::{Error, Neighbours, Reader, Record, RecordRef, Result, Seq, Slot};
 
 /// Where a snapshot reads its records.
 #[derive(Debug)]
@@ -26,6 +26,21 @@ impl SnapshotSource {
         match self {
             SnapshotSource::Open(pin) => pin.log().read(place),
             SnapshotSource::ReadOnly(reader) => reader.read(place),
+        }
+    }
+
+    fn read_together(&self, slots: &[Slot]) -> Option<Vec<u8>> {
+        match self {
+            SnapshotSource::Open(pin) => pin.log().read_together(slots),
+            SnapshotSource::ReadOnly(reader) => reader.read_together(slots),
+        }
+    }
+
+    /// Fails if the log is closed or has failed, and in a forked child.
+    fn check(&self) -> Result<()> {
+        match self {
+            SnapshotSource::Open(pin) => pin.log().check(),
+            SnapshotSource::ReadOnly(reader) => reader.require_own_process(),
         }
     }
 
@@ -84,8 +99,15 @@ impl SnapshotInner {
         }
     }
 
-    /// The key and the value at a slot.
-    fn pair(&self, slot: &Slot) -> Result<(Vec<u8>, Vec<u8>)> {
+    /// The key and the value at the first of `slots`.
+    fn pair(&self, slots: &[Slot], neighbours: &mut Neighbours) -> Result<(Vec<u8>, Vec<u8>)> {
+        if let Some(data) = neighbours.next(slots, |close| self.source.read_together(close))
+            && let Some(KvRecord { key, value: Some(value) }) = KvRecord::parse(data)
+        {
+            self.source.check()?;
+            return Ok((key.to_vec(), value.to_vec()));
+        }
+        let slot = &slots[0];
         let record = self.record(slot)?;
         let Some(KvRecord { key, value: Some(value) }) = KvRecord::parse(record.data()) else {
             return Err(slot.not_the_record(self.source.dir()));
@@ -145,7 +167,7 @@ impl Snapshot {
 
     /// Iterates over all keys and values, in log order.
     pub fn iter(&self) -> Items {
-        Items { inner: Arc::clone(&self.inner), next: 0 }
+        Items { inner: Arc::clone(&self.inner), next: 0, neighbours: Neighbours::new() }
     }
 }
 
@@ -180,15 +202,19 @@ impl fmt::Debug for Snapshot {
 pub struct Items {
     inner: Arc<SnapshotInner>,
     next: usize,
+    neighbours: Neighbours,
 }
 
 impl Iterator for Items {
     type Item = Result<(Vec<u8>, Vec<u8>)>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let slot = self.inner.slots.get(self.next)?;
+        let slots = &self.inner.slots[self.next..];
+        if slots.is_empty() {
+            return None;
+        }
         self.next += 1;
-        let item = self.inner.pair(slot);
+        let item = self.inner.pair(slots, &mut self.neighbours);
         if item.is_err() {
             self.next = self.inner.slots.len();
         }

@@ -102,6 +102,15 @@ impl Window {
         bytes
     }
 
+    /// Keeps only the memory for `len` bytes from `at` on.
+    pub(crate) fn shrink_to(&mut self, at: u64, len: usize) {
+        if self.bytes.capacity() > len {
+            let held = self.after(at);
+            self.bytes = Arc::new(held[..len.min(held.len())].to_vec());
+            self.start = at;
+        }
+    }
+
     /// The bytes in the window from `at` on.
     #[inline]
     pub(crate) fn after(&self, at: u64) -> &[u8] {
@@ -148,6 +157,12 @@ impl Slice {
     pub(crate) fn after(bytes: Vec<u8>, at: usize) -> Slice {
         let len = bytes.len() - at;
         Slice { bytes: Arc::new(bytes), at, len }
+    }
+
+    /// The address and the size of the buffer that this keeps alive.
+    #[cfg(test)]
+    pub(crate) fn buffer(&self) -> (usize, usize) {
+        (self.bytes.as_ptr().addr(), self.bytes.capacity())
     }
 
     /// The bytes from `from` on, as an owned vector. Reuses the buffer if it is unshared and they

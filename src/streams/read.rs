@@ -9,7 +9,7 @@ use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::{Bounds, LOCKED_SLOTS, StreamState};
 use crate::sync::plain::MutexGuard;
-use crate::{Error, Record, Result, Slot};
+use crate::{Error, Neighbours, Record, Result, Slot};
 
 /// A record that was read from a stream.
 #[derive(Clone)]
@@ -80,7 +80,10 @@ impl Shared {
     }
 
     fn read_at(&self, stream: &StreamCell, index: u64, slot: Slot) -> Result<Entry> {
-        let record = self.log.read_appended(slot.place())?;
+        self.entry(stream, index, slot, self.log.read_appended(slot.place())?)
+    }
+
+    fn entry(&self, stream: &StreamCell, index: u64, slot: Slot, record: Record) -> Result<Entry> {
         match Step::parse(record.data()) {
             Some((id, Step::Record { index: found, data }))
                 if id == stream.id.as_ref() && found == index =>
@@ -116,6 +119,7 @@ pub struct Entries {
     /// The index of the next entry.
     next: u64,
     slots: std::vec::IntoIter<Slot>,
+    neighbours: Neighbours,
     /// Released when the last record is read.
     pin: Option<Pin>,
 }
@@ -149,7 +153,14 @@ impl Entries {
         let shared = Arc::clone(shared);
         let stream = Arc::clone(stream);
         let pin = Some(pin).filter(|_| !slots.is_empty());
-        Ok(Entries { shared, stream, next, slots: slots.into_iter(), pin })
+        Ok(Entries {
+            shared,
+            stream,
+            next,
+            slots: slots.into_iter(),
+            neighbours: Neighbours::new(),
+            pin,
+        })
     }
 
     /// Whether all remaining records are cached, so that neither iterating nor dropping this waits
@@ -235,8 +246,16 @@ impl Iterator for Entries {
     type Item = Result<Entry>;
 
     fn next(&mut self) -> Option<Result<Entry>> {
-        let slot = self.slots.next()?;
-        let entry = self.shared.read_at(&self.stream, self.next, slot);
+        let Entries { shared, stream, slots, .. } = self;
+        let slot = *slots.as_slice().first()?;
+        let entry = match self.neighbours.next(slots.as_slice(), |it| shared.log.read_together(it))
+        {
+            Some(data) => {
+                shared.entry(stream, self.next, slot, Record::of(slot.place(), data.to_vec()))
+            }
+            None => shared.read_at(stream, self.next, slot),
+        };
+        slots.next();
         // Check after the read: if the log has failed, a cached record may not exist on disk.
         let entry = self.shared.check_usable().and(entry);
         self.next += 1;

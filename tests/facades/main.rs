@@ -29,6 +29,8 @@ mod kv;
 mod lag_reads;
 #[cfg(feature = "machine")]
 mod machine;
+#[cfg(feature = "sim")]
+mod neighbours;
 #[cfg(unix)]
 mod orphans;
 mod periodic_sync;

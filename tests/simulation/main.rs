@@ -15,6 +15,7 @@ mod log;
 #[cfg(feature = "machine")]
 mod machine;
 mod page_cache;
+mod ranges;
 mod recycling_replica;
 mod seeds;
 mod shipping;

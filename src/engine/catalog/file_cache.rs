@@ -390,7 +390,7 @@ fn read_bytes(file: &dyn StorageFile, offset: u64, len: u64) -> Result<Vec<u8>> 
 }
 
 /// Whether `bytes` is a valid header and payload of a record of length `len`.
-fn is_record(bytes: &[u8], len: u32) -> bool {
+pub(crate) fn is_record(bytes: &[u8], len: u32) -> bool {
     bytes.split_first_chunk().is_some_and(|(head, record)| {
         let head = RecordHead::from_bytes(*head);
         head.len == len && head.matches(record)

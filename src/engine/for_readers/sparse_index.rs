@@ -3,11 +3,11 @@
 //! ```text
 //! segment  |b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|b|..
 //! entries          ^         ^         ^          one every `step` bytes, to start a reader
-//! details              ^^      ^                  the batches that `get` has read
+//! details              ^^      ^                  the batches that were looked up
 //! ```
 //!
 //! 1. Recovery adds entries for the batches that it scans, and the committer for those that it
-//!    writes. Only `get` adds details, so a log that never calls it has none.
+//!    writes. Only `get`, `reader_from` and `seek` add details.
 //! 2. A file may be damaged or recycled after it was indexed, so both are only hints. The batch at
 //!    an entry is verified like any other, and must have the entry's sequence number and the
 //!    segment's salt. A detail has its own checksums (`runs`).
@@ -108,9 +108,10 @@ impl SparseIndex {
         self.details.read().before(seq)?.locate(seq)
     }
 
-    /// The length of the runs in a new detail.
-    pub(crate) fn run_bytes(&self) -> usize {
-        self.details.read().run_bytes
+    /// The length of the runs in a new detail; `None` if details may use no memory.
+    pub(crate) fn run_bytes(&self) -> Option<usize> {
+        let details = self.details.read();
+        if details.bytes_max == 0 { None } else { Some(details.run_bytes) }
     }
 
     /// Adds a detail, unless a cut has removed one of its records. `left` returns the last record

@@ -12,7 +12,6 @@ use crate::engine::for_readers::batch_cache::BatchCache;
 use crate::engine::record::{Record, RecordRef};
 use crate::error::Result;
 use crate::format::RECORD_HEAD_SIZE;
-use crate::segment::window::Slice;
 use crate::seq::Seq;
 use crate::sync::CachePadded;
 use crate::sync::plain::RwLock;
@@ -55,7 +54,7 @@ impl Log {
                 return self.read(place);
             }
         }
-        Ok(Record { data: Slice::after(data, 0), record_ref: place, time_nanos: 0 })
+        Ok(Record::of(place, data))
     }
 
     /// Calls `visit` under a lock with some or all bytes of record `seq` from `offset` on. Returns

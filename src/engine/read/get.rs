@@ -1,6 +1,6 @@
 //! Reads one record by its sequence number.
 //!
-//! 1. A record in the [sparse index](SparseIndex) takes one short read.
+//! 1. A record in the sparse index takes one short read.
 //! 2. Any other record is found by a scan from the nearest known batch, which fills the index. So
 //!    is a record whose bytes no longer match the index: only a scan reports damage.
 //! 3. Either way, cuts and truncations are checked after the read.
@@ -9,17 +9,13 @@
 
 use crate::engine::Log;
 use crate::engine::catalog::segments::Segments;
-use crate::engine::for_readers::sparse_index::{Detail, Located, SparseIndex};
+use crate::engine::for_readers::sparse_index::Located;
 use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutCount, Record, RecordRef};
 use crate::error::{Error, Result};
 use crate::format::RECORD_HEAD_SIZE;
-use crate::segment::reader::ScannedBatch;
 use crate::segment::window::Slice;
 use crate::seq::Seq;
-
-/// The first read of a scan. Its batch is often the first one, and small.
-const FIRST_READ_BYTES: usize = 8 << 10;
 
 impl Log {
     /// Reads the record with this sequence number, and verifies it. A record can be read once it is
@@ -112,32 +108,13 @@ impl Reader {
 
     /// Scans to a record, and indexes its batch.
     fn scan_to(&self, seq: Seq) -> Result<Record> {
-        let mut scan = self.fork(seq, FIRST_READ_BYTES);
-        // Indexing every batch on the way would push more out of a full index than it gains, and
-        // indexing none would make a backward walk quadratic. So a batch is indexed whenever the
-        // distance to the record has halved.
-        let mut distance_max = u64::MAX;
-        let mut has_arrived = false;
-        while !has_arrived {
-            scan.load(|batch, first, last| {
-                let distance = seq.get().saturating_sub(batch.header().last_seq());
-                has_arrived = distance == 0;
-                if let Some(index) = self.index().filter(|_| distance <= distance_max) {
-                    self.add_to(index, batch, first, last);
-                    distance_max = distance / 2;
-                }
-            })?;
-        }
+        let mut scan = self.fork(seq);
+        scan.find_next()?;
         let record = scan.next().unwrap_or_else(|| Err(scan.truncated()))?;
         drop(scan);
         // The record must not keep the scan's buffer alive.
         let Record { data, record_ref, time_nanos } = record;
         Ok(Record { data: Slice::after(data.into_vec_after(0), 0), record_ref, time_nanos })
-    }
-
-    fn add_to(&self, index: &SparseIndex, batch: &ScannedBatch<'_>, first: Seq, last: Seq) {
-        let detail = Detail::of(batch, first.get(), last.get(), index.run_bytes());
-        index.add(detail, || self.segments.left_since(self.mark).get());
     }
 }
 

@@ -9,11 +9,13 @@
 //! - `appended`: reads a record that may not be written yet.
 //! - `position`, `batches`: the identity of a record, and batches outside their log.
 //! - `slot`: a record's location in 20 bytes.
+//! - `neighbours`: reads the records of several slots with one call.
 
 mod appended;
 pub(crate) mod batches;
 mod get;
 mod missing;
+pub(crate) mod neighbours;
 mod of_log;
 mod paced;
 pub(crate) mod position;

@@ -53,7 +53,9 @@ impl At<'_> {
         if seq < min || seq > max {
             return Err(Error::OutOfRange { op: "reader_from", seq, min, max });
         }
-        Ok(self.log().reader_at(seq, end, mark))
+        let mut reader = self.log().reader_at(seq, end, mark);
+        reader.seek(seq);
+        Ok(reader)
     }
 
     /// The current cut mark, then the last record that is readable at this durability.
@@ -82,6 +84,10 @@ impl Log {
 
     /// A reader over the currently durable records, starting at `seq`. It is empty if `seq`
     /// directly follows the last durable record.
+    ///
+    /// The first reader at a position scans to it, and adds it to the index of [`get`](Self::get).
+    /// Later ones cost in proportion to the batches that they return records from, so a new reader
+    /// for each page of records is cheap. See [Reads](crate::manual::tuning#reads).
     ///
     /// # Errors
     ///

@@ -1,4 +1,4 @@
-//! The second level of the sparse index: the batches that `get` has read, with their runs.
+//! The second level of the sparse index: the batches that were looked up, with their runs.
 
 use std::collections::BTreeMap;
 
@@ -76,7 +76,7 @@ impl Detail {
 pub(super) struct Details {
     batches: BTreeMap<u64, Detail>,
     pub(super) bytes: usize,
-    bytes_max: usize,
+    pub(super) bytes_max: usize,
     pub(super) run_bytes: usize,
 }
 

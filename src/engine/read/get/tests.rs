@@ -17,12 +17,12 @@ fn fill(log: &Log) {
 }
 
 #[test]
-fn only_get_fills_the_index_and_truncations_empty_it() {
+fn only_lookups_fill_the_index_and_truncations_empty_it() {
     let disk = SimDisk::new(1);
     fill(&Log::builder("sim").open_sim(&disk).unwrap());
     let log = Log::builder("sim").open_sim(&disk).unwrap();
     fill(&log);
-    for record in log.reader_from(Seq::new(1500)).unwrap() {
+    for record in log.reader().unwrap() {
         log.read(record.unwrap().record_ref()).unwrap();
     }
     assert_eq!(details_bytes(&log), 0);

@@ -46,7 +46,7 @@ impl Tail {
 
     /// Moves a tail that has not returned a record yet.
     pub(crate) fn seek(&mut self, seq: Seq) {
-        self.reader.seek(seq);
+        self.reader.move_to(seq);
     }
 
     /// Lets a truncation in this process close the tail's file, for a tail that has not returned a
@@ -72,7 +72,7 @@ impl Tail {
             let next = self.next_seq();
             let Some(Ok(record)) = self.reader.next() else {
                 // A cut has removed the rest. The next read deals with it.
-                self.reader.seek(next);
+                self.reader.move_to(next);
                 break;
             };
             batch.push(record);
