@@ -508,6 +508,11 @@ impl fmt::Display for Error {
                 "the replica cannot be rewound to record {seq}, which is after its last record or \
                  inside a batch; rewind it to record {max}"
             ),
+            Error::OutOfRange { op: "checkpoint", seq, min, max } if seq > max => write!(
+                f,
+                "checkpoint of sequence number {seq}: expected {min} to {max}, because it covers \
+                 only durable records; if the record was appended, flush the log first"
+            ),
             Error::OutOfRange { op, seq, min, max } => {
                 write!(f, "{op} of sequence number {seq}: expected {min} to {max}")
             }

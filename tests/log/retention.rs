@@ -66,6 +66,17 @@ fn the_checkpoint_and_a_consumer_keep_records_beyond_the_limit_and_block_no_appe
 }
 
 #[test]
+fn a_checkpoint_of_a_record_that_is_not_durable_advises_a_flush() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::builder(dir.path()).durability(Durability::Written).sync_after(None);
+    let log = log.open().unwrap();
+    let seq = log.append("one").unwrap();
+    let refusal = log.checkpoint(seq, "").unwrap_err().to_string();
+    assert!(refusal.contains("flush the log"), "{refusal}");
+    log.flush().and(log.checkpoint(seq, "")).unwrap();
+}
+
+#[test]
 fn a_consumer_is_placed_only_after_a_durable_record() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::builder(dir.path()).durability(Durability::Written).sync_after(None);
