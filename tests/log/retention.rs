@@ -54,14 +54,16 @@ fn the_checkpoint_and_a_consumer_keep_records_beyond_the_limit_and_block_no_appe
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path(), Retention::new().bytes(LIMIT));
     let mut consumer = log.consumer("slow").unwrap();
-    (0..25).for_each(|_| _ = log.append([7; 50_000]).unwrap());
+    // The excess varies by a segment or two with the spare and the seal in progress. It is so far
+    // above ten segments that only the checkpoint decides how many are to be freed.
+    (0..35).for_each(|_| _ = log.append([7; 50_000]).unwrap());
     assert_eq!(log.apply_retention().unwrap().first_seq, Seq::FIRST);
     log.checkpoint(Seq::new(10), "").unwrap();
     assert_eq!(log.apply_retention().unwrap().held_segments, 10);
-    let last = consumer.nth(24).unwrap().unwrap();
+    let last = consumer.nth(34).unwrap().unwrap();
     consumer.commit(last.position()).unwrap();
     assert_eq!(log.apply_retention().unwrap().first_seq, Seq::new(11));
-    log.checkpoint(Seq::new(25), "").unwrap();
+    log.checkpoint(Seq::new(35), "").unwrap();
     poll_until(|| disk_bytes(dir.path()) <= LIMIT);
 }
 
