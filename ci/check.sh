@@ -25,14 +25,24 @@ for name in python actionlint mypy ruff shellcheck; do PATH=$PATH:$linters/$name
 
 say() { printf '\n== %s\n' "$*"; }
 
+# The versions are pinned, so that a new lint cannot fail an unchanged tree. A distribution's
+# package of shellcheck keeps its version too.
 install_linter() {
-    local dir
+    local dir version
+    case $1 in
+        actionlint) version=1.7.12 ;;
+        mypy) version=2.3.0 ;;
+        ruff) version=0.16.9 ;;
+        shellcheck) version=0.11.0 ;;
+        *) return 1 ;;
+    esac
     case $1 in
         shellcheck) dir=$(ci/debian-packages.sh shellcheck shellcheck) && PATH=$PATH:$dir/usr/bin ;;
-        ruff | mypy) python3 -m venv "$linters/python" && "$linters/python/bin/pip" install -q "$1" ;;
+        ruff | mypy)
+            python3 -m venv "$linters/python" && "$linters/python/bin/pip" install -q "$1==$version"
+            ;;
         actionlint) false ;;
-        *) return 1 ;;
-    esac || micromamba create -qy -p "$linters/$1" -c conda-forge "$1"
+    esac || micromamba create -qy -p "$linters/$1" -c conda-forge "$1=$version"
 }
 
 # lint 'LINTER [OPTION...]' PATHSPEC...: lints the matching files, and installs the linter if needed.

@@ -30,6 +30,7 @@ declare -A commands=(
     [archive-seaweedfs]="ci/archive.sh --seaweedfs"
     [archive-azurite]="ci/archive.sh --azurite"
     [archive-model]="env RINGWAL_SIM_FROM=$seed RINGWAL_SIM_SEEDS=$(scaled 100000) PROPTEST_RNG_SEED=$seed RINGWAL_FUZZ_CASES=$(scaled 5000000) cargo test --locked -p ringwal-archive --no-default-features --lib"
+    [as-root]="env RINGWAL_DROP_CACHES=1 ci/test.sh"
     [bank]="env RINGWAL_BANK_SEED=$seed ci/bank.sh $(scaled 100)"
     [benchmarks]="cargo bench --locked --features cli --bench cases"
     [benchmarks-4ms]="slow_benchmarks 4ms loads"

@@ -40,7 +40,8 @@ jobs:
     env:
       NEEDS_ROOT: >-
         ${{ contains(matrix.command, 'power-cut') || contains(matrix.command, 'file-systems') ||
-        contains(matrix.command, 'container-runtimes') }}
+        contains(matrix.command, 'container-runtimes') || contains(matrix.command, 'space') ||
+        contains(matrix.command, 'benchmarks-') || contains(matrix.command, 'as-root') }}
     steps:
       - uses: actions/checkout@v4
         with:
@@ -66,6 +67,9 @@ jobs:
       - name: Install strace
         if: contains(matrix.command, 'system-calls')
         run: sudo apt-get update && sudo apt-get install -y strace
+      - name: Install what the tests mount
+        if: contains(matrix.command, 'as-root')
+        run: sudo apt-get update && sudo apt-get install -y bindfs btrfs-progs strace xfsprogs
       - if: env.NEEDS_ROOT == 'false'
         run: ${{ matrix.command }}
       - name: Run as root, for FUSE, loop devices and containers
