@@ -63,7 +63,7 @@ impl Read for ChunkReader {
     }
 }
 
-/// The steps of release 0.1.2: it cloned, wrote and decoded the state, but compared nothing.
+/// A snapshot without checks: it clones, writes and decodes the state, but compares nothing.
 fn unchecked_snapshot(log: &Log, keys: &Keys) -> Outcome<()> {
     let mut writer = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(log, None));
     rmp_serde::encode::write_named(&mut writer, &keys.clone())?;
