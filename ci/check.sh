@@ -108,7 +108,7 @@ lint shellcheck '*.sh' .ci/run "${exempt[@]}"
 if [ "$(uname)" = Linux ]; then
     lint 'cc -fsyntax-only -Wall -Wextra -Wpedantic -Wshadow -Werror' 'scripts/*.c'
 fi
-lint 'ruff check --no-cache' '*.py'
+lint 'ruff check --no-cache --target-version py311' '*.py'
 lint 'mypy --strict --cache-dir target/mypy' '*.py' ':!tests' ':!*/test_*.py'
 lint actionlint '.github/workflows/*.yml'
 
