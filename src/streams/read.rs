@@ -83,6 +83,7 @@ impl Shared {
         self.entry(stream, index, slot, self.log.read_appended(slot.place())?)
     }
 
+    #[inline(always)]
     fn entry(&self, stream: &StreamCell, index: u64, slot: Slot, record: Record) -> Result<Entry> {
         match Step::parse(record.data()) {
             Some((id, Step::Record { index: found, data }))

@@ -25,7 +25,7 @@ use crate::format::RECORD_HEAD_SIZE;
 /// Copying a longer gap between two records takes more time than another call.
 const GAP_BYTES_MAX: u64 = 4 << 10;
 /// The caller may want only the first record, so the reads start small.
-const FIRST_READ_BYTES: u64 = 4 << 10;
+const FIRST_READ_BYTES: u64 = 3 << 10;
 const READ_BYTES_MAX: u64 = 64 << 10;
 
 /// The buffer of one iterator.
@@ -46,6 +46,7 @@ impl Neighbours {
 
     /// The verified data of the first of the iterator's remaining `slots`; `None` if that must be
     /// read alone. Call it once for each slot, with `read_together` of a [`Log`] or a [`Reader`].
+    #[inline]
     pub(crate) fn next(
         &mut self,
         slots: &[Slot],
@@ -96,9 +97,12 @@ impl Log {
     /// Reads the neighbouring `slots`, except for those in memory: an async task that has only
     /// such records left must not wait for the disk.
     pub(crate) fn read_together(&self, slots: &[Slot]) -> Option<Vec<u8>> {
-        self.check().ok()?;
+        self.require_own_process().ok()?;
         let written = self.written_seq().get();
         let is_stored = |slot: &Slot| slot.seq() <= written && !self.is_recent(slot.place().seq);
+        if !is_stored(&slots[0]) || self.check().is_err() {
+            return None;
+        }
         let stored = &slots[..slots.partition_point(is_stored)];
         read_span(&self.inner.files, &Segments::Live(Arc::clone(&self.inner.shared)), stored)
     }
