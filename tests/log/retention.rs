@@ -108,6 +108,24 @@ fn an_idle_log_drops_its_records_by_the_times_of_their_batches() {
 }
 
 #[test]
+fn without_recycling_no_file_keeps_an_expired_record() {
+    let dir = tempfile::tempdir().unwrap();
+    let builder = Log::builder(dir.path()).segment_bytes(support::sixteen_units());
+    let builder = builder.retention(Retention::new().age(Duration::ZERO)).recycle_segments(0);
+    let log = builder.open().unwrap();
+    for _ in 0..3 {
+        log.append("expired!".repeat(support::sixteen_units() as usize / 9)).unwrap();
+    }
+    log.rotate().and(log.checkpoint(log.durable_seq(), "")).unwrap();
+    assert_eq!(log.apply_retention().unwrap().first_seq, Seq::new(4));
+    for name in support::files(dir.path()) {
+        // The open log may rename a spare, and on Windows nobody can read its lock.
+        let bytes = std::fs::read(dir.path().join(&name)).unwrap_or_default();
+        assert!(!bytes.windows(8).any(|it| it == b"expired!"), "{name}");
+    }
+}
+
+#[test]
 fn a_limit_that_cannot_be_honoured_is_refused_before_the_log_is_created() {
     let parent = tempfile::tempdir().unwrap();
     let builder = Log::builder(parent.path().join("log"));

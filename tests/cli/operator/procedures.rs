@@ -75,3 +75,12 @@ fn the_steps_for_a_restore_bring_back_the_backup() {
     assert_eq!(follow(page, "## Restoring", root.path()), [0; 3]);
     assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 3);
 }
+
+#[test]
+fn the_steps_for_an_export_rebuild_the_log() {
+    let root = tempfile::tempdir().unwrap();
+    raw_log(&root.path().join("log"), 3);
+    let page = include_str!("../../../docs/backup.md");
+    assert_eq!(follow(page, "## Export", root.path()), [0; 2]);
+    assert_eq!(json(&run(&["verify", "--json"], &root.path().join("log.new")))["last_seq"], 3);
+}
