@@ -366,6 +366,13 @@ fn the_method_of_dropping_caches_is_reported() {
     let json = parent.path().join("results.json");
     let dropped = fs::File::options().write(true).open("/proc/sys/vm/drop_caches").is_ok();
     for (allowed, dropped) in [("true", dropped), ("false", false)] {
+        if dropped && !std::env::var("RINGWAL_DROP_CACHES").is_ok_and(|it| it == "1") {
+            support::skipped!(
+                "the_method_of_dropping_caches_is_reported with --drop-caches true: it slows the \
+                 whole machine; set RINGWAL_DROP_CACHES=1"
+            );
+            continue;
+        }
         let mode = ["bench", "--mode", "recovery", "--bytes", "64KiB", "--size", "100"];
         let short = ["--secs", "0.01", "--rounds", "1", "--drop-caches", allowed];
         let output =
@@ -490,7 +497,7 @@ fn without_a_directory_it_measures_the_current_one() {
 #[track_caller]
 fn assert_interrupted(more: &[&str], file: &str) {
     let parent = memory_dir();
-    let args = [&["bench", "--secs", "600"], more].concat();
+    let args = [&["bench", "--secs", "600", "--drop-caches", "false"], more].concat();
     let mut writer = Writer::start(&args, parent.path());
     let scratch = parent.path().join(format!("ringwal-bench-{}", writer.child.id()));
     support::poll_until(|| {
