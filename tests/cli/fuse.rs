@@ -1,10 +1,10 @@
-//! A log on a FUSE file system whose server does not implement locks.
+//! A log on a FUSE file system whose server does not implement locks, or hangs.
 
 use std::process::{Command, Stdio};
 
 use ringwal::Log;
 
-use crate::command::{assert_exit, new_dir, stderr};
+use crate::command::{assert_exit, new_dir, run, stderr};
 
 #[test]
 fn a_second_writer_that_fuse_admits_is_warned() {
@@ -25,6 +25,33 @@ fn a_second_writer_that_fuse_admits_is_warned() {
         }
         _ => support::skipped!(
             "a_second_writer_that_fuse_admits_is_warned: it needs root, FUSE and bindfs"
+        ),
+    }
+}
+
+#[test]
+fn a_signal_ends_tail_on_a_mount_that_hangs() {
+    let (parent, dir) = new_dir();
+    assert_exit(&run(&["append", "--generate", "1"], &dir), 0);
+    let script = r#"mkdir mount && command -v bindfs >/dev/null || exit
+        bindfs -f log mount & server=$!
+        trap 'kill -KILL $server' EXIT
+        poll() { for _ in $(seq 600); do eval "$1" && return; sleep 0.1; done; false; }
+        poll 'test -e mount/state || ! kill -0 $server' && test -e mount/state || exit
+        echo mounted
+        kill -STOP $server
+        poll '! grep -qv ") T " /proc/$server/task/*/stat'
+        "$0" tail mount --follow & tail=$!
+        poll 'grep -q signals /proc/$tail/task/*/comm && grep -q ") [SD] " /proc/$tail/stat'
+        kill -TERM $tail
+        poll '! kill -0 $tail' || kill -KILL $tail
+        wait $tail"#;
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script, env!("CARGO_BIN_EXE_ringwal")]);
+    match command.current_dir(parent.path()).stdin(Stdio::null()).output() {
+        Ok(tail) if tail.stdout.starts_with(b"mounted") => assert_exit(&tail, 128 + libc::SIGTERM),
+        _ => support::skipped!(
+            "a_signal_ends_tail_on_a_mount_that_hangs: it needs root, FUSE and bindfs"
         ),
     }
 }

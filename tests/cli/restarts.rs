@@ -1,5 +1,6 @@
 //! `append` and `tail` stop between two records, so that they can be restarted at any moment.
 
+mod acks;
 mod append;
 mod tail;
 

@@ -133,3 +133,40 @@ fn the_unreadable_input_that_nohup_leaves_is_empty() {
     append.stdin(File::options().write(true).open("/dev/null").unwrap());
     assert_exit(&append.output().unwrap(), 0);
 }
+
+#[test]
+fn half_a_record_is_dropped_if_a_signal_comes_with_the_end_of_a_pipe() {
+    if !can_reset_signals("half_a_record_is_dropped_if_a_signal_comes_with_the_end_of_a_pipe") {
+        return;
+    }
+    for framing in FRAMINGS.repeat(10) {
+        let dir = memory_dir();
+        let log = dir.path().join("log");
+        let (input, mut feed) = stream(true);
+        feed.write_all(&[&framed(b"one", framing)[..], b"ha"].concat()).unwrap();
+        let mut append = Appender::start(&format!("--framing {framing}"), &log, &input);
+        append.wait_for_acks(1);
+        // It finds both events when it continues.
+        send(&append.process, libc::SIGSTOP);
+        send(&append.process, SIGTERM);
+        drop(feed);
+        send(&append.process, libc::SIGCONT);
+        assert!(append.finish().contains("dropped 2 bytes"));
+        assert_eq!(stored(&log, "lines"), b"one\n");
+    }
+}
+
+#[test]
+fn without_a_signal_the_end_of_a_pipe_completes_a_line() {
+    for (output, code) in [("/dev/null", 0), ("/dev/full", 1)] {
+        let dir = memory_dir();
+        let log = dir.path().join("log");
+        let (input, mut feed) = stream(true);
+        feed.write_all(b"one\nx").unwrap();
+        drop(feed);
+        let mut append = crate::command::ringwal(&["append", "--acks", "--window", "1"], &log);
+        append.stdin(input).stdout(File::options().write(true).open(output).unwrap());
+        assert_exit(&append.output().unwrap(), code);
+        assert_eq!(stored(&log, "lines"), b"one\nx\n");
+    }
+}

@@ -1,8 +1,11 @@
-//! How long a stopped `tail` waits for the reader of a record.
+//! Where writes end, and how long a stopped `tail` waits for the reader of a record.
+
+use std::net::{TcpListener, TcpStream};
 
 use tempfile::TempDir;
 
 use super::*;
+use crate::stdio::terminal::do_not_block;
 
 /// More than a pipe and the command's buffer hold.
 const RECORD_BYTES: usize = 2 << 20;
@@ -93,4 +96,93 @@ fn tail_goes_on_after_the_signals_that_it_was_started_to_ignore() {
     }
     assert_eq!(1 + output.read_to_end(&mut Vec::new()).unwrap(), 2 * (RECORD_BYTES + 1));
     assert!(tail.wait().success());
+}
+
+/// A directory with a log of 8 MB, in records that a pipe takes whole.
+fn small_records() -> TempDir {
+    let dir = memory_dir();
+    let append = ["append", "--generate", "8000", "--size", "996"];
+    assert_exit(&run(&append, &dir.path().join("log")), 0);
+    dir
+}
+
+#[test]
+fn another_writer_of_the_same_file_splits_no_record() {
+    let dir = small_records();
+    let log = dir.path().join("log");
+    // These fit in the buffer, but not two at a time.
+    assert_exit(&run(&["append", "--generate", "20", "--size", "200000"], &log), 0);
+    let expected = String::from_utf8(stored(&log, "lines")).unwrap();
+    for args in [&["tail", "--from", "first"][..], &["dump"], &["recover", "--format", "raw"]] {
+        let path = dir.path().join(args[0]);
+        let mut file = File::options().create(true).append(true).open(&path).unwrap();
+        let mut command = crate::command::ringwal(args, &log);
+        let mut process = Running::start(command.stdout(file.try_clone().unwrap()));
+        support::poll_until(|| {
+            file.write_all(b"\n").unwrap();
+            process.0.try_wait().unwrap().is_some()
+        });
+        let mixed = fs::read_to_string(path).unwrap();
+        assert!(mixed.lines().filter(|line| !line.is_empty()).eq(expected.lines()), "{args:?}");
+    }
+}
+
+#[test]
+fn a_stop_among_small_records_needs_no_reader_to_end_at_a_record() {
+    let test = "a_stop_among_small_records_needs_no_reader_to_end_at_a_record";
+    if !can_reset_signals(test) {
+        return;
+    }
+    let dir = small_records();
+    let log = dir.path().join("log");
+    let all = stored(&log, "lines");
+    let mut streams = vec![stream(true), stream(false), stream(true), stream(false)];
+    for (_, writer) in &streams[2..] {
+        do_not_block(writer);
+    }
+    match loopback() {
+        Ok(tcp) => streams.push(tcp),
+        Err(error) => support::skipped!("{test} over TCP: {error}"),
+    }
+    for (index, (reader, writer)) in streams.into_iter().enumerate() {
+        let mut tail = Running::start(command("tail --follow --from 1", &log).stdout(writer));
+        let mut reader = File::from(reader);
+        let mut printed = vec![0];
+        reader.read_exact(&mut printed).unwrap();
+        wait_until_asleep(&tail);
+        send(&tail, SIGTERM);
+        assert_eq!(tail.wait().signal(), Some(SIGTERM));
+        reader.read_to_end(&mut printed).unwrap();
+        assert!(all.starts_with(&printed) && printed.ends_with(b"\n"), "stream {index}");
+    }
+}
+
+/// Like [`stream`], over TCP.
+fn loopback() -> std::io::Result<(OwnedFd, File)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let writer = TcpStream::connect(listener.local_addr()?)?;
+    Ok((listener.accept()?.0.into(), OwnedFd::from(writer).into()))
+}
+
+/// Waits until the main thread seems to be blocked.
+fn wait_until_asleep(process: &Running) {
+    let mut streak = 0;
+    support::poll_until(|| {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", process.0.id())).unwrap();
+        streak = if stat.contains(") S ") { streak + 1 } else { 0 };
+        streak == 10
+    });
+}
+
+#[test]
+fn a_signal_ends_tail_while_its_last_message_is_blocked() {
+    if !can_reset_signals("a_signal_ends_tail_while_its_last_message_is_blocked") {
+        return;
+    }
+    let dir = memory_dir();
+    let (messages, _unread) = crate::daemons::stalled();
+    let mut tail = Running::start(command("tail", &dir.path().join("absent")).stderr(messages));
+    wait_until_asleep(&tail);
+    send(&tail, SIGTERM);
+    assert_eq!(tail.wait().signal(), Some(SIGTERM));
 }

@@ -23,6 +23,7 @@ use crate::output::records::print_records;
 use crate::output::shortage::lacks_threads_or_descriptors;
 use crate::output::stdio::{say, say_also, say_in_background, sync_stdout};
 use crate::output::whole_records::end_between_records;
+use crate::util::signal::without_signals;
 
 /// The number of records printed without `--from`.
 const LAST: u64 = 10;
@@ -166,7 +167,7 @@ impl Source {
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     if args.follow {
-        say_in_background();
+        without_signals(say_in_background);
     }
     end_between_records(|| print_log(args))
 }

@@ -68,6 +68,40 @@ pub(crate) fn stdout_is_terminal() -> bool {
     *IS_TERMINAL
 }
 
+/// What standard output leads to.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[cfg_attr(not(unix), allow(dead_code, reason = "only Unix tells pipes and sockets from files"))]
+pub(crate) enum Sink {
+    Pipe,
+    Socket,
+    Terminal,
+    /// A file, or anything else.
+    File,
+}
+
+pub(crate) fn stdout_sink() -> Sink {
+    #[cfg(unix)]
+    if let Ok(found) = stdout_file().and_then(|file| file.metadata()) {
+        use std::os::unix::fs::FileTypeExt;
+
+        if found.file_type().is_fifo() {
+            return Sink::Pipe;
+        }
+        if found.file_type().is_socket() {
+            return Sink::Socket;
+        }
+    }
+    if stdout_is_terminal() { Sink::Terminal } else { Sink::File }
+}
+
+fn stdout_file() -> io::Result<std::fs::File> {
+    #[cfg(unix)]
+    let handle = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned();
+    #[cfg(windows)]
+    let handle = std::os::windows::io::AsHandle::as_handle(&io::stdout()).try_clone_to_owned();
+    handle.map(std::fs::File::from)
+}
+
 pub(crate) fn stderr_is_terminal() -> bool {
     io::IsTerminal::is_terminal(&io::stderr())
 }
@@ -92,11 +126,7 @@ pub(crate) fn print_to_reader(text: impl fmt::Display) -> Result<bool, Failure> 
 
 /// Makes standard output durable if it is a regular file.
 pub(crate) fn sync_stdout() -> Result<(), Failure> {
-    #[cfg(unix)]
-    let handle = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned();
-    #[cfg(windows)]
-    let handle = std::os::windows::io::AsHandle::as_handle(&io::stdout()).try_clone_to_owned();
-    let file = std::fs::File::from(handle.map_err(Failure::Output)?);
+    let file = stdout_file().map_err(Failure::Output)?;
     let is_file = file.metadata().is_ok_and(|it| it.is_file());
     if is_file { file.sync_all().map_err(Failure::Output) } else { Ok(()) }
 }
@@ -160,10 +190,18 @@ pub(crate) fn unless_closed(written: io::Result<()>) -> io::Result<bool> {
 fn write_once(stream: &mut impl std::os::fd::AsFd, bytes: &[u8]) -> io::Result<usize> {
     // Bypass the standard library's buffer, which does not report how many bytes it accepted before
     // the stream would block.
+    when_writable(stream.as_fd(), || system::write(stream.as_fd(), bytes))
+}
+
+#[cfg(unix)]
+fn when_writable(
+    fd: std::os::fd::BorrowedFd<'_>,
+    write: impl Fn() -> io::Result<usize>,
+) -> io::Result<usize> {
     loop {
-        match system::write(stream.as_fd(), bytes) {
+        match write() {
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                system::wait_until(stream.as_fd(), Ready::ToWrite)?;
+                system::wait_until(fd, Ready::ToWrite)?;
             }
             other => return other,
         }
@@ -206,8 +244,15 @@ fn uninterrupted<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<T> {
 
 impl Stdout {
     /// Like `write`, but a signal can make it fail with `Interrupted`.
-    pub(crate) fn write_once(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        write_once(&mut self.0, bytes)
+    pub(crate) fn write_once(&mut self, bytes: &[u8], sink: Sink) -> io::Result<usize> {
+        match sink {
+            #[cfg(unix)]
+            Sink::Socket => {
+                let fd = std::os::fd::AsFd::as_fd(&self.0);
+                when_writable(fd, || system::send_whole(fd, bytes))
+            }
+            _ => write_once(&mut self.0, bytes),
+        }
     }
 }
 

@@ -4,17 +4,20 @@
 //! 2. Each side sets its own flag before it reads the other's. So either the signal thread sees
 //!    that a write has begun, or the writer sees the signal and does not begin it.
 //! 3. After a signal, the writer finishes the record that has begun, and starts no other.
+//! 4. Each write ends at the end of a record, unless that record exceeds the buffer. So programs
+//!    that append to one file do not split each other's records.
 //!
 //! One thread writes. Without [`end_between_records`], a signal ends the process wherever it is.
 
 use std::io::{self, Write};
+use std::sync::OnceLock;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 
-use crate::output::stdio::{Stdout, stdout};
+use crate::output::stdio::{Sink, Stdout, stdout, stdout_sink};
 #[cfg(unix)]
 use crate::util::signal::{STOP_TICK, STOP_TICKS_MAX, defer_signals, die_of};
-use crate::util::system;
+use crate::util::system::{self, ATOMIC_WRITE_BYTES};
 
 /// Also the longest write, because only one that returns shows that a slow disk is taking bytes.
 const BUFFER_BYTES: usize = 256 << 10;
@@ -24,13 +27,35 @@ static SIGNAL: AtomicUsize = AtomicUsize::new(0);
 static IS_INSIDE: AtomicBool = AtomicBool::new(false);
 /// The number of writes that standard output has taken bytes from.
 static WRITES: AtomicUsize = AtomicUsize::new(0);
+static SINK: OnceLock<Sink> = OnceLock::new();
 
-/// Runs `print`. From now on, a first signal ends the process at the end of a record.
+/// Outside [`end_between_records`], no stop waits for a reader, so any output is treated as a file.
+fn sink() -> Sink {
+    SINK.get().copied().unwrap_or(Sink::File)
+}
+
+/// The longest write that the output now takes whole. A longer one can block inside a record, and a
+/// stop would then wait for the reader.
+fn whole_write_bytes() -> usize {
+    match sink() {
+        // Each write wakes a reader that keeps up. If the two share a CPU, short writes alone would
+        // take twice as long.
+        Sink::Pipe => system::empty_stdout_pipe_bytes().unwrap_or(ATOMIC_WRITE_BYTES),
+        Sink::Socket => ATOMIC_WRITE_BYTES,
+        Sink::Terminal | Sink::File => BUFFER_BYTES,
+    }
+}
+
+/// Runs `print`. Meanwhile, a first signal ends the process at the end of a record.
 pub(crate) fn end_between_records<T>(print: impl FnOnce() -> T) -> T {
-    // Without a thread or descriptors to spare, a signal that acts at once beats not printing.
+    let work = || {
+        SINK.get_or_init(stdout_sink);
+        system::interruptible(print)
+    };
     #[cfg(unix)]
-    let _undeferred = defer_signals(&SIGNAL, wait_for_writer);
-    let result = system::interruptible(print);
+    let result = defer_signals(&SIGNAL, wait_for_writer, work);
+    #[cfg(not(unix))]
+    let result = work();
     end_if_signalled();
     result
 }
@@ -41,8 +66,13 @@ fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
     use std::os::fd::AsFd;
 
     SIGNAL.store(signal as usize, SeqCst);
+    let unread_bytes = || match sink() {
+        // On a hung mount, asking would block this thread too.
+        Sink::File => None,
+        _ => system::unread_bytes(io::stdout().as_fd()),
+    };
     // A pipe accepts more only once a whole page was read, which can take a slow reader long.
-    let progress = || (WRITES.load(SeqCst), system::unread_bytes(io::stdout().as_fd()));
+    let progress = || (WRITES.load(SeqCst), unread_bytes());
     let mut seen = progress();
     let mut idle_ticks = 0;
     while IS_INSIDE.load(SeqCst) && idle_ticks < STOP_TICKS_MAX {
@@ -91,19 +121,36 @@ impl RecordWriter {
         if self.is_torn { self.flush() } else { Ok(()) }
     }
 
-    fn write_buffer(&mut self) -> io::Result<()> {
+    /// Writes the buffer up to `limit`, at or after its last end of a record, and keeps the rest.
+    fn flush_to(&mut self, limit: usize) -> io::Result<()> {
+        let written = self.write_buffer(limit);
+        self.buffer.drain(..limit);
+        self.ends.clear();
+        // After an error, there is nothing that a signal could wait for.
+        if !self.is_torn || written.is_err() {
+            IS_INSIDE.store(false, SeqCst);
+            end_if_signalled();
+        }
+        written.and_then(|()| self.out.flush())
+    }
+
+    /// The end of the last record that fits in a write from `start`, or else of the first one.
+    fn end_of_write(&self, start: usize) -> Option<usize> {
+        let bytes_max = if SIGNAL.load(SeqCst) == 0 { whole_write_bytes() } else { 0 };
+        let ends = &self.ends[self.ends.partition_point(|&end| end <= start)..];
+        let fitting = ends.partition_point(|&end| end - start <= bytes_max);
+        ends.get(fitting.saturating_sub(1)).copied()
+    }
+
+    fn write_buffer(&mut self, limit: usize) -> io::Result<()> {
         let mut done = 0;
-        while done < self.buffer.len() {
+        while done < limit {
             IS_INSIDE.store(true, SeqCst);
             if !self.is_torn {
                 end_if_signalled();
             }
-            let mut end = self.buffer.len();
-            if SIGNAL.load(SeqCst) != 0 {
-                let next = self.ends.partition_point(|&end| end <= done);
-                end = self.ends.get(next).copied().unwrap_or(end);
-            }
-            match self.out.write_once(&self.buffer[done..end]) {
+            let end = self.end_of_write(done).unwrap_or(limit);
+            match self.out.write_once(&self.buffer[done..end], sink()) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => done += bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -124,6 +171,10 @@ impl Write for RecordWriter {
     fn write_all(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         // A full buffer waits until more comes, so that the end of a record is always in it.
         while bytes.len() > BUFFER_BYTES - self.buffer.len() {
+            if let Some(&end) = self.ends.last() {
+                self.flush_to(end)?;
+                continue;
+            }
             let (fitting, rest) = bytes.split_at(BUFFER_BYTES - self.buffer.len());
             self.buffer.extend_from_slice(fitting);
             self.flush()?;
@@ -134,14 +185,6 @@ impl Write for RecordWriter {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        let written = self.write_buffer();
-        self.buffer.clear();
-        self.ends.clear();
-        // After an error, there is nothing that a signal could wait for.
-        if !self.is_torn || written.is_err() {
-            IS_INSIDE.store(false, SeqCst);
-            end_if_signalled();
-        }
-        written.and_then(|()| self.out.flush())
+        self.flush_to(self.buffer.len())
     }
 }

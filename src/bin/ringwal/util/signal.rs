@@ -16,13 +16,19 @@ use crossbeam_channel::{Receiver, Sender};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 #[cfg(unix)]
-use crate::util::system::is_ignored;
+use crate::util::system::{is_ignored, restore_default_action, with_blocked};
+
+#[cfg(unix)]
+const SIGNALS: [i32; 3] = [SIGINT, SIGTERM, SIGHUP];
 
 /// After a signal, a read or write that is blocked inside a record is interrupted at this interval.
 pub(crate) const STOP_TICK: Duration = Duration::from_millis(50);
 /// The ticks for which a stop waits for the other end of the stream: 2 seconds. They are counted,
 /// so that a pause of this process uses up only one of them.
 pub(crate) const STOP_TICKS_MAX: u32 = 40;
+
+/// Set by the handler itself, before a thread passes the signal on to a [`Stop`].
+static IS_SIGNALLED: AtomicBool = AtomicBool::new(false);
 
 /// The stop flag. Clones share its state.
 #[derive(Clone, Debug)]
@@ -34,6 +40,8 @@ pub(crate) struct Stop {
 #[derive(Debug)]
 struct StopState {
     stopped: AtomicBool,
+    /// Whether [`Stop::stop`] was called.
+    is_requested: AtomicBool,
     /// The sender and the reason for stopping. Dropping the sender wakes every thread that selects
     /// on the receiver.
     inner: Mutex<(Option<Sender<()>>, Option<&'static str>)>,
@@ -43,18 +51,42 @@ impl Stop {
     pub(crate) fn new() -> Stop {
         let (sender, receiver) = crossbeam_channel::bounded(0);
         let inner = Mutex::new((Some(sender), None));
-        Stop { shared: Arc::new(StopState { stopped: AtomicBool::new(false), inner }), receiver }
+        let state = StopState { stopped: false.into(), is_requested: false.into(), inner };
+        Stop { shared: Arc::new(state), receiver }
     }
 
     /// Sets the flag and keeps the first reason. Returns whether this call was the first.
     pub(crate) fn stop(&self, reason: &'static str) -> bool {
+        let is_first = !self.shared.is_requested.swap(true, Ordering::SeqCst);
+        self.wind_down(reason);
+        is_first
+    }
+
+    /// Like [`stop`](Self::stop), but the next signal still counts as the first. Ctrl-C can close a
+    /// pipe before its signal arrives here, and that must not kill a process that is saving data.
+    pub(crate) fn wind_down(&self, reason: &'static str) {
         let mut inner = self.shared.inner.lock().unwrap_or_else(PoisonError::into_inner);
-        let first = inner.0.take().is_some();
-        if first {
-            inner.1 = Some(reason);
-            self.shared.stopped.store(true, Ordering::Release);
+        inner.1.get_or_insert(reason);
+        // The flag comes first, so that a woken thread sees it.
+        self.shared.stopped.store(true, Ordering::Release);
+        inner.0 = None;
+    }
+
+    /// Waits up to a tick for a signal or [`stop`](Self::stop). If one has come, the flag is set.
+    pub(crate) fn is_requested_within_tick(&self) -> bool {
+        // A pause of the whole process uses up only one step.
+        const STEPS: u32 = 10;
+        let is_requested = || {
+            IS_SIGNALLED.load(Ordering::SeqCst) || self.shared.is_requested.load(Ordering::SeqCst)
+        };
+        for _ in 0..STEPS {
+            std::thread::park_timeout(STOP_TICK / STEPS);
+            if is_requested() {
+                let _disconnected = self.receiver.recv();
+                return true;
+            }
         }
-        first
+        false
     }
 
     pub(crate) fn is_stopped(&self) -> bool {
@@ -85,7 +117,7 @@ fn code_of_pid_1(signal: i32) -> Option<i32> {
 /// Makes SIGINT, SIGTERM and SIGHUP end the first process of a container, as they end any other.
 #[cfg(unix)]
 pub(crate) fn end_on_signals() -> io::Result<()> {
-    for signal in [SIGINT, SIGTERM, SIGHUP] {
+    for signal in SIGNALS {
         if let Some(code) = code_of_pid_1(signal)
             && !is_ignored(signal)
         {
@@ -136,7 +168,13 @@ pub(crate) fn stop_on_signals(stop: &Stop) -> io::Result<()> {
         if !stop.stop(name) && signal != SIGHUP {
             die_of(signal);
         }
-    })
+    })?;
+    for signal in SIGNALS {
+        if !is_ignored(signal) {
+            signal_hook::flag::register(signal, &IS_SIGNALLED)?;
+        }
+    }
+    Ok(())
 }
 
 /// Makes SIGINT, SIGTERM and SIGHUP remove the unfinished directory of a new log before they end
@@ -149,33 +187,61 @@ pub(crate) fn clean_up_on_signals() -> io::Result<()> {
     })
 }
 
-/// Leaves it to `finish` to end the process after the first SIGINT, SIGTERM or SIGHUP. It runs on a
-/// new thread, and gets that signal and a test for a further one. Ignored signals stay ignored.
-///
-/// The handler itself stores each signal in `caught`. Ctrl-C also ends the other programs of a
-/// pipeline, and the closed pipe could end this one with code 0 before the thread has run.
+/// Runs `work`, and keeps SIGINT, SIGTERM and SIGHUP from its thread and from those that it starts.
+/// The kernel may give a signal to a thread that is stuck on a hung mount, where no handler runs.
 #[cfg(unix)]
-pub(crate) fn defer_signals(
+pub(crate) fn without_signals<T>(work: impl FnOnce() -> T) -> T {
+    with_blocked(&SIGNALS, work)
+}
+
+/// While `work` runs, leaves it to `finish` to end the process after the first SIGINT, SIGTERM or
+/// SIGHUP. It runs on a new thread, and gets that signal and a test for a further one. Ignored
+/// signals stay ignored.
+///
+/// The handler itself stores each signal in `caught`, which the caller must check afterwards.
+#[cfg(unix)]
+pub(crate) fn defer_signals<T>(
     caught: &'static AtomicUsize,
     finish: fn(i32, &mut dyn FnMut() -> bool) -> !,
-) -> io::Result<()> {
-    let mut signals = signal_hook::iterator::Signals::new([0; 0])?;
+    work: impl FnOnce() -> T,
+) -> T {
+    // Without a thread or descriptors to spare, a signal that acts at once beats not working.
+    let Ok(mut signals) = signal_hook::iterator::Signals::new([0; 0]) else { return work() };
     let handle = signals.handle();
     // The thread comes first: if it could not start, a handler would swallow the signals.
-    std::thread::Builder::new().name("signals".into()).spawn(move || {
+    let started = std::thread::Builder::new().name("signals".into()).spawn(move || {
         let first = signals.forever().next();
         if let Some(signal) = first {
             finish(signal, &mut || signals.pending().next().is_some());
         }
-    })?;
-    for signal in [SIGINT, SIGTERM, SIGHUP] {
-        if !is_ignored(signal) {
-            handle.add_signal(signal)?;
-            signal_hook::flag::register_usize(signal, caught, signal as usize)?;
+    });
+    let Ok(thread) = started else { return work() };
+    for signal in SIGNALS {
+        if !is_ignored(signal) && handle.add_signal(signal).is_ok() {
+            // It cannot fail for a signal that already has a handler.
+            let _ = signal_hook::flag::register_usize(signal, caught, signal as usize);
         }
     }
     IS_UNHANDLED.store(false, Ordering::SeqCst);
-    Ok(())
+    let result = without_signals(work);
+
+    // Signals act at once again before the thread ends, because the last messages may block.
+    IS_UNHANDLED.store(true, Ordering::SeqCst);
+    for signal in SIGNALS {
+        if !is_ignored(signal) && code_of_pid_1(signal).is_none() {
+            restore_default_action(signal);
+        }
+    }
+    // Ctrl-C also ends the other programs of a pipeline. Without the join, the closed pipe could
+    // end this one with code 0 before the thread has run the handler.
+    handle.close();
+    let _joined = thread.join();
+    result
+}
+
+#[cfg(not(unix))]
+pub(crate) fn without_signals<T>(work: impl FnOnce() -> T) -> T {
+    work()
 }
 
 /// Other systems treat all processes alike.

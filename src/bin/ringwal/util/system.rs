@@ -21,8 +21,12 @@ pub(crate) enum Limit {
 #[cfg(unix)]
 pub(crate) use unix::{
     Ready, available_bytes, ignore_file_size_signal, is_ignored, peek, read, reap_children,
-    soft_limit, unread_bytes, wait_until, write,
+    restore_default_action, send_whole, soft_limit, unread_bytes, wait_until, with_blocked, write,
 };
+
+/// The longest write that a pipe takes whole or not at all: `PIPE_BUF`, or the least that POSIX
+/// allows for it.
+pub(crate) const ATOMIC_WRITE_BYTES: usize = if cfg!(target_os = "linux") { 4096 } else { 512 };
 
 /// Error codes without a stable `ErrorKind`. `None` if the platform has no such code.
 #[cfg(unix)]
@@ -79,6 +83,44 @@ pub(crate) fn share_heap_if_limited() {
     }
 }
 
+/// The capacity of standard output, if it is a pipe.
+#[cfg(target_os = "linux")]
+fn stdout_pipe_bytes() -> Option<i32> {
+    // SAFETY: the call takes only numbers.
+    let bytes = unsafe { libc::fcntl(libc::STDOUT_FILENO, libc::F_GETPIPE_SZ) };
+    if bytes > 0 { Some(bytes) } else { None }
+}
+
+/// The capacity of the pipe at standard output, if it is empty.
+pub(crate) fn empty_stdout_pipe_bytes() -> Option<usize> {
+    #[cfg(target_os = "linux")]
+    {
+        let mut unread: libc::c_int = 0;
+        // SAFETY: the request writes one `int`, to a local.
+        let code = unsafe { libc::ioctl(libc::STDOUT_FILENO, libc::FIONREAD, &raw mut unread) };
+        if code == 0 && unread == 0 {
+            return stdout_pipe_bytes().map(|bytes| bytes as usize);
+        }
+    }
+    None
+}
+
+/// If standard output is a pipe on Linux, enlarges it as far towards `bytes` as the system allows.
+#[cfg(target_os = "linux")]
+pub(crate) fn enlarge_stdout_pipe(mut bytes: i32) {
+    let Some(current_bytes) = stdout_pipe_bytes() else { return };
+    while bytes > current_bytes {
+        // SAFETY: the call takes only numbers.
+        if unsafe { libc::fcntl(libc::STDOUT_FILENO, libc::F_SETPIPE_SZ, bytes) } >= 0 {
+            return;
+        }
+        bytes /= 2;
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn enlarge_stdout_pipe(_bytes: i32) {}
+
 pub(crate) use interruption::{interrupt, interruptible};
 
 /// Lets one thread end a read or write in which another is blocked. Making the stream non-blocking
@@ -108,13 +150,7 @@ mod interruption {
     /// Runs `work` as the target of [`interrupt`]. There is one target at a time.
     pub(crate) fn interruptible<T>(work: impl FnOnce() -> T) -> T {
         // The parent process may have left the signal blocked.
-        let mut set = std::mem::MaybeUninit::<libc::sigset_t>::zeroed();
-        // SAFETY: `set` is valid for writing one `sigset_t`.
-        unsafe { libc::sigemptyset(set.as_mut_ptr()) };
-        // SAFETY: `set` is initialized.
-        unsafe { libc::sigaddset(set.as_mut_ptr(), SIGNAL) };
-        // SAFETY: `set` is initialized, and the previous mask is not asked for.
-        unsafe { libc::pthread_sigmask(libc::SIG_UNBLOCK, set.as_ptr(), std::ptr::null_mut()) };
+        super::unix::change_mask(libc::SIG_UNBLOCK, &[SIGNAL]);
         let _entered = Entered;
         // SAFETY: the call has no arguments and cannot fail.
         *thread() = Some(unsafe { libc::pthread_self() } as usize);
@@ -248,6 +284,39 @@ mod unix {
         action.sa_sigaction == libc::SIG_IGN
     }
 
+    /// Removes the handler of `signal`.
+    pub(crate) fn restore_default_action(signal: i32) {
+        // SAFETY: no handler is installed.
+        let _before = unsafe { libc::signal(signal, libc::SIG_DFL) };
+    }
+
+    /// Runs `work` with `signals` blocked in this thread. Threads that it starts keep them blocked.
+    pub(crate) fn with_blocked<T>(signals: &[i32], work: impl FnOnce() -> T) -> T {
+        let before = change_mask(libc::SIG_BLOCK, signals);
+        let result = work();
+        // SAFETY: `before` is a valid set, and the previous mask is not asked for.
+        unsafe {
+            libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, std::ptr::null_mut())
+        };
+        result
+    }
+
+    /// Blocks or unblocks `signals` in this thread, and returns its previous mask.
+    pub(super) fn change_mask(how: libc::c_int, signals: &[i32]) -> libc::sigset_t {
+        // SAFETY: zeros are a valid value of this plain C type.
+        let mut set: libc::sigset_t = unsafe { std::mem::zeroed() };
+        // SAFETY: `set` is valid for writing one `sigset_t`.
+        unsafe { libc::sigemptyset(&raw mut set) };
+        let mut before = set;
+        for &signal in signals {
+            // SAFETY: `set` is initialized.
+            unsafe { libc::sigaddset(&raw mut set, signal) };
+        }
+        // SAFETY: `set` is initialized, and `before` is valid for writing one `sigset_t`.
+        unsafe { libc::pthread_sigmask(how, &raw const set, &raw mut before) };
+        before
+    }
+
     /// The soft limit; `None` if there is none or it is unknown.
     #[allow(clippy::unnecessary_cast, reason = "the type varies by platform")]
     pub(crate) fn soft_limit(limit: Limit) -> Option<u64> {
@@ -286,6 +355,31 @@ mod unix {
         // reads them.
         let written = unsafe { libc::write(fd.as_raw_fd(), bytes.as_ptr().cast(), len) };
         usize::try_from(written).map_err(|_| io::Error::last_os_error())
+    }
+
+    /// Like [`write()`], to a socket, which takes up to [`super::ATOMIC_WRITE_BYTES`] whole.
+    ///
+    /// Without `MSG_EOR`, Linux's TCP adds the first bytes to the packet of the previous write, and
+    /// only then waits for room.
+    pub(crate) fn send_whole(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
+        if !cfg!(target_os = "linux") {
+            return write(fd, bytes);
+        }
+        let len = bytes.len().min(CALL_BYTES_MAX);
+        // SAFETY: the descriptor and `len` bytes are borrowed for the call, and the kernel only
+        // reads them.
+        let sent = unsafe { libc::send(fd.as_raw_fd(), bytes.as_ptr().cast(), len, libc::MSG_EOR) };
+        if let Ok(sent) = usize::try_from(sent) {
+            return Ok(sent);
+        }
+        let error = io::Error::last_os_error();
+        match error.raw_os_error() {
+            // The protocol refuses the flag, or a seccomp filter the call.
+            Some(libc::EOPNOTSUPP | libc::EINVAL | libc::EPERM | libc::EACCES | libc::ENOSYS) => {
+                write(fd, bytes)
+            }
+            _ => Err(error),
+        }
     }
 
     /// Reads into `buf` in one call.

@@ -24,8 +24,8 @@ code 1, after the records before it have been appended.
 On SIGINT, SIGTERM or SIGHUP, append reads only to the end of a record that has begun, syncs and \
 acknowledges every record that it has read, closes the log and exits 0. If that end does not come \
 within 2 seconds, it says how many bytes it dropped. A second SIGINT or SIGTERM ends the process \
-immediately. If standard output is closed while --acks is printing, append syncs the appended \
-records, closes the log and exits 1.")]
+immediately. If --acks cannot be printed, append stops in the same way, stores what it has \
+read and exits 1.")]
 pub(crate) struct AppendArgs {
     /// The log directory, created if missing. Only raw logs are accepted.
     pub(crate) dir: PathBuf,

@@ -128,11 +128,16 @@ impl<R: Peek> Splitter<'_, R> {
         if offset == 0 {
             return Ok(());
         }
-        // Ctrl-C also ends the producer, and that may be in the middle of a line.
-        if self.stop.is_stopped() && !self.input.get_ref().get_ref().is_file() {
+        if self.has_ended_with_signal() {
             return Err(self.cut_off(offset, io::ErrorKind::UnexpectedEof.into()));
         }
         self.end_record()
+    }
+
+    /// Whether a signal came with the end of the input. Ctrl-C also ends the producer, which may be
+    /// inside a record, and either event can arrive first.
+    fn has_ended_with_signal(&self) -> bool {
+        !self.input.get_ref().get_ref().is_file() && self.stop.is_requested_within_tick()
     }
 
     fn frames(&mut self) -> io::Result<()> {
@@ -207,6 +212,9 @@ impl<R: Peek> Splitter<'_, R> {
     fn fill_inside_record(&mut self, offset: usize, missing: usize) -> io::Result<()> {
         if self.fill(offset, missing)? {
             return Ok(());
+        }
+        if self.has_ended_with_signal() {
+            return Err(self.cut_off(offset, io::ErrorKind::UnexpectedEof.into()));
         }
         let message = format!("it ends inside a record, {offset} bytes after its start");
         Err(self.cut_off(offset, io::Error::new(io::ErrorKind::UnexpectedEof, message)))

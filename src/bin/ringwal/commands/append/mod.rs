@@ -3,6 +3,7 @@
 //! 1. The log is always closed, and the first failure decides the exit code.
 //! 2. No input is read before the log is open, so a rejected option consumes none.
 
+mod acks;
 mod args;
 mod generate;
 mod input;
@@ -33,11 +34,13 @@ use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
 use crate::output::stdio::{raw_stdin, say, say_also};
 use crate::util::signal::{STOP_TICK, Stop, stop_on_signals};
-use crate::util::system::{interrupt, interruptible};
+use crate::util::system::{enlarge_stdout_pipe, interrupt, interruptible};
 
 pub(crate) use args::AppendArgs;
 
 const WATCH_EVERY: Duration = Duration::from_secs(5);
+/// Room for the acknowledgements of a whole read of empty lines.
+const STOPPING_PIPE_BYTES: i32 = 4 << 20;
 
 pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if args.acks && !args.engine.is_written() {
@@ -90,6 +93,7 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
         progress: &progress,
         window: args.window,
         acks: args.acks,
+        ack_failure: OnceLock::new(),
     };
     let start = Instant::now();
     let (tally, appended) = match args.retention.has_limit() {
@@ -113,6 +117,10 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     appended?;
     flushed?;
     closed?;
+    // It comes after the log's failures, because it implies that the records are stored.
+    if let Some(error) = run_state.ack_failure.into_inner() {
+        return Err(Failure::Output(error));
+    }
     reported?;
     said?;
     Ok(ExitCode::SUCCESS)
@@ -203,7 +211,7 @@ fn append_all(run_state: &AppendRun<'_>, threads: usize) -> (Tally, Result<(), F
             }
         }
         drop(running);
-        interrupt_after_stop(run_state.stop, &ended);
+        interrupt_after_stop(run_state, &ended);
         let mut tally = Tally::new();
         for worker in workers {
             match worker.join() {
@@ -219,10 +227,15 @@ fn append_all(run_state: &AppendRun<'_>, threads: usize) -> (Tally, Result<(), F
 }
 
 /// Waits until `ended` disconnects. After a stop, it interrupts the input thread once per tick.
-fn interrupt_after_stop(stop: &Stop, ended: &Receiver<()>) {
+fn interrupt_after_stop(run_state: &AppendRun<'_>, ended: &Receiver<()>) {
     select! {
         recv(ended) -> _ => return,
-        recv(stop.receiver()) -> _ => interrupt(),
+        recv(run_state.stop.receiver()) -> _ => interrupt(),
+    }
+    // A parent may wait for the exit without reading. Giving up after some time instead would cost
+    // a slow reader its acknowledgements.
+    if run_state.acks {
+        enlarge_stdout_pipe(STOPPING_PIPE_BYTES);
     }
     while ended.recv_timeout(STOP_TICK).is_err_and(|error| error.is_timeout()) {
         interrupt();

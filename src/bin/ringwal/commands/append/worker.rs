@@ -2,25 +2,26 @@
 //!
 //! 1. A worker keeps at most `window` appends in flight, and then waits for the oldest.
 //! 2. It never waits for input while it has an unacknowledged append.
-//! 3. An acknowledgement is one line in one write, after the log returned `Ok` for the record.
-//! 4. When it stops, it still waits for its pending appends and acknowledges those that succeed,
-//!    unless standard output has failed.
-//! 5. After a signal, it appends all that has been read, because the input cannot take it back.
+//! 3. It acknowledges a record only after the log returned `Ok` for it.
+//! 4. When it stops, it still waits for its pending appends and acknowledges those that succeed.
+//! 5. After a signal or a failure of standard output, it appends all that has been read, because
+//!    the input cannot take it back.
 
 use std::collections::VecDeque;
-use std::io::Write;
+use std::io;
 use std::num::NonZeroUsize;
+use std::sync::OnceLock;
 use std::time::Instant;
 
 use crossbeam_channel::{Receiver, TryRecvError, select};
 use hdrhistogram::Histogram;
 use ringwal::{Commit, Error, Log, Seq};
 
+use crate::commands::append::acks::Acks;
 use crate::commands::append::input::{Chunk, Message};
 use crate::output::exit::Failure;
 use crate::output::progress::Progress;
 use crate::output::records::Digest;
-use crate::output::stdio::stdout;
 use crate::util::signal::Stop;
 
 /// State shared by all workers.
@@ -35,6 +36,7 @@ pub(crate) struct AppendRun<'a> {
     pub(crate) progress: &'a Progress,
     pub(crate) window: NonZeroUsize,
     pub(crate) acks: bool,
+    pub(crate) ack_failure: OnceLock<io::Error>,
 }
 
 impl AppendRun<'_> {
@@ -95,7 +97,8 @@ impl Tally {
 
 /// Appends until the input ends, the run is aborted or an operation fails, which aborts the run.
 pub(crate) fn run(run_state: &AppendRun<'_>) -> (Tally, Result<(), Failure>) {
-    let mut worker = Worker { run_state, tally: Tally::new(), pending: VecDeque::new() };
+    let acks = Acks::new(run_state.stop, &run_state.ack_failure);
+    let mut worker = Worker { run_state, acks, tally: Tally::new(), pending: VecDeque::new() };
     let mut result = worker.append_all();
     match result {
         Ok(()) => {}
@@ -103,12 +106,13 @@ pub(crate) fn run(run_state: &AppendRun<'_>) -> (Tally, Result<(), Failure>) {
         Err(Failure::Input(_)) => _ = run_state.stop.stop("a failure"),
         Err(_) => run_state.fail(),
     }
-    while !matches!(result, Err(Failure::Output(_))) && !worker.pending.is_empty() {
+    while !worker.pending.is_empty() {
         let acknowledged = worker.acknowledge_oldest();
         if result.is_ok() {
             result = acknowledged;
         }
     }
+    worker.acks.flush();
     (worker.tally, result)
 }
 
@@ -123,6 +127,7 @@ struct Pending {
 
 struct Worker<'a> {
     run_state: &'a AppendRun<'a>,
+    acks: Acks<'a>,
     tally: Tally,
     pending: VecDeque<Pending>,
 }
@@ -159,6 +164,7 @@ impl Worker<'_> {
                 Err(TryRecvError::Empty) => self.acknowledge_oldest()?,
             }
         }
+        self.acks.flush();
         select! {
             recv(self.run_state.chunks) -> message => match message {
                 Ok(message) => message.map(Some).map_err(Failure::Input),
@@ -172,7 +178,10 @@ impl Worker<'_> {
         let since = Instant::now();
         let seq = self.run_state.log.append(record)?;
         self.tally.record(seq, record.len(), since);
-        if self.run_state.acks { print_ack(seq, Digest::of(record)) } else { Ok(()) }
+        if self.run_state.acks {
+            self.acks.add(seq, Digest::of(record));
+        }
+        Ok(())
     }
 
     fn append(&mut self, record: &[u8]) -> Result<(), Failure> {
@@ -201,20 +210,11 @@ impl Worker<'_> {
         let Some(oldest) = self.pending.pop_front() else { return Ok(()) };
         let seq = oldest.commit.wait()?;
         self.tally.record(seq, oldest.bytes, oldest.since);
-        match oldest.digest {
-            Some(digest) => print_ack(seq, digest),
-            None => Ok(()),
+        if let Some(digest) = oldest.digest {
+            self.acks.add(seq, digest);
         }
+        Ok(())
     }
-}
-
-/// Prints one acknowledgement in one write. Here, a closed pipe is a failure.
-fn print_ack(seq: Seq, digest: Digest) -> Result<(), Failure> {
-    let mut line = Vec::with_capacity(40);
-    digest
-        .write_line(&mut line, seq)
-        .and_then(|()| stdout().write_all(&line))
-        .map_err(Failure::Output)
 }
 
 #[cfg(test)]

@@ -1,0 +1,77 @@
+//! What `append --acks` stores and prints if its reader fails, leaves or waits.
+
+use std::io::Seek;
+
+use super::*;
+use crate::command::{ringwal, stderr};
+
+fn file_with(dir: &Path, bytes: &[u8]) -> File {
+    fs::write(dir.join("input"), bytes).unwrap();
+    File::open(dir.join("input")).unwrap()
+}
+
+fn full_device() -> File {
+    File::options().write(true).open("/dev/full").unwrap()
+}
+
+#[test]
+fn all_that_was_read_is_stored_if_acks_cannot_be_written() {
+    let input = b"a record\n".repeat(100_000);
+    for options in [["--window", "1"], ["--window", "64"], ["--threads", "3"]] {
+        let (_, closed_pipe) = stream(true);
+        for output in [closed_pipe, full_device()] {
+            let dir = memory_dir();
+            let log = dir.path().join("log");
+            let mut file = file_with(dir.path(), &input);
+            let mut append = ringwal(&["append", "--acks"], &log);
+            append.args(options).stdin(file.try_clone().unwrap()).stdout(output);
+            let done = append.output().unwrap();
+            assert_exit(&done, 1);
+            assert!(stderr(&done).contains("standard output"), "{}", stderr(&done));
+            let offset = file.stream_position().unwrap() as usize;
+            assert!(offset < input.len(), "it did not stop");
+            assert!(stored(&log, "lines") == input[..offset], "{options:?}: {offset}");
+        }
+    }
+}
+
+#[test]
+fn after_a_failed_ack_the_first_signal_does_not_kill() {
+    if !can_reset_signals("after_a_failed_ack_the_first_signal_does_not_kill") {
+        return;
+    }
+    let dir = memory_dir();
+    let log = dir.path().join("log");
+    let (input, mut feed) = stream(true);
+    // The unfinished line keeps it running. The second record follows the failure.
+    feed.write_all(b"one\ntwo\nthr").unwrap();
+    let mut command = command("append --acks --window 1", &log);
+    let mut append = Running::start(command.stdin(input).stdout(full_device()));
+    support::poll_until(|| run(&["dump"], &log).stdout == b"one\ntwo\n");
+    send(&append, SIGINT);
+    assert_eq!(append.wait().code(), Some(1));
+}
+
+#[test]
+fn a_parent_that_reads_only_after_the_exit_gets_every_ack() {
+    if !can_reset_signals("a_parent_that_reads_only_after_the_exit_gets_every_ack") {
+        return;
+    }
+    for (is_pipe, records) in [(true, 20_000), (false, 2000)] {
+        let dir = memory_dir();
+        let log = dir.path().join("log");
+        let input = file_with(dir.path(), &b"x\n".repeat(records));
+        let (reader, writer) = stream(is_pipe);
+        // The delay keeps the stream from filling before the signal.
+        let line = "append --acks --window 1 --batch-delay-us 200ms";
+        let mut append = Running::start(command(line, &log).stdin(input).stdout(writer));
+        let mut reader = File::from(reader);
+        let mut acks = vec![0];
+        reader.read_exact(&mut acks).unwrap();
+        send(&append, SIGTERM);
+        assert!(append.wait().success());
+        reader.read_to_end(&mut acks).unwrap();
+        assert_eq!(acks.lines().count(), records);
+        assert!(acks == run(&["dump", "--format", "digest"], &log).stdout);
+    }
+}
