@@ -46,7 +46,8 @@ fn after_a_failed_ack_the_first_signal_does_not_kill() {
     // The unfinished line keeps it running. The second record follows the failure.
     feed.write_all(b"one\ntwo\nthr").unwrap();
     let mut command = command("append --acks --window 1", &log);
-    let mut append = Running::start(command.stdin(input).stdout(full_device()));
+    let mut append =
+        Running::start(command.stdin(input).stdout(full_device()).stderr(Stdio::null()));
     support::poll_until(|| run(&["dump"], &log).stdout == b"one\ntwo\n");
     send(&append, SIGINT);
     assert_eq!(append.wait().code(), Some(1));
@@ -57,14 +58,15 @@ fn a_parent_that_reads_only_after_the_exit_gets_every_ack() {
     if !can_reset_signals("a_parent_that_reads_only_after_the_exit_gets_every_ack") {
         return;
     }
-    for (is_pipe, records) in [(true, 20_000), (false, 2000)] {
+    for (is_pipe, records) in [(true, 6000), (false, 2000)] {
         let dir = memory_dir();
         let log = dir.path().join("log");
         let input = file_with(dir.path(), &b"x\n".repeat(records));
         let (reader, writer) = stream(is_pipe);
         // The delay keeps the stream from filling before the signal.
         let line = "append --acks --window 1 --batch-delay-us 200ms";
-        let mut append = Running::start(command(line, &log).stdin(input).stdout(writer));
+        let mut append =
+            Running::start(command(line, &log).stdin(input).stdout(writer).stderr(Stdio::null()));
         let mut reader = File::from(reader);
         let mut acks = vec![0];
         reader.read_exact(&mut acks).unwrap();

@@ -117,6 +117,7 @@ fn another_writer_of_the_same_file_splits_no_record() {
         let path = dir.path().join(args[0]);
         let mut file = File::options().create(true).append(true).open(&path).unwrap();
         let mut command = crate::command::ringwal(args, &log);
+        command.stderr(Stdio::null());
         let mut process = Running::start(command.stdout(file.try_clone().unwrap()));
         support::poll_until(|| {
             file.write_all(b"\n").unwrap();
