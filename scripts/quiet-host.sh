@@ -7,7 +7,8 @@
 #
 # A disturbed run is repeated, at most three times. Nothing else causes a repetition, because one
 # that depended on the result would select lucky figures. If all four runs are disturbed, publish the
-# least disturbed one, and mark its figures. The exit code is that of the last run.
+# least disturbed one, and mark its figures; if the host took over 5% even then, publish none. The
+# exit code is that of the last run.
 #
 # Build the benchmark first, or the build counts as part of the run.
 set -euo pipefail
