@@ -263,3 +263,40 @@ fn restart_tail(rng: &mut Rng, log: &Path, framing: &str) -> Result<(), Late> {
     }
     Ok(())
 }
+
+/// `command` under strace, which injects `fault` into a system call; `None` if it cannot trace.
+fn injected(fault: &str, command: &Command) -> Option<Command> {
+    let strace = || {
+        let mut strace = Command::new("strace");
+        strace.args(["-Df", "-o", "/dev/null", "-e", &format!("inject={fault}")]);
+        strace
+    };
+    if !strace().arg("true").output().is_ok_and(|it| it.status.success() && it.stderr.is_empty()) {
+        return None;
+    }
+    let mut strace = strace();
+    strace.arg(command.get_program()).args(command.get_args());
+    Some(strace)
+}
+
+#[test]
+fn both_commands_end_although_their_signal_thread_cannot_be_woken() {
+    let test = "both_commands_end_although_their_signal_thread_cannot_be_woken";
+    if !can_reset_signals(test) {
+        return;
+    }
+    let dir = memory_dir();
+    let log = dir.path().join("log");
+    let denied = |line| injected("sendto:error=EPERM", &command(line, &log));
+    let (Some(mut append), Some(mut tail)) = (denied("append"), denied("tail")) else {
+        return support::skipped!("{test}: it needs strace");
+    };
+    let (input, mut feed) = stream(true);
+    feed.write_all(b"one\nha").unwrap();
+    let mut append = Running::start(append.stdin(input).stderr(Stdio::null()));
+    support::poll_until(|| run(&["dump"], &log).stdout == b"one\n");
+    send(&append, SIGTERM);
+    drop(feed);
+    assert!(append.wait().success());
+    assert!(Running::start(tail.stdout(Stdio::null())).wait().success());
+}

@@ -58,7 +58,7 @@ fn a_parent_that_reads_only_after_the_exit_gets_every_ack() {
     if !can_reset_signals("a_parent_that_reads_only_after_the_exit_gets_every_ack") {
         return;
     }
-    for (is_pipe, records) in [(true, 6000), (false, 2000)] {
+    for (is_pipe, records) in [(true, 6000), (false, 10_000)] {
         let dir = memory_dir();
         let log = dir.path().join("log");
         let input = file_with(dir.path(), &b"x\n".repeat(records));
@@ -76,4 +76,36 @@ fn a_parent_that_reads_only_after_the_exit_gets_every_ack() {
         assert_eq!(acks.lines().count(), records);
         assert!(acks == run(&["dump", "--format", "digest"], &log).stdout);
     }
+}
+
+#[test]
+fn a_stop_prints_each_ack_before_it_waits_for_the_next_batch() {
+    if !can_reset_signals("a_stop_prints_each_ack_before_it_waits_for_the_next_batch") {
+        return;
+    }
+    let dir = memory_dir();
+    let log = dir.path().join("log");
+    let input = file_with(dir.path(), &b"x\n".repeat(40));
+    // Each write is a datagram, so the reader sees which lines were written together.
+    let (reader, writer) = std::os::unix::net::UnixDatagram::pair().unwrap();
+    reader.set_read_timeout(Some(std::time::Duration::from_secs(120))).unwrap();
+    let line =
+        "append --acks --window 1 --batch-records 1 --backend std --strategy write-then-sync";
+    let Some(mut append) = injected("fdatasync:delay_exit=50000", &command(line, &log)) else {
+        return support::skipped!("a_stop_prints_each_ack_before_it_waits: it needs strace");
+    };
+    append.stdin(input).stdout(OwnedFd::from(writer)).stderr(Stdio::null());
+    let mut append = Running::start(&mut append);
+    let mut bytes = [0; 4096];
+    reader.recv(&mut bytes).unwrap();
+    send(&append, SIGTERM);
+    let (mut acks, mut writes) = (1, 1);
+    support::repeat_while(|| {
+        let len = reader.recv(&mut bytes).unwrap();
+        acks += bytes[..len].lines().count();
+        writes += 1;
+        acks < 40
+    });
+    assert!(append.wait().success());
+    assert!(writes > 4, "{writes} writes");
 }

@@ -158,6 +158,21 @@ fn a_stop_among_small_records_needs_no_reader_to_end_at_a_record() {
     }
 }
 
+#[test]
+fn a_reader_that_leaves_while_tail_is_blocked_is_no_failure() {
+    let dir = small_records();
+    for is_pipe in [true, false] {
+        let (reader, writer) = stream(is_pipe);
+        let mut tail = crate::command::ringwal(&["tail", "--from", "1"], &dir.path().join("log"));
+        let mut tail = Running::start(tail.stdout(writer));
+        let mut reader = File::from(reader);
+        reader.read_exact(&mut [0]).unwrap();
+        wait_until_asleep(&tail);
+        drop(reader);
+        assert!(tail.wait().success(), "pipe: {is_pipe}");
+    }
+}
+
 /// Like [`stream`], over TCP.
 fn loopback() -> std::io::Result<(OwnedFd, File)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;

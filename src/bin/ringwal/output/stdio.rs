@@ -94,6 +94,12 @@ pub(crate) fn stdout_sink() -> Sink {
     if stdout_is_terminal() { Sink::Terminal } else { Sink::File }
 }
 
+#[cfg(unix)]
+fn is_unix(socket: std::os::fd::BorrowedFd<'_>) -> bool {
+    let socket = socket.try_clone_to_owned().map(std::os::unix::net::UnixStream::from);
+    socket.is_ok_and(|it| it.local_addr().is_ok())
+}
+
 fn stdout_file() -> io::Result<std::fs::File> {
     #[cfg(unix)]
     let handle = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned();
@@ -249,7 +255,13 @@ impl Stdout {
             #[cfg(unix)]
             Sink::Socket => {
                 let fd = std::os::fd::AsFd::as_fd(&self.0);
-                when_writable(fd, || system::send_whole(fd, bytes))
+                match when_writable(fd, || system::send_whole(fd, bytes)) {
+                    // That is how a blocked write learns that its reader has closed a Unix socket.
+                    Err(error) if error.kind() == io::ErrorKind::ConnectionReset && is_unix(fd) => {
+                        Err(io::ErrorKind::BrokenPipe.into())
+                    }
+                    sent => sent,
+                }
             }
             _ => write_once(&mut self.0, bytes),
         }

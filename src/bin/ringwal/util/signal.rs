@@ -82,7 +82,9 @@ impl Stop {
         for _ in 0..STEPS {
             std::thread::park_timeout(STOP_TICK / STEPS);
             if is_requested() {
-                let _disconnected = self.receiver.recv();
+                // The thread knows the signal's name, but a seccomp filter can keep it from waking.
+                let _stopped = self.receiver.recv_timeout(STOP_TICK * STOP_TICKS_MAX);
+                self.wind_down("a signal");
                 return true;
             }
         }
@@ -208,14 +210,18 @@ pub(crate) fn defer_signals<T>(
     // Without a thread or descriptors to spare, a signal that acts at once beats not working.
     let Ok(mut signals) = signal_hook::iterator::Signals::new([0; 0]) else { return work() };
     let handle = signals.handle();
+    let (running, ended) = crossbeam_channel::bounded::<()>(0);
     // The thread comes first: if it could not start, a handler would swallow the signals.
     let started = std::thread::Builder::new().name("signals".into()).spawn(move || {
+        let _running = running;
         let first = signals.forever().next();
         if let Some(signal) = first {
             finish(signal, &mut || signals.pending().next().is_some());
         }
     });
-    let Ok(thread) = started else { return work() };
+    if started.is_err() {
+        return work();
+    }
     for signal in SIGNALS {
         if !is_ignored(signal) && handle.add_signal(signal).is_ok() {
             // It cannot fail for a signal that already has a handler.
@@ -232,10 +238,11 @@ pub(crate) fn defer_signals<T>(
             restore_default_action(signal);
         }
     }
-    // Ctrl-C also ends the other programs of a pipeline. Without the join, the closed pipe could
-    // end this one with code 0 before the thread has run the handler.
+    // Ctrl-C also ends the other programs of a pipeline. Without the wait, the closed pipe could
+    // end this one with code 0 before the thread has run the handler. The wait has a limit, because
+    // the thread never wakes if a seccomp filter denies `sendto`.
     handle.close();
-    let _joined = thread.join();
+    let _ended = ended.recv_timeout(STOP_TICK * STOP_TICKS_MAX);
     result
 }
 

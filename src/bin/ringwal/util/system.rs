@@ -121,6 +121,25 @@ pub(crate) fn enlarge_stdout_pipe(mut bytes: i32) {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn enlarge_stdout_pipe(_bytes: i32) {}
 
+/// Enlarges the socket at standard output as far towards `bytes` as Linux allows. A seccomp filter
+/// may kill the process for that call, so it is made only if the reader is behind.
+#[cfg(target_os = "linux")]
+pub(crate) fn enlarge_filling_stdout_socket(bytes: i32) {
+    let fd = libc::STDOUT_FILENO;
+    let mut wanted = libc::pollfd { fd, events: libc::POLLOUT, revents: 0 };
+    // SAFETY: `wanted` is one valid `pollfd`.
+    if unsafe { libc::poll(&raw mut wanted, 1, 0) } != 0 {
+        return;
+    }
+    let value = (&raw const bytes).cast();
+    let len = size_of_val(&bytes) as libc::socklen_t;
+    // SAFETY: the kernel reads `len` bytes at `value`, which is a local of that size.
+    unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_SNDBUF, value, len) };
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn enlarge_filling_stdout_socket(_bytes: i32) {}
+
 pub(crate) use interruption::{interrupt, interruptible};
 
 /// Lets one thread end a read or write in which another is blocked. Making the stream non-blocking

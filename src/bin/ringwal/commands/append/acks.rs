@@ -10,9 +10,12 @@ use std::sync::OnceLock;
 use ringwal::Seq;
 
 use crate::output::records::Digest;
-use crate::output::stdio::stdout;
+use crate::output::stdio::{Sink, stdout, stdout_sink};
 use crate::util::signal::Stop;
-use crate::util::system::ATOMIC_WRITE_BYTES;
+use crate::util::system::{ATOMIC_WRITE_BYTES, enlarge_filling_stdout_socket};
+
+/// Room for the acknowledgements of a whole read of empty lines.
+pub(crate) const STOPPING_BYTES: i32 = 4 << 20;
 
 pub(crate) struct Acks<'a> {
     stop: &'a Stop,
@@ -41,6 +44,9 @@ impl<'a> Acks<'a> {
         {
             // The lock comes first, so that no other worker fails between the check and the write.
             let mut out = stdout();
+            if self.stop.is_stopped() && stdout_sink() == Sink::Socket {
+                enlarge_filling_stdout_socket(STOPPING_BYTES);
+            }
             if self.failure.get().is_none()
                 && let Err(error) = out.write_all(&rest[..=newline])
             {

@@ -39,8 +39,6 @@ use crate::util::system::{enlarge_stdout_pipe, interrupt, interruptible};
 pub(crate) use args::AppendArgs;
 
 const WATCH_EVERY: Duration = Duration::from_secs(5);
-/// Room for the acknowledgements of a whole read of empty lines.
-const STOPPING_PIPE_BYTES: i32 = 4 << 20;
 
 pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     if args.acks && !args.engine.is_written() {
@@ -235,7 +233,7 @@ fn interrupt_after_stop(run_state: &AppendRun<'_>, ended: &Receiver<()>) {
     // A parent may wait for the exit without reading. Giving up after some time instead would cost
     // a slow reader its acknowledgements.
     if run_state.acks {
-        enlarge_stdout_pipe(STOPPING_PIPE_BYTES);
+        enlarge_stdout_pipe(acks::STOPPING_BYTES);
     }
     while ended.recv_timeout(STOP_TICK).is_err_and(|error| error.is_timeout()) {
         interrupt();

@@ -208,6 +208,10 @@ impl Worker<'_> {
     /// Waits for the oldest append and acknowledges it.
     fn acknowledge_oldest(&mut self) -> Result<(), Failure> {
         let Some(oldest) = self.pending.pop_front() else { return Ok(()) };
+        if !oldest.commit.is_done() {
+            // A kill during the wait would lose the acknowledgements of durable records.
+            self.acks.flush();
+        }
         let seq = oldest.commit.wait()?;
         self.tally.record(seq, oldest.bytes, oldest.since);
         if let Some(digest) = oldest.digest {
