@@ -132,6 +132,27 @@ fn a_damaged_copy_of_a_lost_segment_is_left_to_the_policy_once_it_has_its_name()
 }
 
 #[test]
+fn damage_to_any_segment_lets_no_open_delete_the_copy_of_a_live_one() {
+    let dir = tempfile::tempdir().unwrap();
+    filled(builder(dir.path())).close().unwrap();
+    let all = segments(dir.path());
+    for orphan in &all {
+        for damaged in &all {
+            // The first batch of an orphan, and the last one of any other segment.
+            let intact = fs::read(damaged).unwrap();
+            let mut bytes = intact.clone();
+            bytes[if damaged == orphan { 0 } else { support::batches_end(&intact) - 1 }] ^= 1;
+            fs::write(damaged, bytes).unwrap();
+            interrupt(orphan);
+            let builder = builder(dir.path()).recovery(TolerateTail).fast_open(true);
+            follow_advice(&builder.open().unwrap_err());
+            fs::write(damaged, intact).unwrap();
+        }
+    }
+    assert_eq!(contents(&builder(dir.path()).open().unwrap()).len(), 8);
+}
+
+#[test]
 fn a_log_without_records_keeps_the_copy_of_its_state() {
     let dir = tempfile::tempdir().unwrap();
     let identity = builder(dir.path()).open().unwrap().consumers().identity().unwrap();
@@ -168,7 +189,7 @@ fn the_copies_of_freed_and_cut_segments_stop_nothing() {
 fn a_replica_is_repaired_and_never_becomes_a_leader() {
     let dir = tempfile::tempdir().unwrap();
     let builder = || builder(dir.path());
-    filled(builder()).close().unwrap();
+    drop(filled(builder()).consumer("sink").unwrap());
     drop(builder().demote().unwrap());
     let last = segments(dir.path()).pop().unwrap();
     for path in [dir.path().join("replica"), dir.path().join("state"), last] {
@@ -176,7 +197,9 @@ fn a_replica_is_repaired_and_never_becomes_a_leader() {
         builder().open().unwrap_err();
         follow_advice(&builder().replica().unwrap_err());
     }
+    interrupt(&dir.path().join("consumer-sink.leader"));
     assert_eq!(builder().replica().unwrap().promote().unwrap().get(), 8);
+    assert!(builder().consumers().list().unwrap()[0].error.is_none());
 }
 
 #[test]

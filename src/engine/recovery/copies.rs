@@ -7,7 +7,7 @@
 //! | orphan of | what recovery does |
 //! |---|---|
 //! | `state`, a replica's marker or a live segment | refuses under every policy, with an `mv` |
-//! | `history` or `consumers.unlimited` | renames it, because their loss does not stop a log |
+//! | `history`, a spool's limit or a leader's cursor | renames it; its loss would stop no open |
 //! | a freed or cut segment, a spare or the lock | removes it |
 
 use std::io;
@@ -20,8 +20,8 @@ use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::State;
 use crate::io::{Access, Storage, UNSHARE_SUFFIX, copy_name};
 use crate::segment::name::{
-    history_name, incomplete_name, is_unfinished_copy, promoted_name, replica_name, segments_among,
-    state_name, unlimited_name,
+    ConsumerFile, history_name, incomplete_name, is_unfinished_copy, promoted_name, replica_name,
+    segments_among, state_name, unlimited_name,
 };
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
@@ -31,7 +31,9 @@ use crate::shard::ShardId;
 pub(super) struct Copies<'a> {
     storage: &'a dyn Storage,
     shard: ShardId,
-    all: Vec<String>,
+    /// Those that a repair removes, and those that it renames.
+    unused: Vec<String>,
+    restored: Vec<String>,
     orphans: Vec<String>,
     /// The orphans that may be live segments, ascending.
     segments: Vec<OrphanedSegment>,
@@ -47,11 +49,26 @@ struct OrphanedSegment {
 
 impl<'a> Copies<'a> {
     pub(super) fn among(storage: &'a dyn Storage, shard: ShardId, names: &[String]) -> Copies<'a> {
-        let copies = names.iter().filter(|name| is_unfinished_copy(shard, name));
-        let all: Vec<String> =
-            copies.filter_map(|it| it.strip_suffix(UNSHARE_SUFFIX)).map(str::to_owned).collect();
-        let orphans = all.iter().filter(|name| !names.contains(name)).cloned().collect();
-        Copies { storage, shard, all, orphans, segments: Vec::new() }
+        let mut unused = Vec::new();
+        let mut restored = Vec::new();
+        let mut orphans = Vec::new();
+        for copy in names {
+            let Some(name) = copy.strip_suffix(UNSHARE_SUFFIX).map(str::to_owned) else { continue };
+            let is_orphan = !names.contains(&name);
+            let is_of_leader = ConsumerFile::Leader.parse(shard, &name).is_some()
+                && names.contains(&replica_name(shard));
+            let is_wanted =
+                is_of_leader || name == history_name(shard) || name == unlimited_name(shard);
+            if is_orphan && is_wanted {
+                restored.push(name);
+            } else if is_unfinished_copy(shard, copy) {
+                if is_orphan {
+                    orphans.push(name.clone());
+                }
+                unused.push(name);
+            }
+        }
+        Copies { storage, shard, unused, restored, orphans, segments: Vec::new() }
     }
 
     /// The refusal for an orphan of `state`.
@@ -63,14 +80,16 @@ impl<'a> Copies<'a> {
         Some(self.with_remedy(state_damage(self.storage.dir(), self.shard), &name))
     }
 
-    /// Reads the orphans of segments. Returns whether one of them is live.
+    /// Reads the orphans of segments. Returns whether one of them may be live.
     pub(super) fn examine_segments(&mut self, state: &State) -> Result<bool> {
         for (segment, name) in segments_among(self.shard, self.orphans.clone()) {
             let first_seq = segment.max(state.first_seq);
             let has_record = match self.has_record(state, segment, &name, first_seq) {
                 Err(error) if error.is_shortage() => return Err(error),
-                // A leftover that cannot be read must not stop a log that lacks nothing.
-                read => read.unwrap_or(false),
+                Err(error) if error.is_missing() => continue,
+                // Nothing shows that an unreadable copy is dead, unless it was freed or cut.
+                Err(_) => segment == first_seq && !follows_cut(state, segment),
+                Ok(has_record) => has_record,
             };
             // `state` forgets the cuts before its first record, so the records of an earlier
             // segment prove nothing by themselves.
@@ -81,7 +100,7 @@ impl<'a> Copies<'a> {
                 self.segments.push(OrphanedSegment { name, first_seq, is_live });
             }
         }
-        Ok(self.segments.iter().any(|segment| segment.is_live))
+        Ok(!self.segments.is_empty())
     }
 
     fn has_record(&self, state: &State, segment: u64, name: &str, seq: u64) -> Result<bool> {
@@ -92,17 +111,18 @@ impl<'a> Copies<'a> {
             if batch.header().last_seq() >= seq {
                 // The scanner recognizes a cut segment by its salt, which these batches lack.
                 let has_no_count = batch.is_v1() || batch.cuts().is_none();
-                let follows_cut = state.cuts.end_of(0).is_some_and(|cut| cut < segment);
-                return Ok(!(has_no_count && follows_cut));
+                return Ok(!(has_no_count && follows_cut(state, segment)));
             }
         }
         Ok(false)
     }
 
-    /// The refusal in place of `damage`, if that is the loss of a segment with an orphan.
+    /// The refusal in place of `damage`, if a segment from there on has only an orphan.
     pub(super) fn of_lost_segment(&self, damage: &Corruption) -> Option<Corruption> {
-        let orphan = self.segments.iter().rfind(|it| it.first_seq == damage.first_seq)?;
-        Some(self.segment_missing(orphan, damage.last_seq, damage.witness))
+        match self.segments.iter().rfind(|it| it.first_seq == damage.first_seq) {
+            Some(orphan) => Some(self.segment_missing(orphan, damage.last_seq, damage.witness)),
+            None => self.of_next_segment(damage.first_seq),
+        }
     }
 
     /// Makes the report of a scan a refusal if the log needs an orphan.
@@ -124,11 +144,11 @@ impl<'a> Copies<'a> {
         report.tolerated = None;
     }
 
-    /// The refusal for a live orphan that continues a log which seems to be complete. After a
-    /// crash, nothing else may show that the last segment has existed.
+    /// The refusal for a live orphan after the end of the scan. After a crash, nothing else may
+    /// show that the last segment has existed.
     fn of_next_segment(&self, next_seq: Seq) -> Option<Corruption> {
-        let orphan = self.segments.iter().find(|it| it.is_live && it.first_seq == next_seq)?;
-        Some(self.segment_missing(orphan, next_seq, Witness::Itself))
+        let orphan = self.segments.iter().find(|it| it.is_live && it.first_seq >= next_seq)?;
+        Some(self.segment_missing(orphan, orphan.first_seq, Witness::Itself))
     }
 
     fn segment_missing(&self, orphan: &OrphanedSegment, last: Seq, witness: Witness) -> Corruption {
@@ -144,17 +164,20 @@ impl<'a> Copies<'a> {
 
     /// Renames or removes the copies of a log that recovery has accepted.
     pub(super) fn clear(&self) {
-        let restored = [history_name(self.shard), unlimited_name(self.shard)];
-        for name in &self.all {
-            let copy = copy_name(name);
-            // Locking `state` may have used the name already, and the log needs none of them.
-            let _best_effort = if self.orphans.contains(name) && restored.contains(name) {
-                self.storage.rename(&copy, name)
-            } else {
-                self.storage.remove(&copy)
-            };
+        for name in &self.restored {
+            // The log opens without these files too.
+            let _renamed = self.storage.rename(&copy_name(name), name);
+        }
+        for name in &self.unused {
+            // Best effort: locking `state` may have used the name already, and nothing reads them.
+            let _removed = self.storage.remove(&copy_name(name));
         }
     }
+}
+
+/// Whether a cut may have removed a segment with this first record.
+fn follows_cut(state: &State, segment: u64) -> bool {
+    state.cuts.end_of(0).is_some_and(|cut| cut < segment)
 }
 
 /// Fails if only an orphan marks the log as a replica. It would otherwise open as a second leader.

@@ -65,7 +65,7 @@ impl LinkedDir for WritableDir {
     }
 
     fn renames_atomically(&self) -> bool {
-        Filesystem::of(self.dir.file()).renames_atomically
+        !self.dir.has_mandatory_locks && Filesystem::of(self.dir.file()).renames_atomically
     }
 
     fn replace(&self, name: &str, old: &StdFile, temp: &str) -> Result<()> {

@@ -204,8 +204,10 @@ fn sealed_files_are_checked_without_haste_while_the_directory_is_unchanged() {
 #[cfg(unix)]
 #[test]
 fn a_shorter_file_replaces_a_kept_one_except_on_smb_and_leaves_no_other_file() {
-    for (is_smb, expected) in [(false, "batch"), (true, "batch and padding")] {
+    for is_smb in [false, true] {
         let (dir, mut storage) = storage();
+        let is_atomic = crate::filesystem::Filesystem::of(storage.dir_file()).renames_atomically;
+        let expected = if is_atomic && !is_smb { "batch" } else { "batch and padding" };
         Arc::get_mut(&mut storage.dir).unwrap().has_mandatory_locks = is_smb;
         let file = storage.open("a", Access::Create).unwrap();
         file.write_at(b"batch and padding", 0).unwrap();
