@@ -50,6 +50,18 @@ impl Retired {
         self.log.truncate_before(needed_from)
     }
 
+    /// Gives up the consumers whose whole lag exceeds their limit, for a compaction that has found
+    /// the disk full. Returns whether that has freed a segment.
+    ///
+    /// Garbage can lie behind live segments. Copying those frees nothing while a consumer holds
+    /// them, so the disk can fill before it holds its limit, and no write would succeed again.
+    pub(crate) fn unblock(&self) -> bool {
+        let needed_from = self.segments.lock().needed_from();
+        let free = || self.log.truncate_to_unblock(needed_from);
+        self.has_unpinned()
+            && self.restoring_emergency_segments(free).is_ok_and(|it| it.segments > 0)
+    }
+
     /// Runs `work`, then restores the emergency segments if it freed any space, even if it failed.
     pub(crate) fn restoring_emergency_segments<T>(
         &self,

@@ -23,7 +23,7 @@ use crate::compaction::retired::Retired;
 use crate::compaction::throttle::{Pressure, Throttle};
 use crate::format::HEADER_SIZE;
 use crate::sync::plain::Mutex;
-use crate::{Log, Result, Segment, Seq, Slot, Truncated};
+use crate::{Error, Log, Result, Segment, Seq, Slot, Truncated};
 
 /// The minimum number of times that usage is checked while one segment fills.
 const CHECKS_PER_SEGMENT: u64 = 8;
@@ -230,8 +230,11 @@ impl Space {
     }
 
     /// Runs one compaction. The caller holds the lock that excludes other compactions.
-    pub(crate) fn compaction<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
-        let outcome = self.retired.restoring_emergency_segments(work);
+    pub(crate) fn compaction<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
+        let mut outcome = self.retired.restoring_emergency_segments(&work);
+        while matches!(outcome, Err(Error::NoSpace { .. })) && self.retired.unblock() {
+            outcome = self.retired.restoring_emergency_segments(&work);
+        }
         let copied = std::mem::take(&mut *self.copying.lock());
         if copied.record_bytes > 0 {
             *self.last_copied.lock() = copied;

@@ -9,7 +9,7 @@ use crate::format::v1::parse_either;
 use crate::format::{HEADER_SIZE, MAGIC};
 use crate::io::StorageFile;
 
-/// From this many blocks on, one block is a small part of a file, and not worth a read.
+/// Above this many blocks, one block is a small part of a file, and not worth a read.
 const LARGE_BLOCKS: u64 = 16;
 
 /// How to measure a segment that nobody has scanned.
@@ -26,7 +26,7 @@ impl Measure {
     pub(crate) fn unread(self, file_bytes: u64, block_bytes: u64) -> Option<u64> {
         if self == Measure::Length {
             Some(file_bytes)
-        } else if file_bytes >= LARGE_BLOCKS * block_bytes {
+        } else if file_bytes > LARGE_BLOCKS * block_bytes {
             Some(file_bytes - block_bytes)
         } else {
             None

@@ -92,6 +92,13 @@ impl Shared {
     fn compact_for(&self, pressure: Pressure) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
+        // An open forgets which segments were retired. Those that a consumer holds would count as
+        // a gain that is worth copying all live records again, and it would then hold those too.
+        let usage = self.sealed_usage();
+        let dead: Vec<Segment> = usage.iter().take_while(|it| it.1 == 0).map(|it| it.0).collect();
+        if !dead.is_empty() && self.log.consumers().exist()? {
+            self.compact_segments(&dead, &mut done)?;
+        }
         let is_whole = self.needs_whole_pass(pressure);
         let appended = self.log.appended_seq();
         let mut segments = match is_whole {

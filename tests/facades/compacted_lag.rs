@@ -17,15 +17,20 @@ enum Compacting {
 }
 
 impl Compacting {
+    fn open(dir: &Path, is_store: bool) -> Compacting {
+        let bytes = sixteen_units();
+        if is_store {
+            Compacting::Store(DataWal::builder(dir).segment_bytes(bytes).open().unwrap())
+        } else {
+            Compacting::Streams(Streams::builder(dir).segment_bytes(bytes).open().unwrap())
+        }
+    }
+
     /// Each segment has a record of each of three groups. A group is much larger than all later
     /// ones, and those after the first exceed the limit of [`limited`].
     fn filled(dir: &Path, is_store: bool) -> Compacting {
         let bytes = sixteen_units();
-        let log = if is_store {
-            Compacting::Store(DataWal::builder(dir).segment_bytes(bytes).open().unwrap())
-        } else {
-            Compacting::Streams(Streams::builder(dir).segment_bytes(bytes).open().unwrap())
-        };
+        let log = Compacting::open(dir, is_store);
         for nth in 0..RECORDS {
             for (group, part) in [(0, 20), (1, 6), (2, 1)] {
                 log.write(group, nth, bytes * part / 32);
@@ -48,6 +53,11 @@ impl Compacting {
 
     /// This writes little, and makes compaction copy the other groups.
     fn delete_and_compact(&self, group: u8) {
+        self.delete(group);
+        self.compact();
+    }
+
+    fn delete(&self, group: u8) {
         match self {
             Compacting::Store(store) => {
                 for nth in 0..RECORDS {
@@ -59,7 +69,6 @@ impl Compacting {
                 streams.flush().unwrap();
             }
         }
-        self.compact();
     }
 
     fn compact(&self) {
@@ -137,5 +146,57 @@ fn a_consumer_of_a_replica_skips_nothing_after_a_compaction_and_a_promotion() {
         drop(follower);
         replica().replica().unwrap().promote().unwrap();
         assert_eq!(consume(&replica().consumers(), "audit"), committed.seq().get() + 1);
+    }
+}
+
+#[test]
+fn a_compaction_after_a_restart_does_not_copy_again_what_a_consumer_would_then_hold() {
+    for is_store in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let log = Compacting::filled(dir.path(), is_store);
+        consume(&log.consumers(), "audit");
+        // It will hold this dead segment.
+        log.write(4, 0, sixteen_units() * 7 / 8);
+        log.write(3, 1, sixteen_units() * 7 / 8);
+        log.delete(4);
+        log.delete_and_compact(0);
+        drop(log);
+        let log = Compacting::open(dir.path(), is_store);
+        log.compact();
+        let info = log.consumers().list().unwrap().remove(0);
+        assert!(info.error.is_none() && info.limit_used > 1.0, "store: {is_store}, {info:?}");
+    }
+}
+
+#[cfg(feature = "sim")]
+#[test]
+fn a_forgotten_consumer_stops_no_write_on_a_disk_of_the_size_that_the_manual_gives() {
+    const SEGMENT: u64 = 256 << 10;
+    const RECORD: u64 = 20_000;
+    let (live, limit) = (200 * RECORD, 8 << 20);
+    for is_store in [true, false] {
+        let disk = ringwal::SimDisk::new(1);
+        disk.set_unit(4096);
+        disk.set_capacity(Some(live * 6 / 5 + 5 * SEGMENT + (200 << 10) + limit));
+        let log = if is_store {
+            let builder = DataWal::builder("sim").compact_above_percent(Some(50));
+            Compacting::Store(builder.segment_bytes(SEGMENT).open_sim_compacting(&disk).unwrap())
+        } else {
+            let builder = Streams::builder("sim").segment_bytes(SEGMENT);
+            Compacting::Streams(builder.open_sim_compacting(&disk).unwrap())
+        };
+        // The garbage lies behind these records, which stay live.
+        for nth in 0..200 {
+            log.write(0, nth, RECORD);
+        }
+        let options = ConsumerOptions::new().start(ringwal::TailFrom::Last(0));
+        drop(log.consumers().open_with("forgotten", options.lag_bytes_max(Some(limit))).unwrap());
+        for index in 0..800 {
+            log.write(1, 0, RECORD);
+            if let Compacting::Streams(streams) = &log {
+                streams.stream(1).unwrap().truncate_before(index).unwrap();
+            }
+        }
+        assert!(log.consumers().list().unwrap()[0].error.is_some());
     }
 }

@@ -12,7 +12,7 @@ fn data(nth: u64) -> Vec<u8> {
 
 fn fill_store(store: &DataWal) {
     for nth in 0..RECORDS {
-        store.put(nth.to_be_bytes(), data(nth)).unwrap();
+        store.put(format!("{nth:08}"), data(nth)).unwrap();
     }
     store.fsync().unwrap();
 }

@@ -26,7 +26,7 @@ fn assert_close(dir: &Path, found: &[u64], exact: &[u64], context: &str) {
     let mut large = support::segments(dir);
     // Everyone scans the last segment.
     large.pop();
-    large.retain(|path| path.metadata().unwrap().len() >= 16 * block);
+    large.retain(|path| path.metadata().unwrap().len() > 16 * block);
     assert_eq!(found.len(), exact.len());
     for (found, exact) in found.iter().zip(exact) {
         let least = exact.saturating_sub(large.len() as u64 * block);

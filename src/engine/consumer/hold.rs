@@ -25,6 +25,8 @@ pub(crate) enum Intent {
     Estimate,
     /// The answer must still hold after a power loss (C3).
     Free,
+    /// Like `Free`, for a compaction that has found the disk full. The whole lag counts.
+    Unblock,
 }
 
 /// How many of the oldest segments the consumers release.
@@ -55,7 +57,9 @@ pub(super) fn released(
     }
     // Only a listing of the directory finds all cursors, and it takes longer with each segment that
     // a stopped consumer holds. If that consumer still holds the first one, no other matters.
-    if let Some((name, cursor)) = consumed.last_holder() {
+    if intent != Intent::Unblock
+        && let Some((name, cursor)) = consumed.last_holder()
+    {
         let released = released_by(&[(name, Ok(cursor))], consumed, oldest, Intent::Estimate)?;
         if released.segments == 0 {
             return Ok(released);
@@ -90,6 +94,7 @@ fn released_by(
     let unneeded = oldest.last().expect("the caller has segments to free").last_seq;
     let view = consumed.view(TailFrom::First)?;
     let allowance = snapshot_allowance(&view, unneeded, &*consumed.dir.storage)?;
+    let counted = if intent == Intent::Unblock { Seq::new(u64::MAX) } else { unneeded };
     let is_unlimited = consumed.is_unlimited()?;
     let by_unreadable = || -> Result<usize> {
         if is_unlimited || released_by_unreadable(oldest) == 0 {
@@ -106,7 +111,7 @@ fn released_by(
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
         let kept = match is_unlimited {
             true => Some(view.last_released(cursor)),
-            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, unneeded)?,
+            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, counted)?,
         };
         if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
@@ -114,7 +119,7 @@ fn released_by(
         }
     }
     for (name, cursor) in relied_on {
-        if intent == Intent::Free
+        if intent != Intent::Estimate
             && released.segments > 0
             && consumed.dir.sync(name, cursor).is_err()
         {
@@ -179,13 +184,13 @@ pub(super) fn known_allowance(_: &View, _: Seq, _: &[Span]) -> Option<(Seq, u64)
 }
 
 /// The record after which the consumer holds all others; `None` if it is lost or over a limit.
-fn holds_after(cursor: &Cursor, view: &View, unneeded: Seq) -> Result<Option<Seq>> {
+fn holds_after(cursor: &Cursor, view: &View, counted: Seq) -> Result<Option<Seq>> {
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
     if is_lost {
         return Ok(None);
     }
     let kept = view.last_released(cursor);
-    let is_over = view.is_over_limit(cursor, kept, unneeded)?;
+    let is_over = view.is_over_limit(cursor, kept, counted)?;
     Ok((!is_over).then_some(kept))
 }
 

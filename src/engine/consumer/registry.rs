@@ -63,7 +63,7 @@ pub struct ConsumerInfo {
     /// The bytes of the log after the position. The part in the position's segment is an estimate.
     ///
     /// The padding after the last batch of a segment does not count. Another process, or a writer
-    /// after a fast open, may count up to one block less for each segment of 16 blocks or more.
+    /// after a fast open, may count up to one block less for each segment of over 16 blocks.
     /// They assume the block size of this disk, so they count more in segments that come from a
     /// disk with larger blocks, or that a crash or a hard link has left untrimmed.
     pub lag_bytes: u64,

@@ -248,14 +248,14 @@ impl View {
         self.idle_used(cursor, kept, spans, share(bytes_after(kept, spans), cursor.lag_bytes_max))
     }
 
-    /// Whether `cursor`, which needs the records after `kept`, is over a limit when the log would
-    /// free those up to `unneeded`.
-    pub(super) fn is_over_limit(&self, cursor: &Cursor, kept: Seq, unneeded: Seq) -> Result<bool> {
+    /// Whether `cursor`, which needs the records after `kept`, is over a limit. In a store or in
+    /// streams, only the bytes up to the record `counted` count.
+    pub(super) fn is_over_limit(&self, cursor: &Cursor, kept: Seq, counted: Seq) -> Result<bool> {
         // One compaction can copy more than any limit, so it would lose even a consumer that was
         // caught up. The copies stay with or without that consumer, so they do not count.
         let compacts = matches!(self.state.kind, Some(Kind::Kv | Kind::Streams));
         let exceeds = |spans: &[Span]| {
-            let exempt = if compacts { bytes_after(kept.max(unneeded), spans) } else { 0 };
+            let exempt = if compacts { bytes_after(kept.max(counted), spans) } else { 0 };
             bytes_after(kept, spans) - exempt > cursor.lag_bytes_max
         };
         // Appends may be waiting for this truncation, and a replica asks at every heartbeat, so
