@@ -56,10 +56,13 @@ impl Retired {
     /// Garbage can lie behind live segments. Copying those frees nothing while a consumer holds
     /// them, so the disk can fill before it holds its limit, and no write would succeed again.
     pub(crate) fn unblock(&self) -> bool {
+        if !self.has_unpinned() || self.can_free() {
+            // No consumer is in the way.
+            return false;
+        }
         let needed_from = self.segments.lock().needed_from();
         let free = || self.log.truncate_to_unblock(needed_from);
-        self.has_unpinned()
-            && self.restoring_emergency_segments(free).is_ok_and(|it| it.segments > 0)
+        self.restoring_emergency_segments(free).is_ok_and(|it| it.segments > 0)
     }
 
     /// Runs `work`, then restores the emergency segments if it freed any space, even if it failed.
