@@ -1,15 +1,28 @@
 //! In a store and in streams, a consumer's byte limit counts only what it keeps from being freed.
+//!
+//! On a simulated disk, no compactor adds a pass of its own that would copy the copies again.
 
-use std::path::Path;
 use std::time::Duration;
 
 use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, WalShipper};
 use ringwal::streams::Streams;
-use ringwal::{ConsumerOptions, Consumers, Log};
-use support::{catch_up, sixteen_units};
+use ringwal::{ConsumerOptions, Consumers, Log, SimDisk};
+use support::catch_up;
 
 const RECORDS: u8 = 24;
+/// In smaller segments, the padding of the copies would be worth another compaction.
+const SEGMENT_BYTES: u64 = 256 << 10;
+
+fn disk() -> SimDisk {
+    let disk = SimDisk::new(1);
+    disk.set_unit(4096);
+    disk
+}
+
+fn follower(disk: &SimDisk) -> Follower {
+    Follower::new(Log::builder("sim").replica_sim(disk).unwrap(), "standby").unwrap()
+}
 
 enum Compacting {
     Store(DataWal),
@@ -17,27 +30,29 @@ enum Compacting {
 }
 
 impl Compacting {
-    fn open(dir: &Path, is_store: bool) -> Compacting {
-        let bytes = sixteen_units();
+    fn open(disk: &SimDisk, is_store: bool) -> Compacting {
         if is_store {
-            Compacting::Store(DataWal::builder(dir).segment_bytes(bytes).open().unwrap())
+            Compacting::Store(
+                DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).open_sim(disk).unwrap(),
+            )
         } else {
-            Compacting::Streams(Streams::builder(dir).segment_bytes(bytes).open().unwrap())
+            Compacting::Streams(
+                Streams::builder("sim").segment_bytes(SEGMENT_BYTES).open_sim(disk).unwrap(),
+            )
         }
     }
 
     /// Each segment has a record of each of three groups. A group is much larger than all later
     /// ones, and those after the first exceed the limit of [`limited`].
-    fn filled(dir: &Path, is_store: bool) -> Compacting {
-        let bytes = sixteen_units();
-        let log = Compacting::open(dir, is_store);
+    fn filled(disk: &SimDisk, is_store: bool) -> Compacting {
+        let log = Compacting::open(disk, is_store);
         for nth in 0..RECORDS {
             for (group, part) in [(0, 20), (1, 6), (2, 1)] {
-                log.write(group, nth, bytes * part / 32);
+                log.write(group, nth, SEGMENT_BYTES * part / 32);
             }
         }
         // Streams leave the garbage of the active segment to a second compaction.
-        log.write(3, 0, bytes * 7 / 8);
+        log.write(3, 0, SEGMENT_BYTES * 15 / 16);
         log
     }
 
@@ -87,7 +102,7 @@ impl Compacting {
 }
 
 fn limited() -> ConsumerOptions {
-    ConsumerOptions::new().lag_bytes_max(Some(3 * sixteen_units()))
+    ConsumerOptions::new().lag_bytes_max(Some(3 * SEGMENT_BYTES))
 }
 
 /// Commits all records, and returns the first one.
@@ -102,13 +117,13 @@ fn consume(consumers: &Consumers, name: &str) -> u64 {
 #[test]
 fn a_consumer_outlives_the_copies_of_a_compaction_until_it_holds_them() {
     for is_store in [true, false] {
-        let dir = tempfile::tempdir().unwrap();
-        let log = Compacting::filled(&dir.path().join("leader"), is_store);
+        let replica = disk();
+        let log = Compacting::filled(&disk(), is_store);
         let shipper = WalShipper::new(log.consumers());
-        let mut follower = Follower::open(dir.path().join("replica"), "standby").unwrap();
+        let mut follower = follower(&replica);
         let mut ship = || catch_up(&mut follower, &shipper).unwrap();
         ship();
-        let both = [log.consumers(), Log::builder(dir.path().join("replica")).consumers()];
+        let both = [log.consumers(), Log::builder("sim").consumers_sim(&replica)];
         consume(&both[0], "audit");
         consume(&both[1], "reports");
         for (group, is_lost) in [(0, false), (1, true)] {
@@ -129,14 +144,14 @@ fn a_consumer_outlives_the_copies_of_a_compaction_until_it_holds_them() {
 #[test]
 fn a_consumer_of_a_replica_skips_nothing_after_a_compaction_and_a_promotion() {
     for is_store in [true, false] {
-        let dir = tempfile::tempdir().unwrap();
-        let log = Compacting::filled(&dir.path().join("leader"), is_store);
+        let replica = disk();
+        let log = Compacting::filled(&disk(), is_store);
         let shipper = WalShipper::new(log.consumers());
-        let replica = || Log::builder(dir.path().join("replica"));
-        let mut follower = Follower::open(dir.path().join("replica"), "standby").unwrap();
+        let of_replica = Log::builder("sim").consumers_sim(&replica);
+        let mut follower = follower(&replica);
         catch_up(&mut follower, &shipper).unwrap();
-        consume(&replica().consumers(), "audit");
-        let committed = replica().consumers().list().unwrap()[0].committed.unwrap();
+        consume(&of_replica, "audit");
+        let committed = of_replica.list().unwrap()[0].committed.unwrap();
 
         log.delete_and_compact(0);
         consume(&log.consumers(), "audit");
@@ -144,45 +159,44 @@ fn a_consumer_of_a_replica_skips_nothing_after_a_compaction_and_a_promotion() {
         log.compact();
         catch_up(&mut follower, &shipper).unwrap();
         drop(follower);
-        replica().replica().unwrap().promote().unwrap();
-        assert_eq!(consume(&replica().consumers(), "audit"), committed.seq().get() + 1);
+        Log::builder("sim").replica_sim(&replica).unwrap().promote().unwrap();
+        assert_eq!(consume(&of_replica, "audit"), committed.seq().get() + 1);
     }
 }
 
 #[test]
 fn a_compaction_after_a_restart_does_not_copy_again_what_a_consumer_would_then_hold() {
     for is_store in [true, false] {
-        let dir = tempfile::tempdir().unwrap();
-        let log = Compacting::filled(dir.path(), is_store);
+        let disk = disk();
+        let log = Compacting::filled(&disk, is_store);
         consume(&log.consumers(), "audit");
         // It will hold this dead segment.
-        log.write(4, 0, sixteen_units() * 7 / 8);
-        log.write(3, 1, sixteen_units() * 7 / 8);
+        log.write(4, 0, SEGMENT_BYTES * 15 / 16);
+        log.write(3, 1, SEGMENT_BYTES * 15 / 16);
         log.delete(4);
         log.delete_and_compact(0);
         drop(log);
-        let log = Compacting::open(dir.path(), is_store);
+        let log = Compacting::open(&disk, is_store);
         log.compact();
         let info = log.consumers().list().unwrap().remove(0);
         assert!(info.error.is_none() && info.limit_used > 1.0, "store: {is_store}, {info:?}");
     }
 }
 
-#[cfg(feature = "sim")]
 #[test]
 fn a_forgotten_consumer_stops_no_write_on_a_disk_of_the_size_that_the_manual_gives() {
-    const SEGMENT: u64 = 256 << 10;
     const RECORD: u64 = 20_000;
     let (live, limit) = (200 * RECORD, 8 << 20);
     for is_store in [true, false] {
-        let disk = ringwal::SimDisk::new(1);
-        disk.set_unit(4096);
-        disk.set_capacity(Some(live * 6 / 5 + 5 * SEGMENT + (200 << 10) + limit));
+        let disk = disk();
+        disk.set_capacity(Some(live * 6 / 5 + 5 * SEGMENT_BYTES + (200 << 10) + limit));
         let log = if is_store {
             let builder = DataWal::builder("sim").compact_above_percent(Some(50));
-            Compacting::Store(builder.segment_bytes(SEGMENT).open_sim_compacting(&disk).unwrap())
+            Compacting::Store(
+                builder.segment_bytes(SEGMENT_BYTES).open_sim_compacting(&disk).unwrap(),
+            )
         } else {
-            let builder = Streams::builder("sim").segment_bytes(SEGMENT);
+            let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
             Compacting::Streams(builder.open_sim_compacting(&disk).unwrap())
         };
         // The garbage lies behind these records, which stay live.

@@ -4,6 +4,7 @@
 
 #[cfg(feature = "sim")]
 mod clocks;
+#[cfg(feature = "sim")]
 mod compacted_lag;
 mod consumers;
 mod cooperation;
