@@ -53,7 +53,7 @@ impl Retired {
     /// Gives up the consumers whose whole lag exceeds their limit, for a compaction that has found
     /// the disk full. Returns whether that has freed a segment.
     ///
-    /// Garbage can lie behind live segments. Copying those frees nothing while a consumer holds
+    /// Garbage can follow live segments. Copying those frees nothing while a consumer holds
     /// them, so the disk can fill before it holds its limit, and no write would succeed again.
     pub(crate) fn unblock(&self) -> bool {
         if !self.has_unpinned() || self.can_free() {

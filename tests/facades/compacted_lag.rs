@@ -199,7 +199,7 @@ fn a_forgotten_consumer_stops_no_write_on_a_disk_of_the_size_that_the_manual_giv
             let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
             Compacting::Streams(builder.open_sim_compacting(&disk).unwrap())
         };
-        // The garbage lies behind these records, which stay live.
+        // The garbage follows these records, which stay live.
         for nth in 0..200 {
             log.write(0, nth, RECORD);
         }

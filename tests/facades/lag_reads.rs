@@ -1,4 +1,4 @@
-//! Which sealed segments are read to measure a lag, by those who have not scanned them.
+//! Which sealed segments are read to measure a lag, by a process that has not scanned them.
 
 use ringwal::replication::RetentionPoint;
 use ringwal::{Builder, ConsumerOptions, Log, Retention, Seq, SimDisk};

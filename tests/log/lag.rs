@@ -19,7 +19,7 @@ fn batch_bytes(dir: &Path) -> u64 {
     builder(dir).verify().unwrap().bytes
 }
 
-/// Compares the lags of someone who has not scanned the segments with the exact ones.
+/// Compares the lags of a process that has not scanned the segments with the exact ones.
 #[track_caller]
 fn assert_close(dir: &Path, found: &[u64], exact: &[u64], context: &str) {
     let block = support::cached_unit_bytes();

@@ -1,6 +1,6 @@
 //! The `.unshare` copies that an interrupted writer has left in a log's directory.
 //!
-//! A copy is usually unfinished, and lies beside its original. But NFS and FUSE replace an open
+//! A copy is usually unfinished, and lies next to its original. But NFS and FUSE replace an open
 //! file in two steps: they hide the old file, and then rename the copy. After an interruption
 //! between the two, the copy is an *orphan*, and may be all that is left of acknowledged records.
 //!

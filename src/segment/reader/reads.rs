@@ -28,7 +28,7 @@ impl SegmentScanner {
         SegmentScanner { is_page: true, ..self.reading_by_batch(read_bytes) }
     }
 
-    /// Goes on as if the scan had begun with its current batch, which is at `at`. The buffer has
+    /// Continues as if the scan had begun with its current batch, which is at `at`. The buffer has
     /// grown on the way there, and each record of the page would keep it alive.
     pub(crate) fn begin_page(&mut self, at: u64) {
         let with_next_header = (self.offset - at) as usize + HEADER_SIZE;

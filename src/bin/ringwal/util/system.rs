@@ -122,7 +122,7 @@ pub(crate) fn enlarge_stdout_pipe(mut bytes: i32) {
 pub(crate) fn enlarge_stdout_pipe(_bytes: i32) {}
 
 /// Enlarges the socket at standard output as far towards `bytes` as Linux allows. A seccomp filter
-/// may kill the process for that call, so it is made only if the reader is behind.
+/// may kill the process for that call, so it is made only if the reader lags.
 #[cfg(target_os = "linux")]
 pub(crate) fn enlarge_filling_stdout_socket(bytes: i32) {
     let fd = libc::STDOUT_FILENO;

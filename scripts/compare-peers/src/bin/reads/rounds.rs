@@ -1,4 +1,4 @@
-//! Runs the contenders in turns, and prepares the page cache for them.
+//! Interleaves the contenders, and prepares the page cache for them.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

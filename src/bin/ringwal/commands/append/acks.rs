@@ -14,7 +14,7 @@ use crate::output::stdio::{Sink, stdout, stdout_sink};
 use crate::util::signal::Stop;
 use crate::util::system::{ATOMIC_WRITE_BYTES, enlarge_filling_stdout_socket};
 
-/// Room for the acknowledgements of a whole read of empty lines.
+/// Capacity for the acknowledgements of a whole read of empty lines.
 pub(crate) const STOPPING_BYTES: i32 = 4 << 20;
 
 pub(crate) struct Acks<'a> {
