@@ -212,3 +212,30 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_emergency_segments(
         }
     }
 }
+
+/// Follows "Planning disk space" in the manual.
+#[test]
+fn a_mass_delete_fits_on_the_smallest_disk_once_its_view_is_dropped() {
+    const SEGMENT_BYTES: u64 = 256 << 10;
+    let disk = SimDisk::new(1);
+    disk.set_unit(4096);
+    let builder = DataWal::builder("sim").compact_above_percent(Some(50));
+    let store = builder.segment_bytes(SEGMENT_BYTES).open_sim_compacting(&disk).unwrap();
+    for n in 0..500 {
+        // The sorted keys come from all segments in turn, so compaction has to copy.
+        store.put(key(n * 37 % 500), [7; 16_000]).unwrap();
+    }
+    let live_bytes = store.stats().live_bytes;
+    disk.set_capacity(Some(live_bytes * 6 / 5 + 5 * SEGMENT_BYTES + (100 << 10)));
+
+    let view = store.snapshot().unwrap();
+    let keys = view.keys().unwrap();
+    drop(view);
+    for key in keys {
+        assert!(store.delete(key).unwrap());
+    }
+    for n in 0..400 {
+        store.put(key(n), [8; 16_000]).unwrap();
+    }
+    assert_eq!(store.len().unwrap(), 400);
+}
