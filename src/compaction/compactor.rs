@@ -189,10 +189,11 @@ impl Compactor {
     /// Handles a write that found the disk full. Returns whether to try it again. The write fails
     /// once it has been refused before and after a round that changed nothing.
     async fn wait_for_space(&self, store: &impl Compact, retry: &mut Retry, waits: bool) -> bool {
+        let space = store.space();
+        space.record_refusal();
         if !self.is_running(store) {
             return false;
         }
-        let space = store.space();
         let event = space.throttle.next_event(&space.log);
         if retry.requested.is_none_or(|(round, _)| space.throttle.has_ended(round)) {
             let version = LogVersion::of(space);

@@ -50,8 +50,8 @@ impl Retired {
         self.log.truncate_before(needed_from)
     }
 
-    /// Gives up the consumers whose whole lag exceeds their limit, for a compaction that has found
-    /// the disk full. Returns whether that has freed a segment.
+    /// Gives up the consumers whose whole lag exceeds their limit, because the disk is full.
+    /// Returns whether that has freed a segment.
     ///
     /// Garbage can follow live segments. Copying those frees nothing while a consumer holds
     /// them, so the disk can fill before it holds its limit, and no write would succeed again.

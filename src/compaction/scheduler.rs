@@ -93,6 +93,8 @@ impl Scheduler {
             let is_lazy = self.is_simulated && pressure == Pressure::Normal;
             if is_over_limit || space.retired.can_free() || !is_lazy && store.is_due(pressure) {
                 self.attempt(store, pressure);
+            } else {
+                space.unblock_writes();
             }
         }
         space.throttle.end_round();

@@ -61,6 +61,8 @@ pub(crate) struct Space {
     appended: Mutex<BTreeMap<Seq, u64>>,
     copying: Mutex<Copied>,
     last_copied: Mutex<Copied>,
+    /// The end of the log when a write last found the disk full.
+    refused_at: Mutex<Option<Seq>>,
 }
 
 impl Space {
@@ -78,6 +80,7 @@ impl Space {
             appended: Mutex::default(),
             copying: Mutex::default(),
             last_copied: Mutex::default(),
+            refused_at: Mutex::default(),
         }
     }
 
@@ -235,11 +238,25 @@ impl Space {
         while matches!(outcome, Err(Error::NoSpace { .. })) && self.retired.unblock() {
             outcome = self.retired.restoring_emergency_segments(&work);
         }
+        self.unblock_writes();
         let copied = std::mem::take(&mut *self.copying.lock());
         if copied.record_bytes > 0 {
             *self.last_copied.lock() = copied;
         }
         outcome
+    }
+
+    pub(super) fn record_refusal(&self) {
+        *self.refused_at.lock() = Some(self.log.appended_seq());
+    }
+
+    /// Calls [`Retired::unblock`] if the log has not grown since it refused a write. With nothing
+    /// left to copy, no compaction finds the disk full, and writes would be refused forever.
+    pub(super) fn unblock_writes(&self) {
+        let refused_at = *self.refused_at.lock();
+        if refused_at.is_some_and(|seq| seq == self.log.appended_seq()) {
+            self.retired.unblock();
+        }
     }
 
     /// Grants writers credit for keys or streams that a compaction has looked through. Without it,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, WalShipper};
 use ringwal::streams::Streams;
-use ringwal::{ConsumerOptions, Consumers, Log, SimDisk};
+use ringwal::{ConsumerOptions, Consumers, Error, Log, SimDisk};
 use support::catch_up;
 
 const RECORDS: u8 = 24;
@@ -42,6 +42,18 @@ impl Compacting {
         }
     }
 
+    fn automatic(disk: &SimDisk, is_store: bool) -> Compacting {
+        if is_store {
+            let builder = DataWal::builder("sim").compact_above_percent(Some(50));
+            Compacting::Store(
+                builder.segment_bytes(SEGMENT_BYTES).open_sim_compacting(disk).unwrap(),
+            )
+        } else {
+            let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
+            Compacting::Streams(builder.open_sim_compacting(disk).unwrap())
+        }
+    }
+
     /// Each segment has a record of each of three groups. A group is much larger than all later
     /// ones, and those after the first exceed the limit of [`limited`].
     fn filled(disk: &SimDisk, is_store: bool) -> Compacting {
@@ -57,11 +69,15 @@ impl Compacting {
     }
 
     fn write(&self, group: u8, nth: u8, bytes: u64) {
+        self.try_write(group, nth, bytes).unwrap();
+    }
+
+    fn try_write(&self, group: u8, nth: u8, bytes: u64) -> ringwal::Result<()> {
         let data = vec![7; bytes as usize];
         match self {
-            Compacting::Store(store) => store.put([group, nth], data).and(store.fsync()).unwrap(),
+            Compacting::Store(store) => store.put([group, nth], data).and(store.fsync()),
             Compacting::Streams(streams) => {
-                streams.stream(u64::from(group)).unwrap().append(data).unwrap();
+                streams.stream(u64::from(group))?.append(data).map(drop)
             }
         }
     }
@@ -90,6 +106,13 @@ impl Compacting {
         match self {
             Compacting::Store(store) => drop(store.compact().unwrap()),
             Compacting::Streams(streams) => drop(streams.compact().unwrap()),
+        }
+    }
+
+    fn live_bytes(&self) -> u64 {
+        match self {
+            Compacting::Store(store) => store.stats().live_bytes,
+            Compacting::Streams(streams) => streams.stats().unwrap().live_bytes,
         }
     }
 
@@ -142,25 +165,25 @@ fn a_consumer_outlives_the_copies_of_a_compaction_until_it_holds_them() {
 }
 
 #[test]
-fn a_consumer_of_a_replica_skips_nothing_after_a_compaction_and_a_promotion() {
+fn a_promotion_keeps_no_cursor_that_the_next_compaction_would_lose() {
     for is_store in [true, false] {
-        let replica = disk();
-        let log = Compacting::filled(&disk(), is_store);
-        let shipper = WalShipper::new(log.consumers());
-        let of_replica = Log::builder("sim").consumers_sim(&replica);
+        let (leader, replica) = (disk(), disk());
         let mut follower = follower(&replica);
-        catch_up(&mut follower, &shipper).unwrap();
-        consume(&of_replica, "audit");
-        let committed = of_replica.list().unwrap()[0].committed.unwrap();
+        let log = Compacting::open(&leader, is_store);
+        log.write(4, 0, 1);
+        catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
+        consume(&Log::builder("sim").consumers_sim(&replica), "audit");
+        drop(log);
 
-        log.delete_and_compact(0);
+        let log = Compacting::filled(&leader, is_store);
         consume(&log.consumers(), "audit");
-        catch_up(&mut follower, &shipper).unwrap();
-        log.compact();
-        catch_up(&mut follower, &shipper).unwrap();
+        let committed = log.consumers().list().unwrap()[0].committed.unwrap();
+        catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
         drop(follower);
         Log::builder("sim").replica_sim(&replica).unwrap().promote().unwrap();
-        assert_eq!(consume(&of_replica, "audit"), committed.seq().get() + 1);
+        let promoted = Compacting::open(&replica, is_store);
+        promoted.delete_and_compact(0);
+        assert_eq!(consume(&promoted.consumers(), "audit"), committed.seq().get() + 1);
     }
 }
 
@@ -190,15 +213,7 @@ fn a_forgotten_consumer_stops_no_write_on_a_disk_of_the_size_that_the_manual_giv
     for is_store in [true, false] {
         let disk = disk();
         disk.set_capacity(Some(live * 6 / 5 + 5 * SEGMENT_BYTES + (200 << 10) + limit));
-        let log = if is_store {
-            let builder = DataWal::builder("sim").compact_above_percent(Some(50));
-            Compacting::Store(
-                builder.segment_bytes(SEGMENT_BYTES).open_sim_compacting(&disk).unwrap(),
-            )
-        } else {
-            let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
-            Compacting::Streams(builder.open_sim_compacting(&disk).unwrap())
-        };
+        let log = Compacting::automatic(&disk, is_store);
         // The garbage follows these records, which stay live.
         for nth in 0..200 {
             log.write(0, nth, RECORD);
@@ -212,5 +227,81 @@ fn a_forgotten_consumer_stops_no_write_on_a_disk_of_the_size_that_the_manual_giv
             }
         }
         assert!(log.consumers().list().unwrap()[0].error.is_some());
+    }
+}
+
+/// Leaves `consumers` with one that holds two segments of `log`, and lags by more than its limit.
+fn outrun(log: &Compacting, consumers: &Consumers, mut ship: impl FnMut()) {
+    ship();
+    consume(consumers, "audit");
+    log.write(4, 0, SEGMENT_BYTES * 15 / 16);
+    log.write(4, 1, SEGMENT_BYTES * 15 / 16);
+    log.write(3, 1, SEGMENT_BYTES / 4);
+    log.delete(4);
+    log.delete_and_compact(0);
+    ship();
+    log.compact();
+    ship();
+    let info = consumers.list().unwrap().remove(0);
+    assert!(info.error.is_none() && info.limit_used > 1.0, "{info:?}");
+}
+
+#[test]
+fn a_consumer_beyond_its_limit_is_given_up_before_a_write_stays_refused() {
+    for is_store in [true, false] {
+        for (restarts, is_automatic) in [(false, false), (true, false), (true, true)] {
+            let disk = disk();
+            let mut log = Compacting::filled(&disk, is_store);
+            outrun(&log, &log.consumers(), || ());
+            if restarts {
+                drop(log);
+                let open = if is_automatic { Compacting::automatic } else { Compacting::open };
+                log = open(&disk, is_store);
+            }
+            if is_automatic {
+                // After this, no compaction is due.
+                log.compact();
+            }
+            disk.set_capacity(Some(disk.used_bytes()));
+            let is_lost = || log.consumers().list().unwrap()[0].error.is_some();
+            for nth in (0..=255).take_while(|_| !is_lost()) {
+                let mut written = log.try_write(5, nth, 20_000);
+                if written.is_err() && !is_automatic {
+                    log.compact();
+                    written = log.try_write(5, nth, 20_000);
+                }
+                assert!(written.is_ok(), "{is_store}, {restarts}, {is_automatic}: {written:?}");
+            }
+            assert!(is_lost());
+        }
+    }
+}
+
+#[test]
+fn a_full_replica_gives_up_only_a_consumer_beyond_its_limit() {
+    for is_store in [true, false] {
+        for is_limited in [true, false] {
+            let replica = disk();
+            let log = Compacting::filled(&disk(), is_store);
+            let shipper = WalShipper::new(log.consumers());
+            let consumers = Log::builder("sim").consumers_sim(&replica);
+            let mut first = follower(&replica);
+            outrun(&log, &consumers, || _ = catch_up(&mut first, &shipper).unwrap());
+            if !is_limited {
+                consumers.open_with("audit", ConsumerOptions::new().lag_bytes_max(None)).unwrap();
+            }
+            replica.set_capacity(Some(replica.used_bytes()));
+            log.write(5, 0, SEGMENT_BYTES * 15 / 16);
+            assert!(matches!(catch_up(&mut first, &shipper), Err(Error::NoSpace { .. })));
+            drop(first);
+
+            assert_eq!(consumers.list().unwrap()[0].error.is_some(), is_limited);
+            if !is_limited {
+                replica.set_capacity(None);
+            }
+            catch_up(&mut follower(&replica), &shipper).unwrap();
+            Log::builder("sim").replica_sim(&replica).unwrap().promote().unwrap();
+            assert_eq!(Compacting::open(&replica, is_store).live_bytes(), log.live_bytes());
+        }
     }
 }

@@ -181,9 +181,9 @@ impl Consumers {
         };
         let own_resumes = resumes(own)?;
         let leader_resumes = resumes(&leader)?;
-        // A cursor that is over a limit may be lost at the next truncation. What a compaction will
-        // leave unneeded is not known yet.
-        let is_over = view.is_over_limit(own, Seq::new(own.seq), Seq::NONE)?;
+        // A cursor that is over a limit may be lost at the next truncation. Its whole lag counts,
+        // because the next compaction may leave all of that unneeded.
+        let is_over = view.is_over_limit(own, Seq::new(own.seq), Seq::new(u64::MAX))?;
         let own_holds = own_resumes && (!is_over || self.0.is_unlimited()?);
         Ok(match (own.is_of_copy(), leader.is_of_copy()) {
             // A copy knows its position, so its cursor only has to hold enough.

@@ -25,7 +25,7 @@ pub(crate) enum Intent {
     Estimate,
     /// The answer must still hold after a power loss (C3).
     Free,
-    /// Like `Free`, for a compaction that has found the disk full. The whole lag counts.
+    /// Like `Free`, for a store or streams that a full disk has stopped. The whole lag counts.
     Unblock,
 }
 

@@ -52,7 +52,7 @@ impl ConsumerOptions {
 
     /// The most bytes of the log that may follow the committed position. With `None`, a dead
     /// consumer can fill the disk. In a store or in streams, only the bytes that compaction would
-    /// otherwise free count, unless it finds the disk full.
+    /// otherwise free count, unless the disk is full.
     pub fn lag_bytes_max(self, bytes: Option<u64>) -> ConsumerOptions {
         ConsumerOptions { lag_bytes_max: Some(bytes.unwrap_or(UNLIMITED)), ..self }
     }

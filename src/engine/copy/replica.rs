@@ -24,6 +24,7 @@
 #[cfg(unix)]
 mod access;
 mod following;
+mod full_disk;
 mod marker;
 mod recycled;
 mod role;
@@ -124,6 +125,13 @@ struct Open {
 }
 
 impl Open {
+    /// The sealed segments that the leader has freed.
+    fn unneeded(&self) -> &[Span] {
+        let segments = &self.writer.segments;
+        let sealed = &segments[..segments.len().saturating_sub(1)];
+        &sealed[..sealed.partition_point(|it| it.last_seq < self.retained_from)]
+    }
+
     /// Stores the durable watermark once a second, as a leader does. A replica that is never idle
     /// could otherwise lose its last segments without a report.
     fn store_watermark_if_due(&mut self) -> Result<()> {
@@ -456,7 +464,7 @@ impl Replica {
     /// As [`append`](Self::append).
     pub fn publish(&mut self) -> Result<()> {
         let state = self.opened()?.state.current().clone();
-        self.store(state)
+        self.store(state, Intent::Free)
     }
 
     /// Takes the leader's checkpoint, and frees the segments that the leader has freed.
@@ -501,7 +509,7 @@ impl Replica {
             open.retained_from = if begins_later { Seq::NONE } else { point.first_seq };
             open.valid_from = point.valid_from;
         }
-        self.store(state)?;
+        self.store(state, Intent::Free)?;
         let shard = self.options.shard;
         self.change(|open, storage| {
             if !std::mem::replace(&mut open.is_complete, true) {
@@ -530,29 +538,28 @@ impl Replica {
         // for the leader's history, and the follower would not store it again.
         state.set_epoch(self.consumers().history()?.id());
         let label = if state.label == NO_LABEL { leader.label } else { state.label };
-        self.store(State { kind: state.kind.or(leader.kind), label, ..state })
+        self.store(State { kind: state.kind.or(leader.kind), label, ..state }, Intent::Free)
     }
 
     /// Syncs first, so that `state` names only durable records. Then writes it, and frees the
     /// sealed segments that the leader has freed and no consumer holds (invariants 2 and 3).
-    fn store(&mut self, mut state: State) -> Result<()> {
+    fn store(&mut self, mut state: State, intent: Intent) -> Result<()> {
         let consumers = self.consumers();
         self.change(|open, storage| {
             open.writer.sync()?;
             // An idle follower must not go on confirming the records of a replica that is gone.
             open.writer.check_files()?;
             let segments = &open.writer.segments;
-            let sealed = &segments[..segments.len().saturating_sub(1)];
-            let old = &sealed[..sealed.partition_point(|it| it.last_seq < open.retained_from)];
+            let old = open.unneeded();
             let _announced = (!old.is_empty()).then(|| DirLock::for_truncation(storage));
-            let mut freed = consumers.released(old, Intent::Free)?.segments;
+            let mut freed = consumers.released(old, intent)?.segments;
             // A follower gets current cursors, and the leader frees only what those have passed. An
             // archive brings none, so the cursors here may be old. A promotion continues the
             // consumers from them, and would find their records freed.
             if !open.gets_cursors {
                 freed = consumers.released_by_leader(&old[..freed])?;
             }
-            assert!(freed <= sealed.len(), "the segment of the last record is never freed");
+            assert!(freed <= old.len(), "the segment of the last record is never freed");
             if freed > 0 {
                 state.first_seq = segments[freed].first_seq.get();
                 state.cuts.forget_before(state.first_seq);
@@ -587,5 +594,7 @@ impl Drop for Replica {
         if let Some(position) = self.position() {
             self.store_leader_end(position.seq);
         }
+        // If this fails, the next open finds the disk as full as it is now.
+        let _freed = self.unblock();
     }
 }

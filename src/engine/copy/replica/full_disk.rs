@@ -1,0 +1,40 @@
+//! Lets no forgotten consumer stop the replica of a store or of streams on a full disk.
+
+use super::{Open, Replica};
+use crate::engine::consumer::hold::Intent;
+use crate::error::Result;
+use crate::kind::Kind;
+
+impl Replica {
+    /// If a full disk has failed the replica, gives up the consumers whose whole lag exceeds their
+    /// limit, as a leader does.
+    ///
+    /// That cannot wait for the next open, which does not know what the leader has freed. The
+    /// leader's next retention point may be valid only after records that no longer fit.
+    pub(super) fn unblock(&mut self) -> Result<()> {
+        self.require_own_process()?;
+        let (Some(open), Some(failure)) = (&self.open, &self.failure) else { return Ok(()) };
+        let compacts = matches!(open.state.current().kind, Some(Kind::Kv | Kind::Streams));
+        if !compacts || !failure.is_disk_full() {
+            return Ok(());
+        }
+        if self.consumers().released(open.unneeded(), Intent::Unblock)?.segments == 0 {
+            return Ok(());
+        }
+
+        // The writer that has failed must not be used again.
+        let Open { retained_from, valid_from, gets_cursors, .. } = *open;
+        self.load(self.options.skip)?;
+        self.failure = None;
+        let open = self.open.as_mut().expect("the replica was loaded");
+        // The failure may have lost the copies that replace the unneeded segments.
+        if open.writer.durable.seq < valid_from {
+            return Ok(());
+        }
+        open.retained_from = retained_from;
+        open.valid_from = valid_from;
+        open.gets_cursors = gets_cursors;
+        let state = open.state.current().clone();
+        self.store(state, Intent::Unblock)
+    }
+}
