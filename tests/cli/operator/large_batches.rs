@@ -31,6 +31,8 @@ fn salvage(dir: &Path) -> (Value, std::path::PathBuf) {
 
 #[test]
 fn one_flipped_bit_costs_at_most_one_key_and_the_report_names_it() {
+    let (_parent, intact) = new_dir();
+    compacted_store(&intact).close().unwrap();
     // Relative to the key: its value, itself, the CRC, the length, and fields of the batch header.
     let first = b"key000";
     for (key, at, lost) in [
@@ -44,7 +46,7 @@ fn one_flipped_bit_costs_at_most_one_key_and_the_report_names_it() {
         (first, -12, 0),
     ] {
         let (_parent, dir) = new_dir();
-        compacted_store(&dir).close().unwrap();
+        support::copy_tree(&intact, &dir);
         flip_bit_in(&dir, key, at);
         let (report, new) = salvage(&dir);
         assert_eq!(report["records_lost"], lost, "{at}: {report}");
