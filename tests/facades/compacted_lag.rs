@@ -305,3 +305,34 @@ fn a_full_replica_gives_up_only_a_consumer_beyond_its_limit() {
         }
     }
 }
+
+#[test]
+fn a_follower_that_runs_at_intervals_fits_on_a_disk_of_the_size_that_the_manual_gives() {
+    const RECORD: u64 = 20_000;
+    const LIMIT: u64 = 3 << 20;
+    for is_store in [true, false] {
+        let (leader, replica) = (disk(), disk());
+        let log = Compacting::automatic(&leader, is_store);
+        let shipper = WalShipper::new(log.consumers());
+        for nth in 0..50 {
+            log.write(0, nth, RECORD);
+        }
+        catch_up(&mut follower(&replica), &shipper).unwrap();
+        let consumers = Log::builder("sim").consumers_sim(&replica);
+        let options = ConsumerOptions::new().lag_bytes_max(Some(LIMIT));
+        drop(consumers.open_with("forgotten", options).unwrap());
+        let mut leader_bytes = 0;
+        for index in 0..400 {
+            log.write(1, 0, RECORD);
+            if let Compacting::Streams(streams) = &log {
+                streams.stream(1).unwrap().truncate_before(index).unwrap();
+            }
+            leader_bytes = leader.used_bytes().max(leader_bytes);
+            if index % 40 == 39 {
+                replica.set_capacity(Some(2 * leader_bytes + LIMIT));
+                catch_up(&mut follower(&replica), &shipper).unwrap();
+            }
+        }
+        assert!(consumers.list().unwrap()[0].error.is_some());
+    }
+}
