@@ -230,6 +230,26 @@ fn a_forgotten_consumer_stops_no_write_on_a_disk_of_the_size_that_the_manual_giv
     }
 }
 
+#[test]
+fn a_consumer_beyond_its_limit_is_given_up_before_a_compaction_fails() {
+    for is_store in [true, false] {
+        let disk = disk();
+        let log = Compacting::open(&disk, is_store);
+        let options = ConsumerOptions::new().lag_bytes_max(Some(12 * SEGMENT_BYTES));
+        drop(log.consumers().open_with("forgotten", options).unwrap());
+        // The live records come first, so the disk fills before the consumer holds its limit.
+        for (group, bytes) in [(0, SEGMENT_BYTES / 4), (1, SEGMENT_BYTES * 15 / 16)] {
+            for nth in 0..RECORDS {
+                log.write(group, nth, bytes);
+            }
+        }
+        log.delete(1);
+        disk.set_capacity(Some(disk.used_bytes() + 2 * SEGMENT_BYTES));
+        log.compact();
+        assert!(log.consumers().list().unwrap()[0].error.is_some());
+    }
+}
+
 /// Leaves `consumers` with one that holds two segments of `log`, and lags by more than its limit.
 fn outrun(log: &Compacting, consumers: &Consumers, mut ship: impl FnMut()) {
     ship();
