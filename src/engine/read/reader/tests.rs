@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::Durability::{Synced, Written};
 use crate::engine::manifest::identity::Mode;
 use crate::io::hooked::Hooked;
-use crate::io::{SimDisk, Storage};
+use crate::io::{Access, SimDisk, Storage};
 use crate::{Batch, Builder, Durability, Error, Log, Reader, Record, Seq};
 
 const UNIT: u64 = 4096;
@@ -147,5 +147,26 @@ fn a_bad_sector_fails_no_earlier_record_of_a_page() {
             page(&mut reader, 51 - first);
             assert!(matches!(reader.next(), Some(Err(Error::Io { .. }))));
         }
+    }
+}
+
+#[test]
+fn after_a_failed_read_a_page_reads_zeros_in_whole_blocks() {
+    for level in [Synced, Written] {
+        let (disk, _) = written((level, 1, 1));
+        builder().open_sim(&disk).unwrap().append("last").unwrap();
+        let name = disk.names().into_iter().filter(|it| it.ends_with(".seg")).min().unwrap();
+        let file = disk.open(&name, Access::Write).unwrap();
+        file.write_at(&[0; 10 * UNIT as usize], 40 * UNIT).unwrap();
+        let mut storage = Hooked::new(disk.clone(), |_| ());
+        // Only the read-ahead reaches this sector.
+        storage.unreadable = 60 * UNIT..60 * UNIT + 512;
+        let builder = builder().fast_open(true).skipping(crate::engine::recovery::Skip::Everything);
+        let mut reader = read_only(builder, storage);
+        reader.seek(Seq::FIRST);
+        page(&mut reader, 40);
+        let before = disk.calls();
+        assert!(matches!(reader.next(), Some(Err(Error::Corrupt(_)))));
+        assert!(disk.calls() - before < 200, "{} calls", disk.calls() - before);
     }
 }
