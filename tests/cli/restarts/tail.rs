@@ -73,6 +73,35 @@ fn a_second_signal_ends_tail_while_its_reader_takes_bytes() {
 }
 
 #[test]
+fn a_signal_that_is_repeated_within_the_first_tick_tears_no_record() {
+    let test = "a_signal_that_is_repeated_within_the_first_tick_tears_no_record";
+    if !can_reset_signals(test) {
+        return;
+    }
+    let dir = large_log();
+    undisturbed(|| {
+        // The signal thread begins each tick by interrupting the write.
+        let tail = command("tail", &dir.path().join("log"));
+        let Some(tail) = injected("tgkill:signal=TERM:when=1", &tail) else {
+            support::skipped!("{test}: it needs strace");
+            return Ok(());
+        };
+        let (mut tail, mut output) = begin(tail);
+        let start = Instant::now();
+        send(&tail, SIGTERM);
+        // The reader is slower than a tick.
+        std::thread::park_timeout(Duration::from_millis(300));
+        let bytes = 1 + output.read_to_end(&mut Vec::new()).unwrap();
+        assert_eq!(tail.wait().signal(), Some(SIGTERM));
+        if bytes != RECORD_BYTES + 1 {
+            in_time(start)?;
+            panic!("the output has {bytes} bytes");
+        }
+        Ok(())
+    });
+}
+
+#[test]
 fn a_reader_that_leaves_after_the_signal_does_not_change_the_exit_status() {
     if !can_reset_signals("a_reader_that_leaves_after_the_signal_does_not_change_the_exit_status") {
         return;
@@ -170,6 +199,20 @@ fn a_reader_that_leaves_while_tail_is_blocked_is_no_failure() {
         wait_until_asleep(&tail);
         drop(reader);
         assert!(tail.wait().success(), "pipe: {is_pipe}");
+    }
+}
+
+#[test]
+fn a_reader_that_closes_a_full_unix_socket_fails_no_command() {
+    let dir = small_records();
+    for args in [&["dump"][..], &["export"], &["recover", "--format", "raw"], &["stat"]] {
+        // Only a write that has sent nothing yet gets a reset instead of a short count.
+        let (full, reader) = crate::daemons::stalled();
+        let mut command = crate::command::ringwal(args, &dir.path().join("log"));
+        let mut process = Running::start(command.stdout(full).stderr(Stdio::null()));
+        wait_until_asleep(&process);
+        drop(reader);
+        assert!(process.wait().success(), "{args:?}");
     }
 }
 

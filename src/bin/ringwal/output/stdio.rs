@@ -209,6 +209,10 @@ fn when_writable(
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 system::wait_until(fd, Ready::ToWrite)?;
             }
+            // That is how a blocked write learns that its reader has closed a Unix socket.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset && is_unix(fd) => {
+                return Err(io::ErrorKind::BrokenPipe.into());
+            }
             other => return other,
         }
     }
@@ -255,13 +259,7 @@ impl Stdout {
             #[cfg(unix)]
             Sink::Socket => {
                 let fd = std::os::fd::AsFd::as_fd(&self.0);
-                match when_writable(fd, || system::send_whole(fd, bytes)) {
-                    // That is how a blocked write learns that its reader has closed a Unix socket.
-                    Err(error) if error.kind() == io::ErrorKind::ConnectionReset && is_unix(fd) => {
-                        Err(io::ErrorKind::BrokenPipe.into())
-                    }
-                    sent => sent,
-                }
+                when_writable(fd, || system::send_whole(fd, bytes))
             }
             _ => write_once(&mut self.0, bytes),
         }

@@ -75,13 +75,15 @@ fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
     let progress = || (WRITES.load(SeqCst), unread_bytes());
     let mut seen = progress();
     let mut idle_ticks = 0;
+    let mut is_first_tick = true;
     while IS_INSIDE.load(SeqCst) && idle_ticks < STOP_TICKS_MAX {
         system::interrupt();
-        // The wait comes first, because `timeout` sends its one signal twice.
         std::thread::park_timeout(STOP_TICK);
-        if has_another() {
+        // `timeout` sends its one signal twice. Asking comes first, because it consumes the repeat.
+        if has_another() && !is_first_tick {
             break;
         }
+        is_first_tick = false;
         let now = progress();
         idle_ticks = if now == seen { idle_ticks + 1 } else { 0 };
         seen = now;
