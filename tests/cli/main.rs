@@ -3,6 +3,8 @@
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod bench;
+#[cfg(target_os = "linux")]
+mod busy;
 mod command;
 mod consumers;
 #[cfg(target_os = "linux")]

@@ -16,7 +16,7 @@ use ringwal::format::newest;
 use ringwal::replication::ShardId;
 use serde_json::json;
 
-use crate::options::log_dir::{knows_what_it_needs, state_path};
+use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log, state_path};
 use crate::options::old_kind::old_kind;
 use crate::options::range::RangeArgs;
 use crate::output::damage::with_covered_hint;
@@ -25,6 +25,7 @@ use crate::output::json::{Integer, exact, kind_name};
 use crate::output::losses::{CopyKind, report_left_out};
 use crate::output::reading::Reading;
 use crate::output::stdio::{print, say};
+use crate::output::view::View;
 
 const FORMAT_VERSION: u64 = 2;
 
@@ -43,9 +44,12 @@ number. Every other line is a record, such as
 strings, because many JSON readers would round them. The last line also has the field
 export_records; without it, `import` refuses the export as incomplete.
 
-An export takes no lock, changes nothing, and works while the log is being written. It stops at
-damage, with exit code 1. If standard output is a file, users who cannot read the log lose their
-access to that file. For backups, `ringwal backup` is faster.")]
+An export takes no lock, changes nothing, and is one state of the log, even while the log is being
+written. If the writer overtakes the output and frees its next record, the exit code is 1: make a
+`ringwal backup`, and export that copy. An export also stops at damage, with exit code 1.
+
+If standard output is a file, users who cannot read the log lose their access to that file. For
+backups, `ringwal backup` is faster.")]
 pub(crate) struct ExportArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
@@ -57,33 +61,29 @@ pub(crate) struct ExportArgs {
 }
 
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
-    let (log, shard) = (Reading::open(&args.dir, args.shard)?, ShardId::new(args.shard));
-    let dir = log.dir.clone();
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    require_log(&dir, shard)?;
+    let view = View::open(&dir, shard)?;
     #[cfg(unix)]
     restrict_output(&dir);
-    let mut found = log.recovery().cloned().unwrap_or_default();
-    found.kind = found.kind.or_else(|| old_kind(&dir, shard));
+    // This can read the whole log, so it comes while the view can still move on.
+    let kind = view.recovery().kind.or_else(|| old_kind(&dir, shard));
+    let log = Reading::begin(view, &args.range, |_| true)?;
+    let mut found = log.recovery().clone();
+    found.kind = kind;
     let header = header(&found, &dir, shard)?;
     if !args.range.is_whole() && found.kind.is_some_and(knows_what_it_needs) {
         say("warning:  a part of this kind of log may lack keys or streams, or fail to open")?;
     }
     // Each line stays open until it is known whether it is the last one.
     let (mut unprinted, mut records) = (header.trim_end_matches('}'), 0);
-    let printed = log.print(
-        "",
-        &args.range,
-        |_| true,
-        |out, record| {
-            let (seq, time) = (Integer(record.seq().get()), Integer(record.time_nanos()));
-            let data = Base64Display::new(record.data(), &STANDARD);
-            let header = std::mem::take(&mut unprinted);
-            records += 1;
-            Ok(write!(
-                out,
-                "{header}}}\n{{\"seq\":{seq},\"time_nanos\":{time},\"data_b64\":\"{data}\""
-            ))
-        },
-    );
+    let printed = log.print(|out, record| {
+        let (seq, time) = (Integer(record.seq().get()), Integer(record.time_nanos()));
+        let data = Base64Display::new(record.data(), &STANDARD);
+        let header = std::mem::take(&mut unprinted);
+        records += 1;
+        Ok(write!(out, "{header}}}\n{{\"seq\":{seq},\"time_nanos\":{time},\"data_b64\":\"{data}\""))
+    });
     let ended = match printed {
         Ok(_) | Err(Failure::Messages(_)) => {
             print(format_args!("{unprinted},\"export_records\":{}}}\n", Integer(records)))

@@ -16,8 +16,13 @@ use crate::options::log_dir::state_path;
 
 /// Returns the newest state of the log, or `None` if its file is unreadable or damaged.
 pub(crate) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
+    let path = state_path(dir, shard);
+    // Opening a FIFO would block.
+    if !path.is_file() {
+        return None;
+    }
     let mut bytes = Vec::new();
-    let file = File::open(state_path(dir, shard)).ok()?;
+    let file = File::open(path).ok()?;
     file.take(STATE_BYTES as u64).read_to_end(&mut bytes).ok()?;
     newest(&bytes).ok().map(|(state, _)| state)
 }

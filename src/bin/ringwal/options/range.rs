@@ -1,11 +1,12 @@
 //! Selects records by sequence number and time.
 
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use indicatif::HumanDuration;
 use ringwal::cli_support::parse::parse_time;
+use ringwal::replication::History;
 use ringwal::{Builder, Reader, Record, Result, Seq, TailFrom};
 
 #[derive(Debug, clap::Args)]
@@ -34,74 +35,124 @@ impl RangeArgs {
         [self.from, self.to, self.since, self.until] == [None; 4] && self.limit != Some(0)
     }
 
-    /// Returns the records in the range that pass the filter `chooses`. Batches outside the time
-    /// range are skipped by their headers. Also returns the records whose times are in doubt.
+    /// Finds the batches in the time range by their headers, so that the others need not be read.
     ///
     /// # Errors
     ///
     /// As [`Builder::stats`].
-    pub(crate) fn records(
-        &self,
-        log: Builder,
-        mut reader: Reader,
-        chooses: impl Fn(&Record) -> bool,
-    ) -> Result<(impl Iterator<Item = Result<Record>>, Option<Doubt>)> {
-        let (ranges, doubt) = self.ranges(log)?;
-        let mut ranges = ranges.into_iter();
-        let mut last = Seq::NONE;
-        let limit = usize::try_from(self.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
-        let next = move || {
-            while reader.next_seq() > last {
-                let (first, to) = ranges.next()?.into_inner();
-                if first > 0 {
-                    reader.seek(Seq::new(first));
-                }
-                last = Seq::new(to);
-            }
-            reader.next()
-        };
-        let is_shown = move |read: &Result<Record>| read.as_ref().map_or(true, &chooses);
-        Ok((std::iter::from_fn(next).filter(is_shown).take(limit), doubt))
-    }
-
-    /// Returns the selected sequence numbers in ascending ranges. 0 stands for the first record.
-    fn ranges(&self, log: Builder) -> Result<(Vec<RangeInclusive<u64>>, Option<Doubt>)> {
+    pub(crate) fn select(&self, log: Builder) -> Result<Selection> {
         let (from, to) = (self.from.unwrap_or(0), self.to.unwrap_or(u64::MAX));
+        let mut selection = Selection { from, to, by_time: None };
         if self.since.is_none() && self.until.is_none() {
-            return Ok((vec![from..=to], None));
+            return Ok(selection);
         }
-        let times = self.since.unwrap_or(0)..self.until.unwrap_or(u64::MAX);
-        let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
-        // The scan reports whatever makes the log unreadable.
-        let history = log.clone().consumers().history().unwrap_or_default();
-        let mut doubt: Option<Doubt> = None;
+        let mut by_time = ByTime {
+            times: self.since.unwrap_or(0)..self.until.unwrap_or(u64::MAX),
+            // The scan reports whatever makes the log unreadable.
+            history: log.clone().consumers().history().unwrap_or_default(),
+            ranges: Vec::new(),
+            doubt: None,
+        };
         log.stats_of_each(|_, _, header| {
             // A batch header still counts records that a suffix truncation has removed.
-            while let Some(cut) = ranges.pop_if(|range| *range.end() >= header.first_seq) {
+            while let Some(cut) = by_time.ranges.pop_if(|range| *range.end() >= header.first_seq) {
                 let range = *cut.start()..=header.first_seq - 1;
-                ranges.extend(Some(range).filter(|range| !range.is_empty()));
+                by_time.ranges.extend(Some(range).filter(|range| !range.is_empty()));
             }
             let (first, last) = (header.first_seq.max(from), header.last_seq().min(to));
-            if first > last {
+            if first > last || !by_time.includes(first..=last, header.time_nanos) {
                 return;
             }
-            let stamped = header.time_nanos;
-            let known = history.wall_time_of(Seq::new(header.first_seq), stamped);
-            let (time, possible) = known.unwrap_or((stamped, stamped..=stamped));
-            let (earliest, latest) = possible.into_inner();
-            if [times.start, times.end].iter().any(|&bound| earliest < bound && bound <= latest) {
-                let doubt = doubt.get_or_insert(Doubt { first, last, nanos: 0 });
-                (doubt.last, doubt.nanos) = (last, doubt.nanos.max(latest - earliest));
-            }
-            if !times.contains(&time) {
-                return;
-            }
-            match ranges.last_mut().filter(|range| *range.end() == first - 1) {
+            match by_time.ranges.last_mut().filter(|range| *range.end() == first - 1) {
                 Some(range) => *range = *range.start()..=last,
-                None => ranges.push(first..=last),
+                None => by_time.ranges.push(first..=last),
             }
         })?;
-        Ok((ranges, doubt))
+        selection.by_time = Some(by_time);
+        Ok(selection)
+    }
+}
+
+/// The records in a range of sequence numbers and times.
+pub(crate) struct Selection {
+    /// 0 stands for the first record.
+    from: u64,
+    to: u64,
+    by_time: Option<ByTime>,
+}
+
+impl Selection {
+    /// Moves a new reader to `--from`, even if that record is freed, so that the read fails. With a
+    /// time range, `--from` only narrows the search.
+    pub(crate) fn begin(&self, reader: &mut Reader) {
+        if self.from > 0 && self.by_time.is_none() {
+            reader.seek(Seq::new(self.from));
+        }
+    }
+
+    /// Reads the next selected record.
+    ///
+    /// The records after `scanned` may be newer than the scan of the headers, so each is judged by
+    /// its own time. Another scan would give a writer the time to overtake the reader.
+    #[inline]
+    pub(crate) fn read(&mut self, reader: &mut Reader, scanned: Seq) -> Option<Result<Record>> {
+        let Some(by_time) = &mut self.by_time else {
+            return if reader.next_seq().get() <= self.to { reader.next() } else { None };
+        };
+        loop {
+            let next = reader.next_seq().get();
+            let seq = by_time.skip(next, scanned).max(self.from);
+            if seq > self.to {
+                return None;
+            }
+            if seq != next {
+                reader.seek(Seq::new(seq));
+            }
+            let read = reader.next()?;
+            if seq > scanned.get()
+                && let Ok(record) = &read
+                && !by_time.includes(seq..=seq, record.time_nanos())
+            {
+                continue;
+            }
+            return Some(read);
+        }
+    }
+
+    pub(crate) fn doubt(&self) -> Option<&Doubt> {
+        self.by_time.as_ref()?.doubt.as_ref()
+    }
+}
+
+/// A time range, and what the scan of the batch headers has found in it.
+struct ByTime {
+    times: Range<u64>,
+    history: History,
+    /// The selected sequence numbers, in ascending order.
+    ranges: Vec<RangeInclusive<u64>>,
+    doubt: Option<Doubt>,
+}
+
+impl ByTime {
+    /// The first record from `seq` on that is selected, or comes after `scanned`.
+    fn skip(&self, seq: u64, scanned: Seq) -> u64 {
+        let index = self.ranges.partition_point(|range| *range.end() < seq);
+        let selected = self.ranges.get(index).map_or(u64::MAX, |range| *range.start());
+        selected.min(scanned.next().get()).max(seq)
+    }
+
+    /// Whether these records of a batch with the time `stamped` are in the range. Notes any doubt.
+    fn includes(&mut self, records: RangeInclusive<u64>, stamped: u64) -> bool {
+        let (first, last) = records.into_inner();
+        let known = self.history.wall_time_of(Seq::new(first), stamped);
+        let (time, possible) = known.unwrap_or((stamped, stamped..=stamped));
+        let (earliest, latest) = possible.into_inner();
+        let bounds = [self.times.start, self.times.end];
+        if bounds.iter().any(|&bound| earliest < bound && bound <= latest) {
+            let doubt = self.doubt.get_or_insert(Doubt { first, last, nanos: 0 });
+            (doubt.last, doubt.nanos) = (last, doubt.nanos.max(latest - earliest));
+        }
+        self.times.contains(&time)
     }
 }
 

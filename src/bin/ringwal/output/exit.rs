@@ -47,6 +47,8 @@ pub(crate) enum Failure {
     Request(String),
     /// More records are lost than the user accepts.
     Loss(String),
+    /// A writer has removed records that the command had yet to read.
+    Overtaken { cause: String, advice: String },
     /// A child process failed and reported this.
     Passed { code: u8, is_evidence: bool, message: String },
 }
@@ -90,6 +92,9 @@ impl fmt::Display for Failure {
             Failure::Invariant(what) => write!(f, "an invariant failed: {what}"),
             Failure::Stopped(reason) => write!(f, "stopped by {reason}"),
             Failure::Request(what) | Failure::Loss(what) => f.write_str(what),
+            Failure::Overtaken { cause, advice } => {
+                write!(f, "{cause}; the writer has overtaken this command, so {advice}")
+            }
             Failure::Passed { message, .. } => f.write_str(message),
         }
     }

@@ -16,4 +16,5 @@ pub(crate) mod relay;
 pub(crate) mod shortage;
 pub(crate) mod stdio;
 pub(crate) mod usage;
+pub(crate) mod view;
 pub(crate) mod whole_records;

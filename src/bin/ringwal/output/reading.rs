@@ -4,62 +4,98 @@
 //! range, so that an incomplete copy never looks complete.
 
 use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::iter::from_fn;
+use std::path::Path;
 use std::process::ExitCode;
 
 use ringwal::replication::ShardId;
-use ringwal::{Error, Log, Reader, Record, Recovery, Verdict};
+use ringwal::{Error, Log, Record, Recovery, Seq};
 
-use crate::options::log_dir::{log_dir, require_log, segment_bytes};
-use crate::options::range::RangeArgs;
+use crate::options::log_dir::segment_bytes;
+use crate::options::range::{RangeArgs, Selection};
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
 use crate::output::records::print_each;
-use crate::output::stdio::{print, say_also};
+use crate::output::stdio::say_also;
+use crate::output::view::View;
 
-/// A log opened read-only for printing.
-#[derive(Debug)]
-pub(crate) struct Reading {
-    /// The directory that contains the segments.
-    pub(crate) dir: PathBuf,
-    shard: ShardId,
-    reader: Reader,
+/// The selected records of a view that no longer changes.
+pub(crate) struct Reading<'a, F> {
+    view: View,
+    range: &'a RangeArgs,
+    selection: Selection,
+    chooses: F,
+    first: Option<ringwal::Result<Record>>,
 }
 
-impl Reading {
-    pub(crate) fn open(dir: &Path, shard: u16) -> Result<Reading, Failure> {
-        let (dir, shard) = (log_dir(dir), ShardId::new(shard));
-        require_log(&dir, shard)?;
-        let reader = Log::builder(&dir).shard(shard).read_only()?;
-        Ok(Reading { dir, shard, reader })
+impl<'a, F: Fn(&Record) -> bool> Reading<'a, F> {
+    /// Finds the first record in `range` that passes the filter `chooses`, in a new view if a
+    /// writer overtakes this one until then.
+    pub(crate) fn begin(mut view: View, range: &'a RangeArgs, chooses: F) -> ringwal::Result<Self> {
+        let selection = range.select(view.log())?;
+        // The scan for a time range leaves out freed segments, so no read would notice them. The
+        // output would then have the new start and the old end.
+        let from = Seq::new(range.from.unwrap_or(0));
+        view.restart_if_overtaken(view.reader.next_seq().max(from))?;
+        let mut reading = Reading { view, range, selection, chooses, first: None };
+        if range.limit == Some(0) {
+            return Ok(reading);
+        }
+        loop {
+            reading.selection.begin(&mut reading.view.reader);
+            reading.first = reading.read();
+            let seq = match &reading.first {
+                Some(Ok(record)) => record.seq(),
+                Some(Err(Error::Truncated { seq, .. })) => *seq,
+                _ => return Ok(reading),
+            };
+            if !reading.view.restart_if_overtaken(seq)? {
+                return Ok(reading);
+            }
+        }
     }
 
-    pub(crate) fn recovery(&self) -> Option<&Recovery> {
-        self.reader.recovery()
+    pub(crate) fn recovery(&self) -> &Recovery {
+        self.view.recovery()
     }
 
-    /// Prints `heading` and the selected records, and reports damage and losses.
+    #[inline]
+    fn read(&mut self) -> Option<ringwal::Result<Record>> {
+        let scanned = self.view.verified_seq();
+        loop {
+            match self.selection.read(&mut self.view.reader, scanned)? {
+                Ok(record) if !(self.chooses)(&record) => {}
+                read => return Some(read),
+            }
+        }
+    }
+
+    /// Prints the records, and reports damage and losses.
     pub(crate) fn print(
-        self,
-        heading: &str,
-        range: &RangeArgs,
-        chooses: impl Fn(&Record) -> bool,
+        mut self,
         show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
     ) -> Result<ExitCode, Failure> {
-        let found = self.reader.recovery();
-        let reported = found.map_or(Ok(()), report_losses);
-        let damage = found.filter(|found| found.verdict == Verdict::Corrupt);
-        let damage = damage.and_then(|found| found.corruption.clone());
-        let log = Log::builder(&self.dir).shard(self.shard);
-        let (records, doubt) = range.records(log, self.reader, chooses)?;
-        let printed = print(heading).and_then(|()| print_each(records, show));
-        doubt.inspect(|doubt| say_also(format_args!("ringwal: {doubt}")));
+        let reported = report_losses(self.recovery());
+        let limit = usize::try_from(self.range.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
+        let records = self.first.take().into_iter().chain(from_fn(|| self.read()));
+        let printed = match print_each(records.take(limit), show) {
+            // A backup would not have the record that `--from` names either.
+            Err(Failure::Log(error @ Error::Truncated { seq, .. }))
+                if self.range.from != Some(seq.get()) =>
+            {
+                Err(self.view.overtaken(error))
+            }
+            printed => printed,
+        };
+        if let Some(doubt) = self.selection.doubt() {
+            say_also(format_args!("ringwal: {doubt}"));
+        }
         // Report damage even if the reader stopped before it, or its output failed.
-        match (printed, damage.map(|damage| Failure::Log(Error::Corrupt(damage)))) {
-            (Ok(_), None) => reported.map(|()| ExitCode::SUCCESS),
-            (Ok(_), Some(damage)) => Err(damage),
-            (Err(failure), Some(damage)) if !failure.is_evidence() => {
+        match (printed, self.view.finish().map_err(Failure::Log)) {
+            (Ok(_), Ok(())) => reported.map(|()| ExitCode::SUCCESS),
+            (Ok(_), Err(damage)) => Err(damage),
+            (Err(failure), Err(damage)) if !failure.is_evidence() => {
                 say_also(format_args!("ringwal: {damage}"));
                 Err(failure)
             }

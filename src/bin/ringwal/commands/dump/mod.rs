@@ -6,14 +6,17 @@ mod stream;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ringwal::replication::ShardId;
 use ringwal::{Kind, Record};
 
 use crate::commands::dump::stream::StreamArgs;
 use crate::options::format::{Format, Framing};
+use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
 use crate::output::reading::Reading;
 use crate::output::records::write_formatted;
+use crate::output::view::View;
 
 /// `ringwal dump`.
 #[derive(Debug, clap::Args)]
@@ -32,8 +35,11 @@ Pipes and files get the exact bytes.
 --since and --until follow the wall clock. After it was set, or after a suspend, the printed times
 differ from it until the log is reopened.
 
-Damage is reported with exit code 1, even if it is outside the requested range. dump takes no lock
-and can run while the log is being written.")]
+dump verifies the whole log, and reports damage with exit code 1 even if it is outside the requested
+range. `ringwal tail --from` is quicker.
+
+dump takes no lock and can run while the log is being written. If the writer overtakes the output
+and frees its next record, the exit code is 1: make a `ringwal backup`, and dump that copy.")]
 pub(crate) struct DumpArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
@@ -59,10 +65,12 @@ pub(crate) struct DumpArgs {
 }
 
 pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
-    let log = Reading::open(&args.dir, args.shard)?;
-    let kind = log.recovery().and_then(|found| found.kind);
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    require_log(&dir, shard)?;
+    let view = View::open(&dir, shard)?;
+    let kind = view.recovery().kind;
     if let Some(other) = kind.filter(|kind| *kind != Kind::Streams && args.of.stream.is_some()) {
-        let dir = log.dir.display();
+        let dir = dir.display();
         return Err(Failure::Request(format!(
             "{dir} is {other} and has no streams: remove --stream"
         )));
@@ -70,8 +78,8 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     let chooses = |record: &Record| args.of.chooses(record);
     let format = Format::chosen(args.format, args.framing, kind);
     let framing = args.framing.unwrap_or(Framing::Lines);
-    let dir = log.dir.clone();
-    let code = log.print("", &args.range, chooses, |out, record| match &args.decode {
+    let log = Reading::begin(view, &args.range, chooses)?;
+    let code = log.print(|out, record| match &args.decode {
         Some(command) => decode::show(command, out, record),
         None => write_formatted(out, record, &dir, format, framing),
     })?;

@@ -8,12 +8,13 @@ use hdrhistogram::Histogram;
 use indicatif::HumanCount;
 use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
-use ringwal::{Log, LogStats};
+use ringwal::{Error, Log, LogStats};
 use serde_json::json;
 
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::stdio::print;
+use crate::output::view::View;
 
 /// Number of intervals into which the log's time span is divided.
 const PARTS: usize = 20;
@@ -22,24 +23,42 @@ const BAR_COLUMNS: f64 = 30.0;
 const NANOS_PER_SECOND: f64 = 1e9;
 
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
+    let mut record_bytes = histogram();
+    let failure = read_record_sizes(View::open(dir, shard)?, &mut record_bytes).err();
+    // The headers come last, so that they count no segment that was freed while the log was read.
     let log = || Log::builder(dir).shard(shard);
-    let mut workload = Workload::of(&log().stats()?);
+    let mut workload = Workload::of(&log().stats()?, record_bytes);
     log().stats_of_each(|_, _, header| {
         let (records, bytes) = (u64::from(header.records), header.end_bytes());
         workload.add(header.time_nanos, records, bytes);
     })?;
-    let mut damage = None;
-    for record in log().read_only()? {
-        match record {
-            Ok(record) => add_size(&mut workload.record_bytes, record.data().len() as u64),
-            Err(error) => damage = Some(Failure::Log(error)),
-        }
-    }
     match is_json {
         true => print(workload.to_json())?,
         false => print(&workload)?,
     }
-    damage.map_or(Ok(ExitCode::SUCCESS), Err)
+    failure.map_or(Ok(ExitCode::SUCCESS), Err)
+}
+
+/// Adds the size of each record up to the first failure.
+fn read_record_sizes(mut view: View, sizes: &mut Histogram<u64>) -> Result<(), Failure> {
+    while let Some(read) = view.reader.next() {
+        match read {
+            Ok(record) => add_size(sizes, record.data().len() as u64),
+            Err(error @ Error::Truncated { seq, .. }) => {
+                if !view.restart_if_overtaken(seq)? {
+                    return Err(view.overtaken(error));
+                }
+                sizes.reset();
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    Ok(())
+}
+
+fn histogram() -> Histogram<u64> {
+    // The valid range is 0 to 5.
+    Histogram::new(3).expect("a precision that the histogram has")
 }
 
 /// Adds a value. The histogram resizes itself, so this cannot fail; `saturating_record` would not
@@ -67,14 +86,12 @@ struct Part {
 }
 
 impl Workload {
-    fn of(stats: &LogStats) -> Workload {
+    fn of(stats: &LogStats, record_bytes: Histogram<u64>) -> Workload {
         let written = stats.segments.iter().filter(|segment| segment.batches > 0);
         let start = written.clone().map(|segment| segment.first_time_nanos).min().unwrap_or(0);
         let end = written.map(|segment| segment.last_time_nanos).max().unwrap_or(0);
         let part_nanos = end.saturating_sub(start) / PARTS as u64 + 1;
-        // The valid range is 0 to 5.
-        let histogram = || Histogram::new(3).expect("a precision that the histogram has");
-        let (record_bytes, batch_bytes, batch_records) = (histogram(), histogram(), histogram());
+        let (batch_bytes, batch_records) = (histogram(), histogram());
         let parts = [Part::default(); PARTS];
         Workload { start, part_nanos, parts, record_bytes, batch_bytes, batch_records }
     }

@@ -6,22 +6,23 @@
 //! The records are its work, so it waits for their reader. A signal ends it at the end of a
 //! record, without a commit. That is safe, because a consumer commits only what is written.
 
-use std::iter::from_fn;
+mod source;
+
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ringwal::format::RECORD_HEAD_SIZE;
 use ringwal::replication::ShardId;
-use ringwal::{Consumer, Error, Log, Position, Record, Seq, Tail, TailFrom, Witness};
+use ringwal::{Builder, Error, Log, Position, Seq, TailFrom, Witness};
 
+use crate::commands::tail::source::Source;
 use crate::options::format::{Format, Framing};
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::options::range::parse_start;
+use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
-use crate::output::shortage::lacks_threads_or_descriptors;
-use crate::output::stdio::{say, say_also, say_in_background, sync_stdout};
+use crate::output::stdio::{say, say_also, say_in_background};
 use crate::output::whole_records::end_between_records;
 use crate::util::signal::without_signals;
 
@@ -35,9 +36,6 @@ const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 /// The time between two attempts to continue after a lack of descriptors.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A consumer that is catching up commits after this many bytes of records.
-const COMMIT_BYTES: usize = 16 << 20;
-
 const EXAMPLES: &str = "\
 Examples:
   ringwal tail /var/lib/app/log                        # the last ten records
@@ -48,6 +46,11 @@ Examples:
 Only durable records are printed. A record appears once the writer has synced it and has then
 written another batch, been idle for a second, or closed the log. By default, that takes about a
 second at most. Standard error names the records that are withheld; `ringwal dump` prints them.
+
+Without --follow, tail ends with the records that were written when it began.
+
+If the writer overtakes the output and frees its next record, the exit code is 1. To keep those
+records, use a consumer whose --lag-bytes-max covers them (see `ringwal help consumers`).
 
 With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. A lack of
 threads or descriptors only delays the records.
@@ -88,80 +91,27 @@ pub(crate) struct TailArgs {
     shard: u16,
 }
 
-/// A tail or a consumer.
-enum Source {
-    Tail(Box<Tail>),
-    Consumer(Box<Consumer>),
+/// Where the output ends, so that a busy writer cannot keep the command running.
+#[derive(Clone, Copy)]
+struct End {
+    /// The last record to print.
+    last: Seq,
+    /// The last record that a message may name.
+    written: Seq,
 }
 
-/// Calls a method that both sources have.
-macro_rules! either {
-    ($source:expr, $($call:tt)*) => {
-        match $source {
-            Source::Tail(tail) => tail.$($call)*,
-            Source::Consumer(consumer) => consumer.$($call)*,
+impl End {
+    /// `source` must not have printed anything.
+    fn of(args: &TailArgs, source: &Source) -> End {
+        if args.follow {
+            return End { last: Seq::new(u64::MAX), written: Seq::new(u64::MAX) };
         }
-    };
-}
-
-impl Source {
-    fn next_seq(&self) -> Seq {
-        either!(self, next_seq())
-    }
-
-    fn written_seq(&self) -> Seq {
-        either!(self, written_seq())
-    }
-
-    fn next_within(&mut self, timeout: Duration) -> Option<ringwal::Result<Record>> {
-        either!(self, next_timeout(timeout)).transpose()
-    }
-
-    fn commit(&mut self, printed: Position) -> Result<(), Failure> {
-        if let Source::Consumer(consumer) = self {
-            sync_stdout()?;
-            consumer.commit(printed)?;
+        let written = source.written_at_open;
+        if args.from.is_some() || args.consumer.is_some() {
+            return End { last: written, written };
         }
-        Ok(())
-    }
-
-    /// Prints `first` and the available records. A consumer commits them once they are flushed.
-    /// Returns whether standard output still has a reader. `printed` is the last flushed record.
-    fn print_available(
-        &mut self,
-        mut first: Option<ringwal::Result<Record>>,
-        printed: &mut Option<Position>,
-        print: impl Fn(&mut dyn Iterator<Item = ringwal::Result<Record>>) -> Result<bool, Failure>,
-    ) -> Result<bool, Failure> {
-        loop {
-            let (mut last, mut bytes) = (None, 0);
-            let mut shortage = None;
-            let mut chunk = from_fn(|| {
-                let next = || self.next_within(Duration::ZERO);
-                let next = (bytes < COMMIT_BYTES).then(|| first.take().or_else(next))??;
-                if next.as_ref().is_err_and(lacks_threads_or_descriptors) {
-                    // End the chunk in the usual way, to learn whether its records are written.
-                    shortage = next.err();
-                    return None;
-                }
-                last = next.as_ref().ok().cloned();
-                bytes += last.as_ref().map_or(0, |it| RECORD_HEAD_SIZE + it.data().len());
-                Some(next)
-            });
-            if !print(&mut chunk)? {
-                return Ok(false);
-            }
-            if let Some(last) = last {
-                *printed = Some(last.position());
-                self.commit(last.position())?;
-            }
-            if let Some(error) = shortage {
-                return Err(error.into());
-            }
-            if bytes < COMMIT_BYTES {
-                return Ok(true);
-            }
-        }
+        let tenth = Seq::new(source.next_seq().get().saturating_add(LAST - 1));
+        End { last: written.min(tenth), written }
     }
 }
 
@@ -183,26 +133,15 @@ fn print_log(args: &TailArgs) -> Result<ExitCode, Failure> {
             dir.display()
         ))?;
     }
-    if let Some(name) = &args.consumer {
-        print_tail(args, &dir, open_consumer(&dir, shard, name)?)?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    let begin = |from| Log::builder(&dir).shard(shard).tail(from).map(Box::new).map(Source::Tail);
-    let Some(from) = args.from else { return last_records(args, &dir, begin) };
-    print_tail(args, &dir, begin(from)?)?;
+    let log = Log::builder(&dir).shard(shard);
+    let source = match (&args.consumer, args.from) {
+        (Some(name), _) => Source::open_consumer(&log, name)?,
+        (None, Some(from)) => Source::open_tail(&log, from)?,
+        (None, None) => return last_records(args, &dir, &log),
+    };
+    let end = End::of(args, &source);
+    print_tail(args, &dir, source, end)?;
     Ok(ExitCode::SUCCESS)
-}
-
-fn open_consumer(dir: &Path, shard: ShardId, name: &str) -> Result<Source, Failure> {
-    let consumers = Log::builder(dir).shard(shard).consumers();
-    let is_new = consumers.list()?.iter().all(|info| info.name != name);
-    let consumer = consumers.open(name)?;
-    // A mistyped name or a removed consumer must not look like a consumer that missed nothing.
-    if is_new && consumer.next_seq() > Seq::FIRST {
-        let next = consumer.next_seq();
-        say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
-    }
-    Ok(Source::Consumer(Box::new(consumer)))
 }
 
 /// Replaces a source that began at `start` and has failed, without repeating what it has printed.
@@ -212,16 +151,15 @@ fn reopen(
     start: Seq,
     printed: Option<Position>,
 ) -> Result<Source, Failure> {
-    let shard = ShardId::new(args.shard);
-    let log = Log::builder(dir).shard(shard);
+    let log = Log::builder(dir).shard(ShardId::new(args.shard));
     let Some(name) = &args.consumer else {
         let tail = match printed {
             Some(printed) => log.tail_after(printed)?,
             None => log.tail(start)?,
         };
-        return Ok(Source::Tail(Box::new(tail)));
+        return Ok(Source::of_tail(tail));
     };
-    let mut source = open_consumer(dir, shard, name)?;
+    let mut source = Source::open_consumer(&log, name)?;
     // The shortage may have prevented the last commit. Make up for it, unless a cut has replaced
     // the records since.
     if let Some(printed) = printed
@@ -240,16 +178,13 @@ fn reopen(
 
 /// Prints the last readable records: those after any damage, or those before it if none follow.
 /// Damage is reported, and makes the exit code 1.
-fn last_records(
-    args: &TailArgs,
-    dir: &Path,
-    begin: impl Fn(TailFrom) -> ringwal::Result<Source>,
-) -> Result<ExitCode, Failure> {
+fn last_records(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, Failure> {
     let mut is_passed = false;
-    let mut tail = begin(TailFrom::Last(LAST))?;
+    let mut tail = Source::open_tail(log, TailFrom::Last(LAST))?;
+    let end = End::of(args, &tail);
     loop {
         let first = tail.next_seq();
-        let damage = match print_tail(args, dir, tail) {
+        let damage = match print_tail(args, dir, tail, end) {
             Err(Failure::Log(Error::Corrupt(damage))) => damage,
             Ok(()) if is_passed => return Ok(ExitCode::from(FAILED)),
             shown => return shown.map(|()| ExitCode::SUCCESS),
@@ -258,7 +193,7 @@ fn last_records(
             let next = damage.last_seq.next();
             say(format_args!("ringwal: {damage}\nringwal: continuing at record {next}"))?;
             is_passed = true;
-            tail = begin(next.into())?;
+            tail = Source::open_tail(log, next.into())?;
             continue;
         }
         let lost = damage.last_seq.next().get().saturating_sub(damage.first_seq.get());
@@ -266,7 +201,7 @@ fn last_records(
             return Err(Error::Corrupt(damage).into());
         }
         // Start earlier, to print the records that precede the damage.
-        tail = begin(TailFrom::Last(LAST + lost))?;
+        tail = Source::open_tail(log, TailFrom::Last(LAST + lost))?;
         if tail.next_seq() >= damage.first_seq {
             return Err(Error::Corrupt(damage).into());
         }
@@ -275,15 +210,19 @@ fn last_records(
 
 /// Prints the available records. With `--follow`, it prints all later ones too, and waits out a
 /// lack of descriptors.
-fn print_tail(args: &TailArgs, dir: &Path, source: Source) -> Result<(), Failure> {
+fn print_tail(args: &TailArgs, dir: &Path, source: Source, end: End) -> Result<(), Failure> {
     let start = source.next_seq();
     let mut printed = None;
     let mut reported_at = None;
     let mut opened = Ok(source);
     loop {
-        let ended = opened.and_then(|mut it| print_source(args, dir, &mut it, start, &mut printed));
+        let ended = opened.and_then(|it| print_source(args, dir, it, start, end, &mut printed));
         let failure = match ended {
             Err(failure) if args.follow && failure.lacks_threads_or_descriptors() => failure,
+            // No consumer would have kept the records that a cut removes.
+            Err(Failure::Log(error @ Error::Truncated { seq, first_seq })) if seq < first_seq => {
+                return Err(overtaken(&error, &args.dir));
+            }
             ended => return ended,
         };
         if reported_at != Some(printed) {
@@ -295,34 +234,46 @@ fn print_tail(args: &TailArgs, dir: &Path, source: Source) -> Result<(), Failure
     }
 }
 
+/// Adds the next step to `error`. The default limit would not hold the records of a large log.
+fn overtaken(error: &Error, dir: &Path) -> Failure {
+    let log = log_arguments(dir);
+    let advice = format!(
+        "run `ringwal consumers {log} --set NAME --lag-bytes-max BYTES` to keep up to BYTES of \
+         records for a consumer, and read them with `ringwal tail {log} --consumer NAME`"
+    );
+    Failure::Overtaken { cause: error.to_string(), advice }
+}
+
 /// Prints records until the first failure. Explains on standard error why records are withheld, or
 /// why there are none.
 fn print_source(
     args: &TailArgs,
     dir: &Path,
-    tail: &mut Source,
+    mut tail: Source,
     start: Seq,
+    end: End,
     printed: &mut Option<Position>,
 ) -> Result<(), Failure> {
-    let format = Format::chosen(args.format, args.framing, either!(&*tail, kind()));
+    let format = Format::chosen(args.format, args.framing, tail.kind());
     let framing = args.framing.unwrap_or(Framing::Lines);
-    let (mut first, mut has_explained) = (None, None);
+    let mut has_explained = None;
     loop {
-        if !tail
-            .print_available(first.take(), printed, |it| print_records(it, dir, format, framing))?
-        {
+        if !tail.print_available(end.last, printed, |it| print_records(it, dir, format, framing))? {
             return Ok(());
         }
-        if args.follow {
-            first = tail.next_within(EXPLAIN_AFTER);
+        if args.follow && tail.wait(EXPLAIN_AFTER) {
+            continue;
         }
+        let next = tail.next_seq();
+        let written = tail.written_seq().min(end.written);
         // Each reason is given once, so a long run does not fill standard error.
-        let reason = Silence::of(tail, start).filter(|_| first.is_none());
-        if let Some(reason) = reason.filter(|_| reason > has_explained) {
-            say_also(format_args!("ringwal: {}", reason.explain(args, tail)));
+        if let Some(reason) = Silence::of(start, next, written)
+            && Some(reason) > has_explained
+        {
+            say_also(format_args!("ringwal: {}", reason.explain(args, next, written)));
             has_explained = Some(reason);
         }
-        if !args.follow || first.is_none() && either!(&*tail, is_over()) {
+        if !args.follow || tail.is_over() {
             return Ok(());
         }
     }
@@ -338,15 +289,14 @@ enum Silence {
 }
 
 impl Silence {
-    fn of(tail: &Source, start: Seq) -> Option<Silence> {
-        match tail.next_seq() {
-            next if next <= tail.written_seq() => Some(Silence::NotDurable),
-            next => (next == start).then_some(Silence::NoRecords),
+    fn of(start: Seq, next: Seq, written: Seq) -> Option<Silence> {
+        if next <= written {
+            return Some(Silence::NotDurable);
         }
+        (next == start).then_some(Silence::NoRecords)
     }
 
-    fn explain(self, args: &TailArgs, tail: &Source) -> String {
-        let (next, last) = (tail.next_seq(), tail.written_seq());
+    fn explain(self, args: &TailArgs, next: Seq, last: Seq) -> String {
         if self == Silence::NotDurable {
             let records = match next == last {
                 true => format!("record {next} is"),

@@ -1,0 +1,183 @@
+//! Opens and reads the tail or the consumer that `ringwal tail` prints.
+
+use std::iter::from_fn;
+use std::time::Duration;
+
+use ringwal::format::RECORD_HEAD_SIZE;
+use ringwal::{
+    Builder, Consumer, ConsumerError, Error, Kind, Position, Record, Seq, Tail, TailFrom,
+};
+
+use crate::output::exit::Failure;
+use crate::output::shortage::lacks_threads_or_descriptors;
+use crate::output::stdio::{say, sync_stdout};
+use crate::output::view::RESTARTS_MAX;
+
+/// A consumer that is catching up commits after this many bytes of records.
+const COMMIT_BYTES: usize = 16 << 20;
+
+enum Handle {
+    Tail(Box<Tail>),
+    Consumer(Box<Consumer>),
+}
+
+/// Calls a method that both handles have.
+macro_rules! either {
+    ($handle:expr, $($call:tt)*) => {
+        match $handle {
+            Handle::Tail(tail) => tail.$($call)*,
+            Handle::Consumer(consumer) => consumer.$($call)*,
+        }
+    };
+}
+
+/// A tail or a consumer.
+pub(super) struct Source {
+    handle: Handle,
+    /// The last record that was written when the source was opened.
+    pub(super) written_at_open: Seq,
+    /// What was read, but not printed yet.
+    ahead: Option<ringwal::Result<Record>>,
+}
+
+impl Source {
+    fn new(handle: Handle) -> Source {
+        let written_at_open = either!(&handle, written_seq());
+        let mut source = Source { handle, written_at_open, ahead: None };
+        source.wait(Duration::ZERO);
+        source
+    }
+
+    pub(super) fn of_tail(tail: Tail) -> Source {
+        Source::new(Handle::Tail(Box::new(tail)))
+    }
+
+    /// Opens a tail, and again if a writer removes its first record before it is read.
+    pub(super) fn open_tail(log: &Builder, from: TailFrom) -> ringwal::Result<Source> {
+        let mut source = Source::of_tail(log.clone().tail(from)?);
+        for _ in 0..RESTARTS_MAX {
+            if !matches!(source.ahead, Some(Err(Error::Truncated { .. }))) {
+                break;
+            }
+            source = Source::of_tail(log.clone().tail(from)?);
+        }
+        Ok(source)
+    }
+
+    pub(super) fn open_consumer(log: &Builder, name: &str) -> Result<Source, Failure> {
+        let consumers = log.clone().consumers();
+        let is_new = consumers.list()?.iter().all(|info| info.name != name);
+        let open = || {
+            let mut source = Source::new(Handle::Consumer(Box::new(consumers.open(name)?)));
+            source.ahead.take_if(|read| is_lost(read)).transpose()?;
+            Ok(source)
+        };
+        let mut opened = open();
+        // In a log that exceeds its lag limit, a new consumer holds nothing. It has missed no
+        // record yet, so it can begin later. Any other consumer must learn of its loss.
+        for _ in 0..RESTARTS_MAX {
+            if !is_new || !is_lost(&opened) {
+                break;
+            }
+            consumers.reset(name, TailFrom::First)?;
+            opened = open();
+        }
+        let source = opened?;
+        // A mistyped name or a removed consumer must not look like a consumer that missed nothing.
+        let next = source.next_seq();
+        if is_new && next > Seq::FIRST {
+            say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
+        }
+        Ok(source)
+    }
+
+    /// The next record to print.
+    pub(super) fn next_seq(&self) -> Seq {
+        match &self.ahead {
+            Some(Ok(record)) => record.seq(),
+            _ => either!(&self.handle, next_seq()),
+        }
+    }
+
+    pub(super) fn written_seq(&self) -> Seq {
+        either!(&self.handle, written_seq())
+    }
+
+    pub(super) fn kind(&self) -> Option<Kind> {
+        either!(&self.handle, kind())
+    }
+
+    pub(super) fn is_over(&self) -> bool {
+        either!(&self.handle, is_over())
+    }
+
+    pub(super) fn next_within(&mut self, timeout: Duration) -> Option<ringwal::Result<Record>> {
+        if self.ahead.is_some() {
+            return self.ahead.take();
+        }
+        either!(&mut self.handle, next_timeout(timeout)).transpose()
+    }
+
+    /// Waits for a record or an error, and returns whether one has come.
+    pub(super) fn wait(&mut self, timeout: Duration) -> bool {
+        self.ahead = self.next_within(timeout);
+        self.ahead.is_some()
+    }
+
+    pub(super) fn commit(&mut self, printed: Position) -> Result<(), Failure> {
+        if let Handle::Consumer(consumer) = &mut self.handle {
+            sync_stdout()?;
+            consumer.commit(printed)?;
+        }
+        Ok(())
+    }
+
+    /// Prints the available records up to `end`. A consumer commits them once they are flushed.
+    /// Returns whether standard output still has a reader. `printed` is the last flushed record.
+    pub(super) fn print_available(
+        &mut self,
+        end: Seq,
+        printed: &mut Option<Position>,
+        print: impl Fn(&mut dyn Iterator<Item = ringwal::Result<Record>>) -> Result<bool, Failure>,
+    ) -> Result<bool, Failure> {
+        if let Some(Err(error)) = self.ahead.take_if(|read| read.is_err()) {
+            return Err(error.into());
+        }
+        loop {
+            let (mut last, mut bytes) = (None, 0);
+            let mut shortage = None;
+            let mut chunk = from_fn(|| {
+                // Before the read, so that a freed record beyond the end fails no complete output.
+                if bytes >= COMMIT_BYTES || self.next_seq() > end {
+                    return None;
+                }
+                let next = self.next_within(Duration::ZERO)?;
+                if next.as_ref().is_err_and(lacks_threads_or_descriptors) {
+                    // End the chunk in the usual way, to learn whether its records are written.
+                    shortage = next.err();
+                    return None;
+                }
+                last = next.as_ref().ok().cloned();
+                bytes += last.as_ref().map_or(0, |it| RECORD_HEAD_SIZE + it.data().len());
+                Some(next)
+            });
+            if !print(&mut chunk)? {
+                return Ok(false);
+            }
+            if let Some(last) = last {
+                *printed = Some(last.position());
+                self.commit(last.position())?;
+            }
+            if let Some(error) = shortage {
+                return Err(error.into());
+            }
+            if bytes < COMMIT_BYTES {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+fn is_lost<T>(result: &ringwal::Result<T>) -> bool {
+    matches!(result, Err(Error::Consumer(ConsumerError::Lost { .. })))
+}

@@ -1,0 +1,120 @@
+//! A read-only view of a log, which moves on if a writer overtakes it before it is used.
+//!
+//! Verifying a large log takes longer than a busy writer needs to free its oldest segment. Holding
+//! the segments, as a backup does, would let a forgotten `dump | less` fill the service's disk.
+//!
+//! 1. A view is replaced as a whole. Skipping to the new start would not do: the copies or the
+//!    snapshot that replace the freed records can lie beyond the old end.
+//! 2. A new view does not verify the log again, or it would be overtaken too. [`View::finish`]
+//!    verifies what was written in between.
+
+use std::path::{Path, PathBuf};
+
+use ringwal::format::State;
+use ringwal::replication::ShardId;
+use ringwal::{Builder, Corruption, Error, Log, Reader, Recovery, Result, Seq, Verdict};
+
+use crate::options::old_kind::read_state;
+use crate::output::advice::log_arguments;
+use crate::output::exit::Failure;
+
+/// How often a command begins again because a writer has overtaken it.
+pub(crate) const RESTARTS_MAX: u32 = 10;
+
+pub(crate) struct View {
+    /// The directory that contains the segments.
+    pub(crate) dir: PathBuf,
+    shard: ShardId,
+    pub(crate) reader: Reader,
+    /// Read before `reader` was opened, so that no truncation falls between the two.
+    state: Option<State>,
+    verified_seq: Seq,
+    restarts: u32,
+}
+
+impl View {
+    /// Verifies the log.
+    pub(crate) fn open(dir: &Path, shard: ShardId) -> Result<View> {
+        let state = read_state(dir, shard);
+        let reader = Log::builder(dir).shard(shard).read_only()?;
+        let verified_seq = reader.end_seq();
+        Ok(View { dir: dir.to_path_buf(), shard, reader, state, verified_seq, restarts: 0 })
+    }
+
+    pub(crate) fn log(&self) -> Builder {
+        Log::builder(&self.dir).shard(self.shard)
+    }
+
+    pub(crate) fn recovery(&self) -> &Recovery {
+        self.reader.recovery().expect("a read-only open has a report")
+    }
+
+    /// The last record that [`open`](Self::open) has verified, and that no cut has replaced since.
+    pub(crate) fn verified_seq(&self) -> Seq {
+        self.verified_seq
+    }
+
+    /// Takes a new view if a writer has removed any of this one's records from `seq` on, at most
+    /// [`RESTARTS_MAX`] times. Returns whether it did.
+    pub(crate) fn restart_if_overtaken(&mut self, seq: Seq) -> Result<bool> {
+        if self.restarts == RESTARTS_MAX {
+            return Ok(false);
+        }
+        // A log without a valid `state` has no writer.
+        let (Some(before), Some(now)) = (self.state.clone(), read_state(&self.dir, self.shard))
+        else {
+            return Ok(false);
+        };
+        let is_freed = now.first_seq > before.first_seq.max(seq.get());
+        if !is_freed && last_kept(&before, &now) >= self.reader.end_seq() {
+            return Ok(false);
+        }
+        // A fast open would overlook the damage, and the view would then reach beyond it.
+        self.reader = self.log().fast_open(self.damage().is_none()).read_only()?;
+        // The new view can also show a cut that came while it was opened.
+        let after = read_state(&self.dir, self.shard);
+        let kept = last_kept(&before, after.as_ref().unwrap_or(&now));
+        self.verified_seq = self.verified_seq.min(kept);
+        self.state = Some(now);
+        self.restarts += 1;
+        Ok(true)
+    }
+
+    /// Fails if the view has damage, whichever of its records were read.
+    pub(crate) fn finish(mut self) -> Result<()> {
+        if let Some(damage) = self.damage() {
+            return Err(Error::Corrupt(damage.clone()));
+        }
+        let Some(end) = self.recovery().unverified_before else { return Ok(()) };
+        self.reader.seek(self.verified_seq.next().max(self.recovery().first_seq));
+        while self.reader.next_seq() < end {
+            match self.reader.next() {
+                Some(Ok(_)) => {}
+                // Records that have left the log need no verification.
+                Some(Err(Error::Truncated { seq, first_seq })) if seq < first_seq => {
+                    self.reader.seek(first_seq);
+                }
+                Some(Err(Error::Truncated { .. })) | None => break,
+                Some(Err(error)) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    fn damage(&self) -> Option<&Corruption> {
+        let found = self.recovery();
+        if found.verdict == Verdict::Corrupt { found.corruption.as_ref() } else { None }
+    }
+
+    /// Adds the next step to an [`Error::Truncated`] of this view.
+    pub(crate) fn overtaken(&self, error: Error) -> Failure {
+        let log = log_arguments(&self.dir);
+        let advice = format!("run `ringwal backup {log} NEWDIR`, and read that copy");
+        Failure::Overtaken { cause: error.to_string(), advice }
+    }
+}
+
+/// The last record that survives the cuts between two states.
+fn last_kept(before: &State, after: &State) -> Seq {
+    Seq::new(after.cuts.lowest_since(before.cuts.count(), after.first_seq).unwrap_or(u64::MAX))
+}
