@@ -108,6 +108,9 @@ impl Stream {
     /// Iterates over a snapshot of the stream's records within `range`. Later appends and
     /// truncations are not visible. The snapshot takes 20 bytes of memory per record.
     ///
+    /// Give the range an end: `entries(n..).take(100)` pays for the whole range, which among a
+    /// million entries takes milliseconds instead of tens of microseconds.
+    ///
     /// Indexes that the stream does not have are skipped. To resume at a known index, use
     /// [`entries_strict`](Self::entries_strict).
     ///

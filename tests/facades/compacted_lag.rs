@@ -165,6 +165,31 @@ fn a_consumer_outlives_the_copies_of_a_compaction_until_it_holds_them() {
 }
 
 #[test]
+fn a_consumer_outlasts_three_compactions_with_the_limit_that_the_manual_gives() {
+    const RECORD: u64 = 20_000;
+    let (live, written) = (60 * RECORD, 120 * RECORD);
+    for is_store in [true, false] {
+        // The writes take a few percent more than their values.
+        for (limit, is_lost) in [(written * 21 / 20 + 2 * live, false), (written + live, true)] {
+            let log = Compacting::open(&disk(), is_store);
+            for nth in 0..60 {
+                log.write(0, nth, RECORD);
+            }
+            let options = ConsumerOptions::new().start(ringwal::TailFrom::END);
+            drop(log.consumers().open_with("audit", options.lag_bytes_max(Some(limit))).unwrap());
+            for group in 1..=3 {
+                for nth in 0..20 {
+                    log.write(group, nth, 2 * RECORD);
+                }
+                log.delete_and_compact(group);
+            }
+            let info = log.consumers().list().unwrap().remove(0);
+            assert_eq!(info.error.is_some(), is_lost, "store: {is_store}, {info:?}");
+        }
+    }
+}
+
+#[test]
 fn a_promotion_keeps_no_cursor_that_the_next_compaction_would_lose() {
     for is_store in [true, false] {
         let (leader, replica) = (disk(), disk());

@@ -51,8 +51,16 @@ impl ConsumerOptions {
     }
 
     /// The most bytes of the log that may follow the committed position. With `None`, a dead
-    /// consumer can fill the disk. In a store or in streams, only the bytes that compaction would
-    /// otherwise free count, unless the disk is full.
+    /// consumer can fill the disk. The [manual](crate::manual::consumers#limits) says how to choose
+    /// it. It is stored in the cursor, and so applies while the consumer is not running.
+    ///
+    /// Each segment counts up to the end of its last batch, including the padding between batches;
+    /// see [`ConsumerInfo::lag_bytes`](crate::ConsumerInfo::lag_bytes).
+    ///
+    /// In a store or in streams, and on their replicas, only the bytes that the consumer keeps from
+    /// being freed count. So the copies of a compaction count once a later one has copied them
+    /// again. The whole lag counts if a full disk stops that log's compaction, writes or follower,
+    /// and when a promotion chooses between two cursors.
     pub fn lag_bytes_max(self, bytes: Option<u64>) -> ConsumerOptions {
         ConsumerOptions { lag_bytes_max: Some(bytes.unwrap_or(UNLIMITED)), ..self }
     }

@@ -6,6 +6,8 @@
 //! 3. After a signal, the writer finishes the record that has begun, and starts no other.
 //! 4. Each write ends at the end of a record, unless that record exceeds the buffer. So programs
 //!    that append to one file do not split each other's records.
+//! 5. The only writer of a pipe, or of a socket with default buffers, blocks inside a record only
+//!    if that exceeds [`ATOMIC_WRITE_BYTES`]. So among smaller ones, a stop waits for no reader.
 //!
 //! One thread writes. Without [`end_between_records`], a signal ends the process wherever it is.
 

@@ -23,7 +23,8 @@ use crate::seq::Seq;
 pub enum TailFrom {
     /// At the first record that is not truncated.
     First,
-    /// After the last checkpoint, or at the first record if there is none.
+    /// After the last checkpoint, or at the first record if there is none. It also begins at the
+    /// first record, without an error, if records after the checkpoint were freed.
     Checkpoint,
     /// At the last N durable records.
     Last(

@@ -3,6 +3,10 @@
 //! 1. A write holds only whole lines, and a pipe takes it whole.
 //! 2. A failed write ends the input, but not the workers, which still store what has been read. No
 //!    worker writes after it, because it may have left half a line.
+//! 3. A stop prints the acknowledgements of up to 64 KiB of input that was read ahead, and waits if
+//!    they do not fit in the output. For a parent that waits without reading, it enlarges a pipe or
+//!    a socket on Linux. How many then fit depends on the machine's limits: tens of thousands in a
+//!    pipe, and fewer in a Unix socket, unless a few hundred unread ones have already filled it.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;

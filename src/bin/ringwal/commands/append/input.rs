@@ -7,6 +7,8 @@
 //!    inside a length-prefixed record, is sent after the records that precede it.
 //! 4. After a stop, only the rest of the record that has begun is read. So the next program that
 //!    reads the stream starts at a record.
+//! 5. Ctrl-C can end the producer before its signal arrives here. So if any input but a file ends
+//!    inside a line, that line is a record only if no signal follows within a tick (50 ms).
 //!
 //! The reading thread may be blocked when the command fails, so it is never joined.
 

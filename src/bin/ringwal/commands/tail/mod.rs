@@ -60,7 +60,8 @@ first; a pipe cannot tell whether the next program has read them. After a crash,
 again.
 
 SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
-for 2 seconds or a second signal arrives. A kill or a crash can tear the last record.";
+for 2 seconds or a second signal arrives over 50 ms later. A kill or a crash can tear the last
+record.";
 
 /// `ringwal tail`.
 #[derive(Debug, clap::Args)]
