@@ -74,6 +74,15 @@ fn lacks_resources(error: &Error) -> bool {
     matches!(error.root_cause(), Error::NoSpace { .. }) || lacks_threads_or_descriptors(error)
 }
 
+/// Adds the manual's page to a lack of space, because a replica may have nothing that it can free.
+fn failure_of(error: Error) -> Failure {
+    if !matches!(error.root_cause(), Error::NoSpace { .. }) {
+        return error.into();
+    }
+    let cause = Failure::from(error);
+    Failure::Loss(format!("{cause}, or see \"Full disks\" in the manual (docs/full-disks.md)"))
+}
+
 /// Runs one session. Returns the exit code if the follower is done.
 fn follow(
     args: &FollowArgs,
@@ -134,9 +143,9 @@ fn passing_cause(
             text.to_string()
         }
         cause if lacks_resources(cause) && !args.once => {
-            return Ok(Some(Failure::from(error).to_string()));
+            return Ok(Some(failure_of(error).to_string()));
         }
-        _ => return Err(error.into()),
+        _ => return Err(failure_of(error)),
     };
     let program = args.command[0].display();
     let reason = match (stop.reason(), attempt.code, attempt.pause) {
