@@ -3,6 +3,9 @@
 //! A small file system in memory is mounted where only this test sees it, in a mount namespace of
 //! its own. That takes root; elsewhere the tests say by name that they were skipped.
 
+mod consumers;
+pub(crate) mod fixtures;
+
 use std::process::{Command, Output};
 
 use crate::command::{BACKENDS, assert_exit, stderr};

@@ -1,6 +1,9 @@
 //! A replica on a full disk.
 
+mod outage;
+
 use crate::command::{assert_exit, stderr};
+use crate::full_disk::fixtures::PAGE;
 use crate::full_disk::on_a_small_disk;
 
 /// `$L` is a leader on another disk. `await TEXT` waits until the follower `$F` has printed that.
@@ -44,6 +47,22 @@ fn follow_names_its_own_full_disk_and_continues_when_there_is_space() {
         );
         let Some(said) = said("follow_names_its_own_full_disk", &script) else { return };
         assert!(!said.contains("connection") && !said.contains("peer"), "{said}");
+    }
+}
+
+#[test]
+fn follow_names_the_page_on_full_disks_whether_it_exits_or_retries() {
+    let script = r#"
+        add 10; once; fill; add 1000
+        code=0; once || code=$?
+        test $code = 1
+        start; await "next try"; stop
+    "#;
+    let Some(said) = said("follow_names_the_page_on_full_disks", script) else { return };
+    let title = PAGE.lines().next().unwrap().strip_prefix("# ").unwrap();
+    for ending in ["\n", "; next try"] {
+        let advice = format!("see \"{title}\" in the manual (docs/full-disks.md){ending}");
+        assert!(said.contains(&advice), "{said}");
     }
 }
 
