@@ -145,7 +145,8 @@ pub enum Error {
         reason: String,
     },
     /// There is not enough disk space for another segment, or for a new log. Nothing was written
-    /// and the log is intact. The same call succeeds once space is free.
+    /// and the log is intact. The same call succeeds once
+    /// [enough space is free](crate::manual::full_disks#freeing-space).
     NoSpace {
         /// The segment, the `state` file or the directory that could not be created.
         path: PathBuf,

@@ -139,7 +139,8 @@ impl DataWalBuilder {
     /// The number of emergency segments for deletes and compaction, 0 to 8; 2 by default. On a
     /// full disk, puts fail with [`Error::NoSpace`], but deletes, batches of only deletes, and
     /// [`compact`](DataWal::compact) [use these segments]. One is for
-    /// compaction only, so with fewer than 2, a full store refuses deletes too.
+    /// compaction only, so with fewer than 2, a full store refuses deletes too. So can one whose
+    /// old segments a consumer holds.
     ///
     /// Each takes about nine eighths of the largest segment so far, also while the store is closed.
     /// Only the one for compaction grows with a value or a batch that is larger than

@@ -67,7 +67,8 @@
 //!   already in progress can add their own size.
 //! - A write that finds the disk full waits for a compaction and retries. It fails with
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
-//!   the live bytes, plus five segments and 100 KiB, is enough if no value exceeds a segment.
+//!   the live bytes, plus five segments and 100 KiB, is enough if no value exceeds a segment and no
+//!   consumer holds old segments.
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
 //!   and the [emergency segments](DataWalBuilder::reserve_segments).
 //! - The bound excludes segments that a [`Snapshot`] pins, and is not enforced while [compaction
