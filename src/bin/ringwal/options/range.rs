@@ -42,7 +42,7 @@ impl RangeArgs {
     /// As [`Builder::stats`].
     pub(crate) fn select(&self, log: Builder) -> Result<Selection> {
         let (from, to) = (self.from.unwrap_or(0), self.to.unwrap_or(u64::MAX));
-        let mut selection = Selection { from, to, by_time: None };
+        let mut selection = Selection { from, to, by_time: None, selected_to: to };
         if self.since.is_none() && self.until.is_none() {
             return Ok(selection);
         }
@@ -79,13 +79,17 @@ pub(crate) struct Selection {
     from: u64,
     to: u64,
     by_time: Option<ByTime>,
+    /// Every record from the reader's position up to this one is selected.
+    selected_to: u64,
 }
 
 impl Selection {
     /// Moves a new reader to `--from`, even if that record is freed, so that the read fails. With a
     /// time range, `--from` only narrows the search.
-    pub(crate) fn begin(&self, reader: &mut Reader) {
-        if self.from > 0 && self.by_time.is_none() {
+    pub(crate) fn begin(&mut self, reader: &mut Reader) {
+        if self.by_time.is_some() {
+            self.selected_to = 0;
+        } else if self.from > 0 {
             reader.seek(Seq::new(self.from));
         }
     }
@@ -96,31 +100,38 @@ impl Selection {
     /// its own time. Another scan would give a writer the time to overtake the reader.
     #[inline]
     pub(crate) fn read(&mut self, reader: &mut Reader, scanned: Seq) -> Option<Result<Record>> {
-        let Some(by_time) = &mut self.by_time else {
-            return if reader.next_seq().get() <= self.to { reader.next() } else { None };
-        };
-        loop {
+        while reader.next_seq().get() > self.selected_to {
+            let by_time = self.by_time.as_mut()?;
             let next = reader.next_seq().get();
-            let seq = by_time.skip(next, scanned).max(self.from);
+            let index = by_time.ranges.partition_point(|range| *range.end() < next);
+            if let Some(range) = by_time.ranges.get(index)
+                && next.max(*range.start()) <= scanned.get()
+            {
+                skip_to(reader, *range.start());
+                self.selected_to = scanned.get().min(*range.end());
+                break;
+            }
+            skip_to(reader, scanned.next().get().max(self.from));
+            let seq = reader.next_seq().get();
             if seq > self.to {
                 return None;
             }
-            if seq != next {
-                reader.seek(Seq::new(seq));
+            match reader.next()? {
+                Ok(record) if !by_time.includes(seq..=seq, record.time_nanos()) => {}
+                read => return Some(read),
             }
-            let read = reader.next()?;
-            if seq > scanned.get()
-                && let Ok(record) = &read
-                && !by_time.includes(seq..=seq, record.time_nanos())
-            {
-                continue;
-            }
-            return Some(read);
         }
+        reader.next()
     }
 
     pub(crate) fn doubt(&self) -> Option<&Doubt> {
         self.by_time.as_ref()?.doubt.as_ref()
+    }
+}
+
+fn skip_to(reader: &mut Reader, seq: u64) {
+    if reader.next_seq().get() < seq {
+        reader.seek(Seq::new(seq));
     }
 }
 
@@ -134,13 +145,6 @@ struct ByTime {
 }
 
 impl ByTime {
-    /// The first record from `seq` on that is selected, or comes after `scanned`.
-    fn skip(&self, seq: u64, scanned: Seq) -> u64 {
-        let index = self.ranges.partition_point(|range| *range.end() < seq);
-        let selected = self.ranges.get(index).map_or(u64::MAX, |range| *range.start());
-        selected.min(scanned.next().get()).max(seq)
-    }
-
     /// Whether these records of a batch with the time `stamped` are in the range. Notes any doubt.
     fn includes(&mut self, records: RangeInclusive<u64>, stamped: u64) -> bool {
         let (first, last) = records.into_inner();
