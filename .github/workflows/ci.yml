@@ -65,7 +65,7 @@ jobs:
         if: contains(matrix.command, 'probe')
         run: sudo apt-get update && sudo apt-get install -y fio
       - name: Install strace
-        if: contains(matrix.command, 'system-calls')
+        if: contains(matrix.command, 'system-calls') || matrix.command == '.ci/run'
         run: sudo apt-get update && sudo apt-get install -y strace
       - name: Install what the tests mount
         if: contains(matrix.command, 'as-root')

@@ -1,4 +1,4 @@
-//! The reading commands beside a writer that overtakes them. The writer acts while the command is
+//! The reading commands, and a writer that overtakes them. The writer acts while the command is
 //! paused at a system call or blocked by its output, so no test depends on timing.
 
 mod exports;
@@ -79,17 +79,41 @@ fn a_cut_before_the_first_record_fails_no_dump() {
     assert_as_if_begun_later("dump", replace_the_end, 0);
 }
 
+/// Creates a log of three records.
+fn from_1970(dir: &Path) {
+    let line = r#"{"data_b64":"b2xk","time_nanos":1}"#.to_owned() + "\n";
+    let file = dir.with_extension("jsonl");
+    fs::write(&file, line.repeat(3)).unwrap();
+    assert_exit(&run(&["import", dir.to_str().unwrap(), "--from", "jsonl"], &file), 0);
+}
+
+#[test]
+fn a_cut_of_records_after_the_time_range_fails_no_output() {
+    if !can_pause("a_cut_of_records_after_the_time_range_fails_no_output") {
+        return;
+    }
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    from_1970(&dir);
+    add_segments(&dir, 1);
+    // A cut follows each view, until the command keeps one whose newest record is already gone.
+    let mut command = Paused::at_each_close("dump --until 1d", &dir, &dir.join("state"));
+    let log = Log::open(&dir).unwrap();
+    support::repeat_while(|| {
+        log.truncate_after(Seq::new(6)).unwrap();
+        log.append("replaced").unwrap();
+        command.run_to_pause()
+    });
+    let output = command.finish();
+    assert_exit(&output, 0);
+    assert_eq!(stdout(&output), "old\n".repeat(3));
+}
+
 #[test]
 fn a_new_view_selects_new_and_replaced_records_by_their_own_times() {
     if !can_pause("a_new_view_selects_new_and_replaced_records_by_their_own_times") {
         return;
     }
-    let from_1970 = |dir: &Path| {
-        let lines = r#"{"data_b64":"b2xk","time_nanos":1}"#.to_owned() + "\n";
-        let file = dir.with_extension("jsonl");
-        fs::write(&file, lines.repeat(3)).unwrap();
-        assert_exit(&run(&["import", dir.to_str().unwrap(), "--from", "jsonl"], &file), 0);
-    };
     let replace_the_end = |dir: &Path| {
         Log::open(dir).unwrap().truncate_after(Seq::FIRST).unwrap();
         add_segments(dir, 1);
@@ -156,7 +180,7 @@ fn a_command_begins_again_several_times_and_then_gives_the_next_step() {
         return;
     }
     // Each attempt closes the segment `index` after it has chosen its first record. A tail opens
-    // only the last one until then, but does so many times.
+    // only the last one until then, but does so repeatedly.
     for (line, count, index, advice) in [
         ("dump", 14, 12, "`ringwal backup "),
         ("inspect --stats", 14, 12, "`ringwal backup "),

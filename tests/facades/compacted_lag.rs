@@ -165,21 +165,20 @@ fn a_consumer_outlives_the_copies_of_a_compaction_until_it_holds_them() {
 }
 
 #[test]
-fn a_consumer_outlasts_three_compactions_with_the_limit_that_the_manual_gives() {
+fn a_consumer_outlasts_two_compactions_with_the_limit_that_the_manual_gives() {
     const RECORD: u64 = 20_000;
     let (live, written) = (60 * RECORD, 120 * RECORD);
     for is_store in [true, false] {
-        // The writes take a few percent more than their values.
-        for (limit, is_lost) in [(written * 21 / 20 + 2 * live, false), (written + live, true)] {
+        for (limit, is_lost) in [(written + 2 * live, false), (written, true)] {
             let log = Compacting::open(&disk(), is_store);
             for nth in 0..60 {
                 log.write(0, nth, RECORD);
             }
             let options = ConsumerOptions::new().start(ringwal::TailFrom::END);
             drop(log.consumers().open_with("audit", options.lag_bytes_max(Some(limit))).unwrap());
-            for group in 1..=3 {
+            for group in 1..=2 {
                 for nth in 0..20 {
-                    log.write(group, nth, 2 * RECORD);
+                    log.write(group, nth, 3 * RECORD);
                 }
                 log.delete_and_compact(group);
             }

@@ -60,7 +60,8 @@ impl ConsumerOptions {
     /// In a store or in streams, and on their replicas, only the bytes that the consumer keeps from
     /// being freed count. So the copies of a compaction count once a later one has copied them
     /// again. The whole lag counts if a full disk stops that log's compaction, writes or follower,
-    /// and when a promotion chooses between two cursors.
+    /// and when a promotion chooses between two cursors. `ringwal consumers` and the metrics always
+    /// use the whole lag, so they warn early.
     pub fn lag_bytes_max(self, bytes: Option<u64>) -> ConsumerOptions {
         ConsumerOptions { lag_bytes_max: Some(bytes.unwrap_or(UNLIMITED)), ..self }
     }

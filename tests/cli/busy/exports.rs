@@ -36,8 +36,8 @@ fn assert_one_state<T: Debug + PartialEq>(
 }
 
 #[test]
-fn the_export_of_a_raw_log_has_the_checkpoint_and_the_vote_of_its_records() {
-    if !can_pause("the_export_of_a_raw_log_has_the_checkpoint_and_the_vote_of_its_records") {
+fn the_export_of_a_raw_log_has_the_header_of_its_new_view() {
+    if !can_pause("the_export_of_a_raw_log_has_the_header_of_its_new_view") {
         return;
     }
     let write = |dir: &Path| {
@@ -50,6 +50,32 @@ fn the_export_of_a_raw_log_has_the_checkpoint_and_the_vote_of_its_records() {
         let log = Log::open(dir).unwrap();
         (support::contents(&log), log.last_checkpoint(), log.vote(), log.appended_seq())
     });
+}
+
+#[test]
+fn an_export_never_mixes_a_log_with_one_that_takes_its_place() {
+    if !can_pause("an_export_never_mixes_a_log_with_one_that_takes_its_place") {
+        return;
+    }
+    let others = memory_dir();
+    let [log, backup, other] = ["log", "backup", "other"].map(|name| others.path().join(name));
+    nine_records(&log);
+    Log::builder(&log).backup_to(&backup).unwrap();
+    move_on(&log);
+    add_segments(&other, 4);
+    free_before(&other, 7);
+    let create = |dir: &Path| support::copy_tree(&log, dir);
+    for replacement in [backup, other] {
+        let replace = |dir: &Path| {
+            fs::rename(dir, dir.with_extension("old")).unwrap();
+            support::copy_tree(&replacement, dir);
+        };
+        let either = [&log, &replacement].map(|dir| stdout(&run(&["export"], dir)));
+        at_each_early_call("export --since 1d", create, replace, |_, output| {
+            assert_exit(&output, 0);
+            assert!(either.contains(&stdout(&output)), "{}", stdout(&output));
+        });
+    }
 }
 
 fn events(dir: &Path) -> (WalHandle, Vec<SignalEvent>) {

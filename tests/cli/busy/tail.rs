@@ -1,4 +1,4 @@
-//! Where `tail` begins and ends beside a writer.
+//! Where `tail` begins and ends while the log is written.
 
 use ringwal::{ConsumerOptions, Durability};
 

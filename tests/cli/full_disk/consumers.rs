@@ -31,7 +31,7 @@ fn assert_writes_resume_after(root: &Path, release: impl Fn(&Disk)) {
         disk.resize(full_bytes);
         support::repeat_while(|| !lacks_space(service.put(KEYS, 1)));
 
-        // This is room for 32 values, but for only a part of the copies.
+        // This is space for 32 values, but for only a part of the copies.
         disk.resize(full_bytes + 8 * SEGMENT_BYTES);
         assert!(lacks_space(service.free()));
         assert!((0..16).any(|_| lacks_space(service.put(KEYS, 1))));

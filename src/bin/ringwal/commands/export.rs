@@ -118,6 +118,9 @@ fn header(found: &Recovery, dir: &Path, shard: ShardId) -> Result<String, Failur
 }
 
 /// The log's vote, if it has one. Reading the log reports a lost `state` file.
+///
+/// It is read after the view is taken. Raft can restart with a vote that is newer than its records,
+/// but not with an older one.
 fn vote(dir: &Path, shard: ShardId) -> Result<Option<Vec<u8>>, Failure> {
     use std::io::{ErrorKind, Read};
 

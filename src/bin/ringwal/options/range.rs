@@ -51,6 +51,7 @@ impl RangeArgs {
             // The scan reports whatever makes the log unreadable.
             history: log.clone().consumers().history().unwrap_or_default(),
             ranges: Vec::new(),
+            late_from: None,
             doubt: None,
         };
         log.stats_of_each(|_, _, header| {
@@ -111,6 +112,10 @@ impl Selection {
                 self.selected_to = scanned.get().min(*range.end());
                 break;
             }
+            // Newer records are too late as well, and their removal must not fail the output.
+            if by_time.late_from.is_some_and(|late| late <= scanned.get()) {
+                return None;
+            }
             skip_to(reader, scanned.next().get().max(self.from));
             let seq = reader.next_seq().get();
             if seq > self.to {
@@ -141,11 +146,14 @@ struct ByTime {
     history: History,
     /// The selected sequence numbers, in ascending order.
     ranges: Vec<RangeInclusive<u64>>,
+    /// The record from which all that were judged are after the time range.
+    late_from: Option<u64>,
     doubt: Option<Doubt>,
 }
 
 impl ByTime {
-    /// Whether these records of a batch with the time `stamped` are in the range. Notes any doubt.
+    /// Whether these records of a batch with the time `stamped` are in the range. Notes any doubt,
+    /// and where the log leaves the range.
     fn includes(&mut self, records: RangeInclusive<u64>, stamped: u64) -> bool {
         let (first, last) = records.into_inner();
         let known = self.history.wall_time_of(Seq::new(first), stamped);
@@ -155,6 +163,11 @@ impl ByTime {
         if bounds.iter().any(|&bound| earliest < bound && bound <= latest) {
             let doubt = self.doubt.get_or_insert(Doubt { first, last, nanos: 0 });
             (doubt.last, doubt.nanos) = (last, doubt.nanos.max(latest - earliest));
+        }
+        if time < self.times.end {
+            self.late_from = None;
+        } else {
+            self.late_from.get_or_insert(first);
         }
         self.times.contains(&time)
     }

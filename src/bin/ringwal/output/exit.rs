@@ -47,13 +47,18 @@ pub(crate) enum Failure {
     Request(String),
     /// More records are lost than the user accepts.
     Loss(String),
-    /// A writer has removed records that the command had yet to read.
-    Overtaken { cause: String, advice: String },
+    /// An error of the log, with a next step that only this command knows.
+    Advised(String),
     /// A child process failed and reported this.
     Passed { code: u8, is_evidence: bool, message: String },
 }
 
 impl Failure {
+    /// A writer has removed records that the command had yet to read.
+    pub(crate) fn overtaken(error: &Error, advice: &str) -> Failure {
+        Failure::Advised(format!("{error}; the writer has overtaken this command, so {advice}"))
+    }
+
     /// Whether the failure indicates a damaged log, whose files should be kept for inspection.
     pub(crate) fn is_evidence(&self) -> bool {
         match self {
@@ -91,9 +96,8 @@ impl fmt::Display for Failure {
             }
             Failure::Invariant(what) => write!(f, "an invariant failed: {what}"),
             Failure::Stopped(reason) => write!(f, "stopped by {reason}"),
-            Failure::Request(what) | Failure::Loss(what) => f.write_str(what),
-            Failure::Overtaken { cause, advice } => {
-                write!(f, "{cause}; the writer has overtaken this command, so {advice}")
+            Failure::Request(what) | Failure::Loss(what) | Failure::Advised(what) => {
+                f.write_str(what)
             }
             Failure::Passed { message, .. } => f.write_str(message),
         }

@@ -5,8 +5,9 @@
 //!
 //! 1. A view is replaced as a whole. Skipping to the new start would not do: the copies or the
 //!    snapshot that replace the freed records can lie beyond the old end.
-//! 2. A new view does not verify the log again, or it would be overtaken too. [`View::finish`]
-//!    verifies what was written in between.
+//! 2. A new view of an intact log does not verify it again, or it would be overtaken too.
+//!    [`View::finish`] verifies what was written in between.
+//! 3. A view never moves to another log that has taken the directory's place, as in a restore.
 
 use std::path::{Path, PathBuf};
 
@@ -49,7 +50,8 @@ impl View {
         self.reader.recovery().expect("a read-only open has a report")
     }
 
-    /// The last record that [`open`](Self::open) has verified, and that no cut has replaced since.
+    /// The last record that [`open`](Self::open) has verified, and that no cut or restore has
+    /// replaced since.
     pub(crate) fn verified_seq(&self) -> Seq {
         self.verified_seq
     }
@@ -61,23 +63,37 @@ impl View {
             return Ok(false);
         }
         // A log without a valid `state` has no writer.
-        let (Some(before), Some(now)) = (self.state.clone(), read_state(&self.dir, self.shard))
-        else {
-            return Ok(false);
-        };
+        let Some(before) = self.state.clone() else { return Ok(false) };
+        let Some(now) = self.successor_of(&before) else { return Ok(false) };
         let is_freed = now.first_seq > before.first_seq.max(seq.get());
         if !is_freed && last_kept(&before, &now) >= self.reader.end_seq() {
             return Ok(false);
         }
         // A fast open would overlook the damage, and the view would then reach beyond it.
-        self.reader = self.log().fast_open(self.damage().is_none()).read_only()?;
-        // The new view can also show a cut that came while it was opened.
-        let after = read_state(&self.dir, self.shard);
-        let kept = last_kept(&before, after.as_ref().unwrap_or(&now));
-        self.verified_seq = self.verified_seq.min(kept);
+        let reader = self.log().fast_open(self.damage().is_none()).read_only()?;
+        // The new view can also show a cut or a restore that came while it was opened.
+        let Some(after) = self.successor_of(&before) else { return Ok(false) };
+        self.reader = reader;
+        self.verified_seq = self.verified_seq.min(last_kept(&before, &after));
         self.state = Some(now);
         self.restarts += 1;
         Ok(true)
+    }
+
+    /// The current state, if a writer can have reached it from `before`. Otherwise, no record in
+    /// the directory counts as verified any more.
+    fn successor_of(&mut self, before: &State) -> Option<State> {
+        if let Some(now) = read_state(&self.dir, self.shard)
+            && now.log_id == before.log_id
+            && now.generation >= before.generation
+            && now.first_seq >= before.first_seq
+            // Only a cut lowers the durable watermark.
+            && (now.cuts.count(), now.last_seq) >= (before.cuts.count(), before.last_seq)
+        {
+            return Some(now);
+        }
+        self.verified_seq = Seq::NONE;
+        None
     }
 
     /// Fails if the view has damage, whichever of its records were read.
@@ -110,7 +126,7 @@ impl View {
     pub(crate) fn overtaken(&self, error: Error) -> Failure {
         let log = log_arguments(&self.dir);
         let advice = format!("run `ringwal backup {log} NEWDIR`, and read that copy");
-        Failure::Overtaken { cause: error.to_string(), advice }
+        Failure::overtaken(&error, &advice)
     }
 }
 

@@ -79,11 +79,15 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     let format = Format::chosen(args.format, args.framing, kind);
     let framing = args.framing.unwrap_or(Framing::Lines);
     let log = Reading::begin(view, &args.range, chooses)?;
-    let code = log.print(|out, record| match &args.decode {
-        Some(command) => decode::show(command, out, record),
-        None => write_formatted(out, record, &dir, format, framing),
+    let mut is_empty = true;
+    let code = log.print(|out, record| {
+        is_empty = false;
+        match &args.decode {
+            Some(command) => decode::show(command, out, record),
+            None => write_formatted(out, record, &dir, format, framing),
+        }
     })?;
-    match args.of.unseen().filter(|_| args.range.is_whole()) {
+    match args.of.unseen().filter(|_| is_empty && args.range.is_whole()) {
         Some(wanted) => Err(Failure::Request(format!(
             "{} has no {wanted}: `ringwal stat --streams` lists its streams",
             dir.display()

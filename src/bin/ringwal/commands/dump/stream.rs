@@ -20,8 +20,6 @@ pub(crate) struct StreamArgs {
     index: Option<u64>,
     #[arg(skip)]
     is_seen: Cell<bool>,
-    #[arg(skip)]
-    is_chosen: Cell<bool>,
 }
 
 impl StreamArgs {
@@ -30,14 +28,12 @@ impl StreamArgs {
         let Some((id, step)) = Step::of(record.data()) else { return false };
         let has = |wanted| matches!(step, Step::Record { index, .. } if index == wanted);
         self.is_seen.update(|is_seen| is_seen || id == *wanted);
-        let chooses = id == *wanted && self.index.is_none_or(has);
-        self.is_chosen.update(|is_chosen| is_chosen || chooses);
-        chooses
+        id == *wanted && self.index.is_none_or(has)
     }
 
-    /// Describes the requested stream or record if it has not been seen.
+    /// Describes the requested stream or record, for a dump that has printed nothing.
     pub(super) fn unseen(&self) -> Option<String> {
-        let id = self.stream.as_ref().filter(|_| !self.is_chosen.get())?;
+        let id = self.stream.as_ref()?;
         Some(match self.index.filter(|_| self.is_seen.get()) {
             Some(index) => format!("record {index} of stream {id}"),
             None => format!("stream {id}"),

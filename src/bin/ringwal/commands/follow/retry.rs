@@ -80,7 +80,7 @@ fn failure_of(error: Error) -> Failure {
         return error.into();
     }
     let cause = Failure::from(error);
-    Failure::Loss(format!("{cause}, or see \"Full disks\" in the manual (docs/full-disks.md)"))
+    Failure::Advised(format!("{cause}, or see \"Full disks\" in the manual (docs/full-disks.md)"))
 }
 
 /// Runs one session. Returns the exit code if the follower is done.

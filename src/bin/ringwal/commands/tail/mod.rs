@@ -242,7 +242,7 @@ fn overtaken(error: &Error, dir: &Path) -> Failure {
         "run `ringwal consumers {log} --set NAME --lag-bytes-max BYTES` to keep up to BYTES of \
          records for a consumer, and read them with `ringwal tail {log} --consumer NAME`"
     );
-    Failure::Overtaken { cause: error.to_string(), advice }
+    Failure::overtaken(error, &advice)
 }
 
 /// Prints records until the first failure. Explains on standard error why records are withheld, or
