@@ -134,6 +134,26 @@ fn a_freed_record_that_from_names_is_an_error() {
 }
 
 #[test]
+fn a_record_that_from_names_is_printed_while_its_file_can_be_read() {
+    if !can_pause("a_record_that_from_names_is_printed_while_its_file_can_be_read") {
+        return;
+    }
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    nine_records(&dir);
+    let oldest = segments(&dir).remove(0);
+    let bytes = fs::read(&oldest).unwrap();
+    let mut command = Paused::at_each_close("dump --from 2 --limit 1", &dir, &oldest);
+    assert!(command.run_to_pause());
+    // A writer records a truncation before it removes the file.
+    free_before(&dir, 4);
+    fs::write(&oldest, bytes).unwrap();
+    let output = command.finish();
+    assert_exit(&output, 0);
+    assert_eq!(stdout(&output), "<2>\n");
+}
+
+#[test]
 fn a_new_view_reports_old_and_new_damage_outside_the_range() {
     if !can_pause("a_new_view_reports_old_and_new_damage_outside_the_range") {
         return;

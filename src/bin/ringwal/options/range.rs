@@ -42,7 +42,7 @@ impl RangeArgs {
     /// As [`Builder::stats`].
     pub(crate) fn select(&self, log: Builder) -> Result<Selection> {
         let (from, to) = (self.from.unwrap_or(0), self.to.unwrap_or(u64::MAX));
-        let mut selection = Selection { from, to, by_time: None, selected_to: to };
+        let mut selection = Selection { from, to, by_time: None, selected_to: 0 };
         if self.since.is_none() && self.until.is_none() {
             return Ok(selection);
         }
@@ -85,12 +85,16 @@ pub(crate) struct Selection {
 }
 
 impl Selection {
-    /// Moves a new reader to `--from`, even if that record is freed, so that the read fails. With a
-    /// time range, `--from` only narrows the search.
+    /// Whether reading must begin at `--from`, and fail if that record is freed. With a time range,
+    /// `--from` only narrows the search.
+    pub(crate) fn has_fixed_start(&self) -> bool {
+        self.from > 0 && self.by_time.is_none()
+    }
+
+    /// Prepares to read from a new reader.
     pub(crate) fn begin(&mut self, reader: &mut Reader) {
-        if self.by_time.is_some() {
-            self.selected_to = 0;
-        } else if self.from > 0 {
+        self.selected_to = if self.by_time.is_some() { 0 } else { self.to };
+        if self.has_fixed_start() {
             reader.seek(Seq::new(self.from));
         }
     }

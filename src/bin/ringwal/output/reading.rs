@@ -32,13 +32,13 @@ pub(crate) struct Reading<'a, F> {
 impl<'a, F: Fn(&Record) -> bool> Reading<'a, F> {
     /// Finds the first record in `range` that passes the filter `chooses`, in a new view if a
     /// writer overtakes this one until then.
-    pub(crate) fn begin(mut view: View, range: &'a RangeArgs, chooses: F) -> ringwal::Result<Self> {
+    pub(crate) fn begin(view: View, range: &'a RangeArgs, chooses: F) -> ringwal::Result<Self> {
         let selection = range.select(view.log())?;
+        let mut reading = Reading { view, range, selection, chooses, first: None };
         // The scan for a time range leaves out freed segments, so no read would notice them. The
         // output would then have the new start and the old end.
         let from = Seq::new(range.from.unwrap_or(0));
-        view.restart_if_overtaken(view.reader.next_seq().max(from))?;
-        let mut reading = Reading { view, range, selection, chooses, first: None };
+        reading.restart_if_overtaken(reading.view.reader.next_seq().max(from))?;
         if range.limit == Some(0) {
             return Ok(reading);
         }
@@ -50,10 +50,18 @@ impl<'a, F: Fn(&Record) -> bool> Reading<'a, F> {
                 Some(Err(Error::Truncated { seq, .. })) => *seq,
                 _ => return Ok(reading),
             };
-            if !reading.view.restart_if_overtaken(seq)? {
+            if !reading.restart_if_overtaken(seq)? {
                 return Ok(reading);
             }
         }
+    }
+
+    fn restart_if_overtaken(&mut self, seq: Seq) -> ringwal::Result<bool> {
+        if self.selection.has_fixed_start() {
+            // Only a cut counts. No new view has a freed start, but this one may still read it.
+            return self.view.restart_if_overtaken(Seq::new(u64::MAX));
+        }
+        self.view.restart_if_overtaken(seq)
     }
 
     pub(crate) fn recovery(&self) -> &Recovery {
