@@ -119,8 +119,8 @@
 //!   writes that are already in progress can add their own size.
 //! - A change that finds the disk full waits for a compaction and retries. It fails with
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
-//!   the live bytes, plus five segments and 100 KiB, is enough if no record exceeds a segment and no
-//!   consumer holds old segments.
+//!   the live bytes, plus five segments and 100 KiB, is enough if no record exceeds a segment and
+//!   no consumer holds old segments.
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
 //!   two emergency segments for a full disk, and [recycled
 //!   segments](StreamsBuilder::recycle_segments).
