@@ -11,6 +11,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use ringwal::replication::ShardId;
+use ringwal::streams::Streams;
 use ringwal::{Log, Seq};
 
 use crate::command::{assert_exit, memory_dir, ringwal, run, segments, stderr};
@@ -151,6 +152,37 @@ fn a_record_that_from_names_is_printed_while_its_file_can_be_read() {
     let output = command.finish();
     assert_exit(&output, 0);
     assert_eq!(stdout(&output), "<2>\n");
+}
+
+#[test]
+fn a_stream_that_only_an_overtaken_view_has_is_reported_as_missing() {
+    if !can_pause("a_stream_that_only_an_overtaken_view_has_is_reported_as_missing") {
+        return;
+    }
+    let mut nth = 0;
+    support::repeat_while(|| {
+        nth += 1;
+        let parent = memory_dir();
+        let dir = parent.path().join("log");
+        let streams = Streams::open(&dir).unwrap();
+        let stream = streams.stream("gone").unwrap();
+        stream.append([7; 5000]).unwrap();
+        stream.delete().unwrap();
+        streams.close().unwrap();
+        let oldest = segments(&dir).remove(0);
+        // The last of these opens comes after the command has found the stream's first record.
+        let mut command = Paused::at_open("dump --stream gone", &dir, &dir.join("state"), nth);
+        if !command.run_to_pause() {
+            return false;
+        }
+        Streams::open(&dir).unwrap().compact().unwrap();
+        assert!(!oldest.exists());
+        let output = command.finish();
+        assert_exit(&output, 2);
+        assert!(stderr(&output).contains("has no stream"), "{}", stderr(&output));
+        true
+    });
+    assert!(nth > 2);
 }
 
 #[test]

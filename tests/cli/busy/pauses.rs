@@ -57,6 +57,13 @@ impl Paused {
         Paused::start(line, dir, &[&only, "-etrace=close", "-einject=close:signal=STOP"])
     }
 
+    /// Starts a command that pauses once, when it has opened `file` for the `nth` time.
+    pub(super) fn at_open(line: &str, dir: &Path, file: &Path, nth: u32) -> Paused {
+        let only = format!("-P{}", file.display());
+        let inject = format!("-einject=openat:signal=STOP:when={nth}");
+        Paused::start(line, dir, &[&only, "-etrace=openat", &inject])
+    }
+
     /// Lets the command run to its next pause. Returns false if it ends instead.
     pub(super) fn run_to_pause(&mut self) -> bool {
         if self.pauses > 0 && self.process.0.try_wait().unwrap().is_none() {

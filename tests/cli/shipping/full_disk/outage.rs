@@ -18,7 +18,7 @@ use crate::shipping::assert_says;
 const KINDS: [Kind; 4] = [Kind::Kv, Kind::Streams, Kind::Machine, Kind::Raw];
 const FAILOVER: &str = include_str!("../../../../docs/failover.md");
 const KEYS: u8 = 4;
-/// How far a consumer of the leader stays behind, which keeps the leader's size steady.
+/// The lag of a consumer of the leader, which keeps the leader's size steady.
 const LAG_ROUNDS: u8 = 10;
 /// The outage is shorter than that lag, so the leader frees segments throughout.
 const LAST_ROUND: u8 = LAG_ROUNDS + 9;
@@ -144,6 +144,14 @@ fn a_full_standby_is_replaced_on_the_same_disk_and_then_has_every_key() {
         let service = hosts.open(&hosts.db1);
         let shipper = WalShipper::new(service.consumers());
         let is_confirmed = || shipper.wait_for("db2", Seq::NONE, Duration::ZERO).unwrap();
+        let limit = || {
+            let consumers = service.consumers().list().unwrap();
+            consumers.iter().find(|it| it.name == "db2").unwrap().lag_bytes_max
+        };
+        let default_limit = limit();
+        let raise = "ringwal consumers /srv/orders --set db2 --lag-bytes-max 5GiB";
+        assert_exit(&hosts.db1.shell(raise).output().unwrap(), 0);
+        assert_ne!(limit(), default_limit);
 
         hosts.run(PAGE, "## A replica");
         service.put(KEYS, 1).unwrap();
@@ -152,6 +160,7 @@ fn a_full_standby_is_replaced_on_the_same_disk_and_then_has_every_key() {
 
         hosts.run(FAILOVER, "## Replacing a lost standby");
         support::poll_until(is_confirmed);
+        assert_eq!(limit(), default_limit);
         hosts.promote().assert_has(KEYS, 1);
     });
 }
