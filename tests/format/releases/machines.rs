@@ -1,4 +1,4 @@
-//! State machines that releases 5 to 12 wrote open with the same state, and continue.
+//! State machines that releases 5 to 13 wrote open with the same state, and continue.
 //!
 //! | in `tests/releases/copies-RELEASE` | state |
 //! |---|---|
@@ -16,7 +16,7 @@ use support::releases::copies;
 use super::copies::follow;
 use super::ledger::{Ledger, command_after, state_after};
 
-const RELEASES: [u8; 8] = [5, 6, 7, 8, 9, 10, 11, 12];
+const RELEASES: [u8; 9] = [5, 6, 7, 8, 9, 10, 11, 12, 13];
 
 /// Checks the state, and then reopens it after a further command, and after a further snapshot.
 fn assert_continues(dir: &Path, commands: u64) {
