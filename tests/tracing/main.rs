@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ringwal::io::{Completion, IoQueue, Op, Wake};
-use ringwal::{Error, Log, Result, SimDisk, SimFault};
+use ringwal::{Error, Log, Result, SimDisk, SimFault, SlowCommit};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
@@ -135,6 +135,53 @@ fn a_failure_is_answered_while_the_subscriber_is_blocked() {
     });
     assert!(matches!(log.close(), Err(Error::Poisoned(_))));
     lines.expect("ERROR", "the log has failed");
+}
+
+#[test]
+fn a_slow_commit_is_a_warning_only_from_100_ms_with_its_queue_time() {
+    // The subscriber is global.
+    if support::subprocess::own_dir().is_none() {
+        let name = "a_slow_commit_is_a_warning_only_from_100_ms";
+        return support::subprocess::run(name, &tempfile::tempdir().unwrap(), None, &[]);
+    }
+    let lines = Lines::default();
+    tracing::subscriber::set_global_default(lines.clone()).unwrap();
+    for (queued_millis, committed_millis, level) in
+        [(0, 50, "DEBUG"), (100, 0, "WARN"), (0, 100, "WARN"), (50, 50, "WARN")]
+    {
+        // A pause of this process can make a commit longer than intended, so repeat it then.
+        support::poll_until(|| {
+            let Some(slow) = delayed_commit(queued_millis, committed_millis) else { return false };
+            if level == "DEBUG" && slow.queued + slow.committed >= Duration::from_millis(100) {
+                return false;
+            }
+            let queued = slow.queued.as_micros();
+            let committed = slow.committed.as_micros();
+            let seq = slow.first_seq;
+            let event = format!(
+                "slow commit: {slow} log=/sim first_seq={seq} last_seq={seq} \
+                 queued_micros={queued} committed_micros={committed}"
+            );
+            lines.expect(level, &event);
+            true
+        });
+    }
+}
+
+/// Delays a commit in the queue and on the disk. Returns it if the metrics list it as slow.
+fn delayed_commit(queued_millis: u64, committed_millis: u64) -> Option<SlowCommit> {
+    let pause = |millis| crossbeam_channel::after(Duration::from_millis(millis)).recv().unwrap();
+    let log = Log::builder("sim").segment_bytes(65_536).open_sim(&SimDisk::new(1)).unwrap();
+    support::repeat_while(|| log.step());
+    log.append("the usual time").unwrap();
+    support::repeat_while(|| log.step());
+    let ticket = log.submit("slow").unwrap();
+    pause(queued_millis);
+    log.step();
+    assert!(!ticket.is_done());
+    pause(committed_millis);
+    support::repeat_while(|| log.step());
+    log.metrics().slow_commits.into_iter().find(|slow| slow.first_seq == ticket.seq())
 }
 
 struct Hanging(Box<dyn IoQueue>, Lines);

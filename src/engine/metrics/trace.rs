@@ -39,8 +39,12 @@ pub(crate) enum Event {
 mod events {
     use tracing::{debug, error, info, warn};
 
-    use super::{Backend, Duration, Error, Event, Path, Recovery};
+    use super::{Backend, Duration, Error, Event, Path, Recovery, SlowCommit};
     use crate::engine::recovery::Verdict;
+
+    /// A healthy disk has shorter slow commits every second. As warnings, they would bury those of
+    /// stalls and lost records.
+    const SLOW_WARNING_MIN: Duration = Duration::from_millis(100);
 
     impl Event {
         pub(crate) fn emit(self, dir: &Path) {
@@ -53,14 +57,7 @@ mod events {
                 Event::SpareDeleted => {
                     warn!(%log, "a spare segment was deleted; preparing another")
                 }
-                Event::Slow(slow) => warn!(
-                    %log,
-                    first_seq = slow.first_seq.get(),
-                    last_seq = slow.last_seq.get(),
-                    queued_micros = slow.queued.as_micros() as u64,
-                    committed_micros = slow.committed.as_micros() as u64,
-                    "slow commit: {slow}"
-                ),
+                Event::Slow(slow) => trace_slow_commit(dir, &slow),
                 Event::Full { why } => {
                     error!(%log, why, "no new segment: the disk is full or a limit is reached")
                 }
@@ -68,6 +65,20 @@ mod events {
                     info!(%log, "a new segment is ready: appends can continue")
                 }
             }
+        }
+    }
+
+    fn trace_slow_commit(dir: &Path, slow: &SlowCommit) {
+        let log = dir.display();
+        let first_seq = slow.first_seq.get();
+        let last_seq = slow.last_seq.get();
+        let queued_micros = slow.queued.as_micros() as u64;
+        let committed_micros = slow.committed.as_micros() as u64;
+        let message = format_args!("slow commit: {slow}");
+        if slow.queued + slow.committed >= SLOW_WARNING_MIN {
+            warn!(%log, first_seq, last_seq, queued_micros, committed_micros, "{message}");
+        } else {
+            debug!(%log, first_seq, last_seq, queued_micros, committed_micros, "{message}");
         }
     }
 
