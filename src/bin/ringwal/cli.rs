@@ -110,6 +110,10 @@ pub(crate) enum Command {
     /// Measure a disk for about 20 seconds, and grade it for three uses.
     Probe(ProbeArgs),
     /// Benchmark a log against file system baselines, and verify every acknowledged record.
+    ///
+    /// It does not check the free space, and can fill a disk that a service uses. Allow 1 GiB, plus
+    /// what the disk can write in eight times --secs: by default, 5 GiB at 500 MiB/s. --grow,
+    /// --beside-std, --bytes and --prepare can need more.
     Bench(Box<BenchArgs>),
     /// Stress-test a key-value log for hours, with restarts and kills, and verify its contents.
     Soak(SoakArgs),
