@@ -6,4 +6,5 @@ mod labels;
 mod links;
 mod manual;
 mod package;
+mod pasting;
 mod tidy;

@@ -54,6 +54,10 @@ fn writes_resume_once_a_stopped_consumer_is_removed() {
         for line in commands(PAGE, "## Freeing space") {
             assert_exit(&disk.shell(line).output().unwrap(), 0);
         }
+        let removal = "ringwal consumers DIR --remove NAME";
+        assert!(PAGE.contains(removal));
+        let removal = removal.replace("DIR", "/srv/log").replace("NAME", "audit");
+        assert_exit(&disk.shell(&removal).output().unwrap(), 0);
     });
 }
 

@@ -3,10 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use ringwal::kv::DataWal;
 use ringwal::machine::{Durable, StateMachine};
+use ringwal::replication::ShardId;
 use ringwal::streams::{StreamBatch, Streams};
+use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{Consumers, Durability, Kind, Log, Result};
 use serde::{Deserialize, Serialize};
 use support::subprocess;
@@ -19,6 +22,8 @@ pub(crate) const PAGE: &str = include_str!("../../../docs/full-disks.md");
 pub(crate) const SEGMENT_BYTES: u64 = 256 << 10;
 /// With its headers, a value takes about the same space with any size of page.
 pub(crate) const VALUE_BYTES: usize = 62_000;
+/// These take about as much space as a value.
+const EVENTS_PER_VALUE: usize = 2100;
 
 /// The lines of the first block of commands after a heading.
 pub(crate) fn commands(page: &'static str, heading: &str) -> std::str::Lines<'static> {
@@ -90,6 +95,8 @@ impl StateMachine for Table {
 /// A program that stores a value for each key, in any kind of log.
 pub(crate) enum Service {
     Raw(Log),
+    /// With the events that its open has replayed.
+    Events(WalHandle, Vec<SignalEvent>),
     Store(DataWal),
     Streams(Streams),
     Machine(Durable<Table>),
@@ -99,18 +106,39 @@ pub(crate) fn value(key: u8, version: u8) -> String {
     format!("{key:4}{version:4}").repeat(VALUE_BYTES / 8)
 }
 
+fn event(key: u8, version: u8) -> SignalEvent {
+    SignalEvent { entity_id: key.into(), signal_type: version, weight: 1.0, timestamp_nanos: 1 }
+}
+
 impl Service {
     pub(crate) fn open(kind: Kind, dir: &Path) -> Service {
+        Service::open_shard(kind, dir, ShardId::SINGLE)
+    }
+
+    pub(crate) fn open_shard(kind: Kind, dir: &Path, shard: ShardId) -> Service {
         let bytes = SEGMENT_BYTES;
         let opened = match kind {
-            Kind::Raw => Log::builder(dir).segment_bytes(bytes).open().map(Service::Raw),
+            Kind::Raw => {
+                Log::builder(dir).shard(shard).segment_bytes(bytes).open().map(Service::Raw)
+            }
+            Kind::Events => {
+                let config = WalConfig {
+                    dir: dir.into(),
+                    segment_size: bytes,
+                    dedup_window: Duration::ZERO,
+                    ..WalConfig::default()
+                };
+                let (wal, events, _) = WalHandle::builder(config).shard(shard).open().unwrap();
+                Ok(Service::Events(wal, events))
+            }
             Kind::Streams => {
-                Streams::builder(dir).segment_bytes(bytes).open().map(Service::Streams)
+                Streams::builder(dir).shard(shard).segment_bytes(bytes).open().map(Service::Streams)
             }
             Kind::Machine => {
-                Durable::builder(dir).segment_bytes(bytes).open().map(Service::Machine)
+                Durable::builder(dir).shard(shard).segment_bytes(bytes).open().map(Service::Machine)
             }
             _ => DataWal::builder(dir)
+                .shard(shard)
                 .segment_bytes(bytes)
                 .durability(Durability::Synced)
                 .compact_above_percent(Some(50))
@@ -124,6 +152,9 @@ impl Service {
         let value = value(key, version);
         match self {
             Service::Raw(log) => log.append([&[key], value.as_bytes()].concat()).map(drop),
+            Service::Events(wal, _) => {
+                wal.append(&vec![event(key, version); EVENTS_PER_VALUE]).map(drop)
+            }
             Service::Store(store) => store.put([key], value),
             Service::Streams(streams) => {
                 let id = u64::from(key);
@@ -143,6 +174,10 @@ impl Service {
                 let records = log.reader().unwrap().map(Result::unwrap);
                 records.filter(|it| it.data()[0] == key).last().unwrap().data()[1..].to_vec()
             }
+            Service::Events(_, events) => {
+                let last = events.iter().rfind(|it| it.entity_id == u64::from(key));
+                return assert_eq!(last, Some(&event(key, version)));
+            }
             Service::Store(store) => store.get([key]).unwrap().unwrap(),
             Service::Streams(streams) => {
                 let stream = streams.find(u64::from(key)).unwrap();
@@ -157,6 +192,7 @@ impl Service {
     pub(crate) fn free(&self) -> Result<()> {
         match self {
             Service::Raw(log) => log.checkpoint_and_truncate(log.durable_seq(), "").map(drop),
+            Service::Events(wal, _) => wal.checkpoint_and_truncate(wal.durable_seq()).map(drop),
             Service::Store(store) => store.compact().map(drop),
             Service::Streams(streams) => streams.compact().map(drop),
             Service::Machine(table) => table.snapshot(),
@@ -166,6 +202,7 @@ impl Service {
     pub(crate) fn consumers(&self) -> Consumers {
         match self {
             Service::Raw(log) => log.consumers(),
+            Service::Events(wal, _) => wal.consumers(),
             Service::Store(store) => store.consumers(),
             Service::Streams(streams) => streams.consumers(),
             Service::Machine(table) => table.consumers(),

@@ -34,7 +34,14 @@ fn the_steps_for_a_full_disk_free_what_a_consumer_held() {
     assert_exit(&run(&["consumers", "--set", "audit"], &dir), 0);
 
     let page = include_str!("../../../docs/full-disks.md");
-    assert_eq!(follow(page, "## Freeing space", root.path()), [0; 5]);
+    assert_eq!(follow(page, "## Freeing space", root.path()), [0; 3]);
+    assert_eq!(json(&run(&["verify", "--json"], &dir))["first_seq"], 1);
+
+    // The page gives the steps that delete in words.
+    assert!(page.contains("`ringwal consumers DIR --remove NAME`"));
+    assert_exit(&run(&["consumers", "--remove", "audit"], &dir), 0);
+    assert!(page.contains("repeat the command with `--execute`"));
+    assert_exit(&run(&["truncate", "--before", "4711", "--execute"], &dir), 0);
     assert_eq!(json(&run(&["verify", "--json"], &dir))["first_seq"], 4711);
 }
 

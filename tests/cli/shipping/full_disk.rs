@@ -1,6 +1,8 @@
 //! A replica on a full disk.
 
+mod hosts;
 mod outage;
+mod replacement;
 
 use crate::command::{assert_exit, stderr};
 use crate::full_disk::fixtures::PAGE;

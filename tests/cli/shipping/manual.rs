@@ -87,7 +87,8 @@ impl Hosts {
     /// background is stopped once it has caught up, so `kill` has nothing to do.
     fn run(&self, block: &str) -> Result<(), String> {
         let mut host = "";
-        for line in block.lines().filter(|line| *line != "kill %1; wait") {
+        let lines = block.lines().flat_map(|line| line.split(" && "));
+        for line in lines.filter(|line| *line != "kill %1; wait") {
             if let Some(comment) = line.strip_prefix("# ") {
                 host = comment.split_once(':').unwrap().0;
                 continue;

@@ -1,0 +1,58 @@
+//! No block of commands in a document discards data for good, because a reader may paste it whole,
+//! and on the wrong machine.
+
+use std::path::Path;
+
+use crate::links::markdown_files;
+
+const DISCARDING_WORDS: [&str; 8] = [
+    "rm",
+    "--beyond-checkpoint",
+    "--consumer",
+    "--delete",
+    "--execute",
+    "--reset",
+    "--retain-age",
+    "--retain-bytes",
+];
+/// Only a leader has these consumers, and a new replica can take the place of each.
+const FOLLOWERS: [&str; 2] = ["db2", "standby"];
+
+fn discards_data(line: &str) -> bool {
+    let words: Vec<&str> = line.split_whitespace().take_while(|word| *word != "#").collect();
+    if words.iter().any(|word| DISCARDING_WORDS.contains(word)) {
+        return true;
+    }
+    if words.contains(&"--rewind-to") {
+        // A shell runs the next line even if the backup has failed.
+        return !(line.starts_with("ringwal backup ") && words.contains(&"&&"));
+    }
+    words.windows(2).any(|pair| pair[0] == "--remove" && !FOLLOWERS.contains(&pair[1]))
+}
+
+#[test]
+fn no_block_of_commands_discards_data() {
+    let mut blocks = 0;
+    let mut found = Vec::new();
+    for file in markdown_files(Path::new(env!("CARGO_MANIFEST_DIR"))) {
+        for rest in std::fs::read_to_string(&file).unwrap().split("```sh").skip(1) {
+            blocks += 1;
+            for line in rest.split_once("```").unwrap().0.lines() {
+                if discards_data(line) {
+                    found.push(format!("{}: {line}", file.display()));
+                }
+            }
+        }
+    }
+    assert!(blocks > 30, "only {blocks} blocks");
+    assert!(found.is_empty(), "give these steps in words, after their warnings: {found:#?}");
+}
+
+#[test]
+fn a_rewind_needs_a_backup_and_only_a_follower_may_be_removed() {
+    assert!(discards_data("rm -r /srv/orders/*"));
+    assert!(discards_data("ringwal follow log --rewind-to 7"));
+    assert!(!discards_data("ringwal backup log copy && ringwal follow log --rewind-to 7"));
+    assert!(discards_data("ringwal consumers log --remove audit"));
+    assert!(!discards_data("ringwal consumers log --remove db2"));
+}
