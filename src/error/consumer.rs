@@ -87,13 +87,13 @@ impl fmt::Display for ConsumerError {
             ConsumerError::Damaged { name, path } => write!(
                 f,
                 "the cursor file {} is damaged or has vanished; reset consumer {name} to the \
-                 record at which it should continue, or remove the consumer",
+                 record at which it should continue, or if nothing uses it, remove the consumer",
                 path.display()
             ),
             ConsumerError::Behind { name } => write!(
                 f,
                 "consumer {name} still needs records that this would remove; wait until it has \
-                 committed them, or reset or remove it"
+                 committed them, or if it can do without them, reset or remove it"
             ),
             ConsumerError::NotFound { name } => {
                 write!(f, "there is no consumer {name}; list the consumers to see their names")
@@ -103,9 +103,11 @@ impl fmt::Display for ConsumerError {
                 "{name:?} is not a consumer name; use 1 to {CONSUMER_NAME_BYTES_MAX} of the \
                  characters a-z, 0-9, '-', '_' and '.', starting with a letter or a digit"
             ),
-            ConsumerError::TooMany { limit } => {
-                write!(f, "the log has {limit} consumers, which is the limit; remove one first")
-            }
+            ConsumerError::TooMany { limit } => write!(
+                f,
+                "the log has {limit} consumers, which is the limit; find one that nothing uses any \
+                 more, and remove it first"
+            ),
             ConsumerError::OnLeader { name } => write!(
                 f,
                 "this log is a replica, and consumer {name} belongs to its leader; run it there, \

@@ -34,8 +34,9 @@ impl DamagedEntry {
         let stream = &self.stream;
         let what = match self.index {
             Some(index) => format!(
-                "index {index} of stream {stream}: remove it with truncate_before({}) or \
-                 truncate_after({:?}), or delete the stream",
+                "index {index} of stream {stream}: once you have copied the other entries that \
+                 you need, remove it with truncate_before({}) or truncate_after({:?}), or delete \
+                 the stream",
                 index + 1,
                 index.checked_sub(1)
             ),

@@ -204,8 +204,8 @@ impl Log {
         match self.options().retention.beyond_checkpoint {
             true => "it has no consumer; create one, and retry when it has committed records",
             false => {
-                "no checkpoint covers the oldest records; set a later one, or use \
-                 beyond_checkpoint if only consumers need them"
+                "no checkpoint covers the oldest records; set a later one, or if only consumers \
+                 need them, use beyond_checkpoint"
             }
         }
         .to_owned()
@@ -215,7 +215,8 @@ impl Log {
         let name = self.inner.holder.lock().clone();
         let who = name.map_or("a consumer".to_owned(), |name| format!("consumer {name}"));
         format!(
-            "{who} has not committed the oldest records; retry when it has, or reset or remove it"
+            "{who} has not committed the oldest records; retry when it has, or if it can do \
+             without them, reset or remove it"
         )
     }
 

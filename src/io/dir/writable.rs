@@ -47,8 +47,8 @@ impl LinkedDir for WritableDir {
             return Ok(());
         }
         let why = format!(
-            "`{name}` has another hard link, and SMB cannot replace it safely; delete the other \
-             links, or use a full copy of the directory"
+            "`{name}` has another hard link, and SMB cannot replace it safely; use a full copy of \
+             the directory, or if you no longer need the linked copies, delete the other links"
         );
         Err(Error::io("change", self.dir.shown().join(name), io::Error::new(kind, why)))
     }

@@ -82,13 +82,13 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     if before > max {
         return Err(Failure::Request(match &stats.checkpoint {
             Some(_) => format!(
-                "the last checkpoint covers the records up to {covered}: name at most {}, or add \
-                 --beyond-checkpoint if nobody needs the others",
+                "the last checkpoint covers the records up to {covered}: name at most {}, or if \
+                 nobody needs the others, add --beyond-checkpoint",
                 covered.next()
             ),
             None => format!(
-                "no checkpoint says that any record is safe elsewhere: add --beyond-checkpoint if \
-                 nobody needs those before {before}"
+                "no checkpoint says that any record is safe elsewhere: if nobody needs those \
+                 before {before}, add --beyond-checkpoint"
             ),
         }));
     }
@@ -144,8 +144,8 @@ fn retained_from(
             if limits.retain_age.is_some() && by_wall.elapsed().is_ok_and(is_disputed) {
                 say(format_args!(
                     "ringwal: the records from {first_kept} on stay: the wall clock says that some \
-                     are older than the limit, but the log can confirm only {}; use --before to \
-                     delete them",
+                     are older than the limit, but the log can confirm only {}; if nobody needs \
+                     them, use --before to delete them",
                     HumanDuration(age)
                 ))?;
             }
@@ -155,8 +155,8 @@ fn retained_from(
     }
     if stats.segments.iter().any(|it| it.last_seq >= max && it.last_seq < first_kept) {
         say(format_args!(
-            "ringwal: no checkpoint covers the records from {max} on, so they stay; add \
-             --beyond-checkpoint if nobody needs them"
+            "ringwal: no checkpoint covers the records from {max} on, so they stay; if nobody \
+             needs them, add --beyond-checkpoint"
         ))?;
     }
     Ok(first_kept.min(max))

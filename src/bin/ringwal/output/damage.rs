@@ -75,7 +75,7 @@ pub(crate) fn hint_if_covered(first: &Corruption, dir: &Path, shard: ShardId) {
     if last <= covered {
         say_also(format_args!(
             "covered:  the checkpoint at record {covered} covers the damage, so nothing is lost. \
-             To remove it:\n          {truncate} --execute"
+             To remove it, with the records up to {last}:\n          {truncate} --execute"
         ));
     } else {
         say_also(format_args!(

@@ -65,8 +65,8 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     let needs_checkpoint = args.retention.has_limit() && !args.retention.beyond_checkpoint;
     if needs_checkpoint && log.last_checkpoint().is_none() {
         say_also(
-            "ringwal: the log has no checkpoint, so retention deletes nothing; add \
-             --beyond-checkpoint if nobody needs the old records",
+            "ringwal: the log has no checkpoint, so retention deletes nothing; if nobody needs \
+             the old records, add --beyond-checkpoint",
         );
     }
     // Report what recovery and retention discarded before appending anything.
