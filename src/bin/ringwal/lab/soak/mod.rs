@@ -123,7 +123,8 @@ fn create_dirs(args: &SoakArgs) -> Result<PathBuf, Failure> {
     }
     fs::create_dir(&dir).map_err(|error| match error.kind() {
         io::ErrorKind::AlreadyExists => Failure::Request(format!(
-            "{}: the store of an earlier run exists: remove it, or use another --work-dir",
+            "{}: the store of an earlier run exists, or something else with its name: use another \
+             --work-dir, or if you no longer need it, remove it",
             dir.display()
         )),
         _ => Failure::Raw(dir.clone(), error),
