@@ -128,7 +128,8 @@ fn a_read_only_store_makes_few_reads() {
         counters.lines().find_map(|line| line.strip_prefix("syscr: ")?.parse::<u64>().ok())
     };
     let dir = tempfile::tempdir().unwrap();
-    fill_store(&DataWal::builder(dir.path()).sync_after(None).open().unwrap());
+    // With emergency segments, each put would take a block on a copy-on-write file system.
+    fill_store(&DataWal::builder(dir.path()).reserve_segments(0).sync_after(None).open().unwrap());
     let store = DataWal::open_read_only(dir.path()).unwrap();
     let Some(before) = reads() else {
         return support::skipped!("a_read_only_store_makes_few_reads: nothing counts reads");

@@ -316,15 +316,12 @@ fn a_full_queue_blocks_append_and_refuses_try_append() {
         let dir = tempfile::tempdir().unwrap();
         let log = variant.builder(dir.path()).batch_bytes(4096).queue_bytes(4096).open().unwrap();
         log.append("prepares the first segment").unwrap();
-        let mut refused = 0;
-        for _ in 0..2000 {
-            match log.try_submit([1; 3000]) {
-                Ok(commit) => drop(commit),
-                Err(Error::QueueFull) => refused += 1,
-                Err(error) => panic!("{error}"),
-            }
-        }
-        assert!(refused > 0, "one batch of memory cannot take 2,000 at once");
+        // A fast disk can keep up with many of these.
+        support::repeat_while(|| match log.try_submit([1; 3000]) {
+            Ok(_) => true,
+            Err(Error::QueueFull) => false,
+            Err(error) => panic!("{error}"),
+        });
         log.append([2; 3000]).unwrap();
         assert!(log.metrics().queued_bytes <= 4096);
     }

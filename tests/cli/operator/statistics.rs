@@ -83,6 +83,8 @@ fn the_stream_that_holds_the_disk_comes_first_also_beside_its_writer() {
     let large = streams.stream("large").unwrap();
     (0..5).for_each(|index| assert_eq!(large.append([7; 10_000]).unwrap(), index));
     large.truncate_before(2).unwrap();
+    // Another process cannot see a truncation that is only queued.
+    streams.flush().unwrap();
     for is_open in [true, false] {
         let found = json(&run(&["stat", "--streams", "--json"], &dir));
         let [first, second] = &found["streams"].as_array().unwrap()[..] else {

@@ -165,15 +165,17 @@ fn an_empty_store_and_one_of_deletes_alone_compact_to_nothing() {
 fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
     on_backends("a_store_compacts_by_itself", |_, builder| {
         let store = builder().compact_above_percent(Some(50)).open().unwrap();
-        for n in 0..support::short_or_full(100, 300) {
+        let puts = support::short_or_full(100, 300);
+        for n in 0..puts {
             store.put(key(n % 10), vec![1; support::sixteen_units() as usize / 32]).unwrap();
         }
-        // The compactor runs concurrently, so check only after closing, which waits for it.
+        // A close would cancel a compaction that has not begun yet.
+        support::poll_until(|| store.stats().records < puts as u64);
         store.close().unwrap();
         assert!(store.compaction_failure().is_none());
         let store = builder().open().unwrap();
         assert_eq!(contents(&store).len(), 10);
-        assert!(store.stats().records < support::short_or_full(100, 300), "{:?}", store.stats());
+        assert!(store.stats().records < puts as u64, "{:?}", store.stats());
     });
 }
 

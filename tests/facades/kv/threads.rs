@@ -174,22 +174,21 @@ fn what_was_acknowledged_survives_compaction_beside_many_writers() {
         const KEYS: usize = 40;
         let store = builder().open().unwrap();
         let writers = AtomicU64::new(THREADS as u64);
+        let compactions = AtomicU64::new(0);
         let expected: Vec<BTreeMap<String, Option<usize>>> = std::thread::scope(|scope| {
-            let compactor = scope.spawn(|| {
-                let mut runs = 0;
+            scope.spawn(|| {
                 let deadline = support::Deadline::start();
                 while writers.load(Ordering::Relaxed) > 0 {
                     deadline.check();
                     store.compact().unwrap();
-                    runs += 1;
+                    compactions.fetch_add(1, Ordering::Relaxed);
                 }
-                runs
             });
             let spawn = |thread: usize| {
-                let (store, writers) = (&store, &writers);
+                let (store, writers, compactions) = (&store, &writers, &compactions);
                 scope.spawn(move || {
                     let mut own = BTreeMap::new();
-                    for n in 0..support::short_or_full(80, 400) {
+                    let mut write = |n: usize| {
                         let key = format!("{thread} {}", n * 7 % KEYS);
                         if n % 9 == 8 {
                             let was_there = own.insert(key.clone(), None).flatten().is_some();
@@ -203,15 +202,21 @@ fn what_was_acknowledged_survives_compaction_beside_many_writers() {
                             let value = n.map(|n| format!("{n} of {key}").into_bytes());
                             assert_eq!(found, value, "{key}");
                         }
-                    }
+                    };
+                    let mut count = support::short_or_full(80, 400);
+                    (0..count).for_each(&mut write);
+                    // On a fast disk, those writes can end before the first compaction does.
+                    support::poll_until(|| {
+                        write(count);
+                        count += 1;
+                        compactions.load(Ordering::Relaxed) > 1
+                    });
                     writers.fetch_sub(1, Ordering::Relaxed);
                     own
                 })
             };
             let threads: Vec<_> = (0..THREADS).map(spawn).collect();
-            let expected = threads.into_iter().map(|thread| thread.join().unwrap()).collect();
-            assert!(compactor.join().unwrap() > 1);
-            expected
+            threads.into_iter().map(|thread| thread.join().unwrap()).collect()
         });
         let expected: BTreeMap<Vec<u8>, Vec<u8>> = expected
             .into_iter()
