@@ -218,7 +218,7 @@ fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
     // Padding is no lag, so a batch fills its blocks, whatever their size.
     let spool = "append --retain-bytes 1MiB --refuse-when-full --size 65000 --generate";
     let said = stderr(&expect(1, &format!("{spool} 30"), &dir));
-    assert!(said.contains("or use --beyond-checkpoint"), "{said}");
+    assert!(said.contains("or if only consumers need them, use --beyond-checkpoint"), "{said}");
     assert_ne!(json(0, "verify", &dir)["last_seq"], 0);
     assert!(said.contains("an append was refused") && !said.contains("nothing was"), "{said}");
     let said = stderr(&expect(1, &format!("{spool} 30 --beyond-checkpoint"), &dir));
