@@ -4,6 +4,7 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 #[cfg(unix)]
 use crate::command::Writer;
@@ -394,19 +395,23 @@ fn the_method_of_dropping_caches_is_reported() {
 const TINY_AGE: [&str; 8] =
     ["--mode", "age", "--bytes", "64KiB", "--segment-bytes", "8KiB", "--window", "64"];
 
+/// A run on each backend. The tests share them, because each takes a thousand syncs.
+static AGED: LazyLock<[(String, Value); BACKENDS.len()]> = LazyLock::new(|| {
+    BACKENDS
+        .map(|backend| bench(&[&TINY_AGE[..], &["--ages", "1,5", "--backend", backend]].concat()))
+});
+
 #[test]
 fn an_old_log_is_compared_with_a_young_one() {
-    for backend in BACKENDS {
-        let (table, results) =
-            bench(&[&TINY_AGE[..], &["--ages", "1,3", "--backend", backend]].concat());
+    for (table, results) in &*AGED {
         let has = |row: &[(String, String)], name: &str, value: &str| {
             row.contains(&(name.to_owned(), value.to_owned()))
         };
-        let ages = rows(&table, "age ");
+        let ages = rows(table, "age ");
         assert_eq!(ages.len(), 2, "{table}");
-        assert!(has(&ages[0], "age", "1") && has(&ages[1], "age", "3"), "{table}");
+        assert!(has(&ages[0], "age", "1") && has(&ages[1], "age", "5"), "{table}");
         assert!(has(&ages[1], "live", "65536") && has(&ages[1], "segment", "8192"), "{table}");
-        let live = rows(&table, "live ");
+        let live = rows(table, "live ");
         let shares: Vec<&str> = live.iter().map(|row| &*row[0].1).collect();
         assert_eq!(shares, ["1", "1", "1/2", "1/4"], "{table}");
         assert!(!table.contains("mode "), "{table}");
@@ -414,7 +419,7 @@ fn an_old_log_is_compared_with_a_young_one() {
         let of_size = &results["ages"][0];
         assert_keys(of_size, &["size", "live_bytes", "segment_bytes", "window", "ages"]);
         let oldest = &of_size["ages"][1];
-        assert_eq!(oldest["age"], 3);
+        assert_eq!(oldest["age"], 5);
         let ratios = [
             "ratio_of_cpu",
             "ratio_of_rate",
@@ -439,8 +444,8 @@ fn an_old_log_is_compared_with_a_young_one() {
 
 #[test]
 fn what_is_live_in_an_old_log_is_compared_and_bounded() {
-    let (table, results) = bench(&[&TINY_AGE[..], &["--ages", "5"]].concat());
-    let oldest = &results["ages"][0]["ages"][0];
+    let (table, results) = &AGED[0];
+    let oldest = &results["ages"][0]["ages"][1];
     let round = &oldest["rounds"][0];
     // Truncation keeps the requested records, plus part of a segment.
     let records = |opened: &Value| opened["records"].as_u64().unwrap();

@@ -35,6 +35,12 @@ const LOGS: [(&str, &str, u16); 10] = [
     ("kv", "kv", 0),
 ];
 
+/// The releases whose copies a test writes to. A short run takes only the oldest and the newest, so
+/// that its syncs do not grow with each release. The gate takes all.
+fn sample(releases: &[u8]) -> Vec<u8> {
+    support::short_or_full(vec![releases[0], releases[releases.len() - 1]], releases.to_vec())
+}
+
 fn builder(dir: &Path, shard: u16) -> Builder {
     Log::builder(dir).shard(ShardId::new(shard)).kind(None).segment_bytes(16 << 10)
 }

@@ -25,6 +25,8 @@ use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{Builder, Error, Log, Position, ReplicationError, Seq};
 use support::releases::copies;
 
+use super::sample;
+
 /// The releases that store a history.
 const WITH_HISTORY: [u8; 10] = [4, 5, 6, 7, 8, 9, 10, 11, 12, 13];
 
@@ -32,6 +34,12 @@ const WITH_HISTORY: [u8; 10] = [4, 5, 6, 7, 8, 9, 10, 11, 12, 13];
 fn logs() -> impl Iterator<Item = (u8, &'static str)> {
     let third = ["raw", "events", "kv", "streams", "shard", "cut", "upgraded"].map(|it| (3, it));
     third.into_iter().chain(in_later_releases(&["raw", "kv", "cut"]))
+}
+
+/// The leaders of a [`sample`] of the releases.
+fn sampled_logs() -> impl Iterator<Item = (u8, &'static str)> {
+    let releases = sample(&[&[3], &WITH_HISTORY[..]].concat());
+    logs().filter(move |(release, _)| releases.contains(release))
 }
 
 fn in_later_releases(names: &[&'static str]) -> impl Iterator<Item = (u8, &'static str)> {
@@ -100,13 +108,9 @@ fn append(root: &Path, name: &str, number: u64) {
 
 /// Runs `test` on each log: with the files as they are, and after today's writer has extended it.
 /// The last argument is the number of the next record to append.
-///
-/// A short run takes only the oldest and the newest release, so that it does not grow with each.
 fn each_log(test: impl Fn(&Path, &str, u64)) {
-    let [between @ .., _newest] = WITH_HISTORY;
-    let logs =
-        logs().filter(|(release, _)| support::short_or_full(!between.contains(release), true));
-    for ((release, name), is_extended) in logs.flat_map(|log| [(log, false), (log, true)]) {
+    for ((release, name), is_extended) in sampled_logs().flat_map(|log| [(log, false), (log, true)])
+    {
         println!("release {release}, {name}, extended: {is_extended}");
         let root = copies(release, &[name]);
         if is_extended {
@@ -174,7 +178,7 @@ fn every_consumer_resumes_after_its_commit() {
 fn a_consumer_of_removed_records_is_told_where_to_continue() {
     // The log was cut after record 12. Without a history, the answer may be lower, which only
     // repeats records.
-    for release in [3].into_iter().chain(WITH_HISTORY) {
+    for release in [3].into_iter().chain(sample(&WITH_HISTORY)) {
         let answers = if WITH_HISTORY.contains(&release) { 12..=12 } else { 0..=12 };
         let root = copies(release, &["cut"]);
         for number in [14, 15] {
@@ -212,7 +216,7 @@ fn every_replica_catches_up_and_can_be_promoted() {
 
 #[test]
 fn every_complete_replica_is_promoted_as_it_is() {
-    for (release, log) in logs() {
+    for (release, log) in sampled_logs() {
         let name = format!("{log}-replica");
         let root = copies(release, &[log]);
         let promoted = builder(root.path(), &name);
@@ -237,7 +241,7 @@ fn a_replica_that_has_resumed_repeats_a_later_truncation() {
 
 #[test]
 fn a_replica_with_a_history_repeats_a_truncation_before_it_has_resumed() {
-    for release in WITH_HISTORY {
+    for release in sample(&WITH_HISTORY) {
         let root = copies(release, &["cut"]);
         builder(root.path(), "cut").open().unwrap().truncate_after(Seq::new(11)).unwrap();
         append(root.path(), "cut", 14);
@@ -247,7 +251,7 @@ fn a_replica_with_a_history_repeats_a_truncation_before_it_has_resumed() {
 
 #[test]
 fn a_failover_is_completed_and_then_reversed() {
-    for release in WITH_HISTORY {
+    for release in sample(&WITH_HISTORY) {
         complete_and_reverse_failover(release);
     }
 }

@@ -15,6 +15,7 @@ use support::releases::copies;
 
 use super::copies::follow;
 use super::ledger::{Ledger, command_after, state_after};
+use super::sample;
 
 const RELEASES: [u8; 9] = [5, 6, 7, 8, 9, 10, 11, 12, 13];
 
@@ -32,7 +33,7 @@ fn assert_continues(dir: &Path, commands: u64) {
 
 #[test]
 fn every_state_machine_opens_with_its_state_and_continues() {
-    for release in RELEASES {
+    for release in sample(&RELEASES) {
         let root = copies(release, &["machine"]);
         for (name, commands) in [("machine-new", 5), ("machine-closed", 10), ("machine-killed", 15)]
         {
@@ -43,7 +44,7 @@ fn every_state_machine_opens_with_its_state_and_continues() {
 
 #[test]
 fn the_standby_of_a_state_machine_is_promoted_as_it_is() {
-    for release in RELEASES {
+    for release in sample(&RELEASES) {
         let root = copies(release, &["machine-killed-copy"]);
         let standby = root.path().join("machine-killed-copy");
         Log::builder(&standby).replica().unwrap().promote().unwrap();
@@ -53,7 +54,7 @@ fn the_standby_of_a_state_machine_is_promoted_as_it_is() {
 
 #[test]
 fn the_standby_of_a_state_machine_catches_up_with_its_upgraded_leader() {
-    for release in RELEASES {
+    for release in sample(&RELEASES) {
         let root = copies(release, &["machine-killed"]);
         let leader = root.path().join("machine-killed");
         let standby = root.path().join("machine-killed-copy");
