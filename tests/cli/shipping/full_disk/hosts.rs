@@ -42,6 +42,7 @@ impl Hosts {
             line = line.replace("/srv/orders", &format!("/srv/orders --shard {shard}"));
         }
         let line = line.replace("ssh db1 ringwal ship /srv", "ringwal ship \"$DB1\"");
+        let line = line.replace("ssh db1 ringwal verify /srv", "ringwal verify \"$DB1\"");
         let mut command = disk.shell(line.trim_end_matches(" &"));
         command.env("DB1", &self.db1.0);
         if !line.ends_with(" &") {

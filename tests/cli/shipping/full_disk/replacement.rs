@@ -282,6 +282,8 @@ fn a_full_or_damaged_leader_stops_the_replacement() {
     assert_exit(&pair.hosts.run_line(db1, "ringwal consumers /srv/orders --remove db2", 0), 0);
     db1.resize(db1.used_bytes());
     pair.assert_stops(0, "second", "not enough disk space");
+    db1.resize(2 * db1.used_bytes());
+    pair.assert_stops(0, "third", "damaged");
     pair.assert_old_replica_takes_over();
 }
 
