@@ -4,6 +4,9 @@
 //! Add a quirk to `KNOWN`, by its `statfs` magic number. `io/probe/strategies.rs` lists the file
 //! systems that honour `RWF_DSYNC`.
 
+#[cfg(target_os = "linux")]
+pub(crate) mod mount;
+
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 
@@ -127,7 +130,11 @@ mod platform {
     use std::os::unix::fs::MetadataExt;
 
     use super::Filesystem;
+    use super::mount::{ext4_without_barriers, local_lock_option, mount_line, unsynced_option};
     use crate::sys::statfs;
+
+    const UNSYNCED_EFFECT: &str =
+        "syncs do not flush the disk and a power failure can lose acknowledged records";
 
     pub(super) fn filesystem(dir: &File) -> Option<Filesystem> {
         let (magic, block_bytes) = magic_and_block_bytes(dir)?;
@@ -140,6 +147,15 @@ mod platform {
                  container or at a reboot; put the log on a volume or another mount of a disk"
                     .to_owned(),
             );
+        }
+        if magic == EXT4
+            && found.warning.is_none()
+            && let Some(device) = ext4_without_barriers(&mount)
+        {
+            found.warning = Some(format!(
+                "ext4 has `nobarrier` as a stored default, so {UNSYNCED_EFFECT}; mount it with \
+                 `barrier`, or run `tune2fs -o ^nobarrier {device}`, unmount it and mount it again"
+            ));
         }
         Some(found)
     }
@@ -190,17 +206,6 @@ mod platform {
         Some((found.f_type as u32, u64::try_from(found.f_bsize).unwrap_or(0)))
     }
 
-    /// The line of `mountinfo` for the mount of `dir`. It is matched by mount id, because btrfs
-    /// gives each subvolume a device number of its own.
-    fn mount_line(dir: &File) -> Option<String> {
-        let info = format!("/proc/thread-self/fdinfo/{}", dir.as_raw_fd());
-        let info = std::fs::read_to_string(info).ok()?;
-        let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"))?.trim();
-        let mounts = std::fs::read("/proc/thread-self/mountinfo").ok()?;
-        let mounts = String::from_utf8_lossy(&mounts);
-        mounts.lines().find(|line| line.split(' ').next() == Some(id)).map(str::to_owned)
-    }
-
     /// Combines the result of `statfs` with a line of `mountinfo` and the kernel's release. Both
     /// may be empty.
     pub(super) fn describe(magic: u32, block_bytes: u64, mount: &str, release: &str) -> Filesystem {
@@ -213,10 +218,10 @@ mod platform {
             Some(&(_, name, class)) => (name.to_owned(), class),
             None => (format!("unknown ({magic:#x})"), Class::Other),
         };
-        let warning = match options.split(',').find(|option| UNSYNCED.contains(option)) {
+        let warning = match unsynced_option(options) {
             Some(option) => Some(format!(
-                "{name} is mounted with `{option}`, so syncs do not flush the disk and a power \
-                 failure can lose acknowledged records; use a mount without that option"
+                "{name} is mounted with `{option}`, so {UNSYNCED_EFFECT}; use a mount without that \
+                 option"
             )),
             None if class == Class::Memory => Some(format!(
                 "{name} keeps files in memory, so a reboot loses all records; use a directory on \
@@ -241,7 +246,7 @@ mod platform {
     fn lock_warning(magic: u32, name: &str, options: &str, release: &str) -> Option<String> {
         const EFFECT: &str =
             "keep out a writer on another machine, and two writers lose acknowledged records";
-        if let Some(option) = options.split(',').find(|option| LOCAL_LOCKS.contains(option)) {
+        if let Some(option) = local_lock_option(options) {
             return Some(format!(
                 "{name} is mounted with `{option}`, so locks do not {EFFECT}; use a mount without \
                  that option"
@@ -277,37 +282,6 @@ mod platform {
         Some([numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?])
     }
 
-    /// Mount options with which a sync succeeds although the data is not on stable storage.
-    const UNSYNCED: [&str; 8] = [
-        // overlayfs
-        "volatile",
-        "fsync=volatile",
-        // ext4, btrfs, f2fs, gfs2, nilfs2
-        "nobarrier",
-        "barrier=0",
-        // f2fs
-        "fsync_mode=nobarrier",
-        "checkpoint=disable",
-        // bcachefs
-        "journal_flush_disabled",
-        // SMB
-        "nostrictsync",
-    ];
-
-    /// Mount options with which other machines do not see a `flock`.
-    const LOCAL_LOCKS: [&str; 6] = [
-        // NFS
-        "nolock",
-        "local_lock=all",
-        "local_lock=flock",
-        // SMB
-        "nobrl",
-        // Lustre
-        "localflock",
-        // gfs2, ocfs2
-        "localflocks",
-    ];
-
     #[derive(Clone, Copy, PartialEq, Eq)]
     enum Class {
         Journaling,
@@ -317,6 +291,7 @@ mod platform {
         Other,
     }
 
+    const EXT4: u32 = 0xef53;
     const OVERLAY: u32 = 0x794c_7630;
     const FUSE: u32 = 0x6573_5546;
     const NINE_P: u32 = 0x0102_1997;
@@ -327,7 +302,7 @@ mod platform {
     const SMB2: u32 = 0xfe53_4d42;
 
     const KNOWN: &[(u32, &str, Class)] = &[
-        (0xef53, "ext4", Class::Journaling),
+        (EXT4, "ext4", Class::Journaling),
         (XFS, "xfs", Class::Journaling),
         (0xf2f5_2010, "f2fs", Class::Journaling),
         (0x3153_464a, "jfs", Class::Journaling),
@@ -459,7 +434,7 @@ mod tests {
     fn mountinfo_reveals_options_that_keep_locks_local() {
         for (options, warns) in [
             ("rw,vers=3,hard,nolock,proto=tcp,local_lock=all", true),
-            ("rw,vers=4.1,local_lock=flock", true),
+            ("rw,vers=3,local_lock=flock", true),
             ("rw,cache=strict,nobrl", true),
             ("rw,vers=3,local_lock=posix", false),
             ("rw,vers=4.2,local_lock=none", false),

@@ -125,6 +125,9 @@ pub use error::{
     ConsumerError, Corruption, CorruptionKind, Error, MachineError, ReplicationError, Result,
     Witness,
 };
+#[cfg(all(feature = "internals", target_os = "linux"))]
+#[doc(hidden)]
+pub use filesystem::mount::mount_line;
 pub use io::{Backend, BackendKind, Blocks, Refusal, Strategy};
 #[cfg(any(test, feature = "sim"))]
 pub use io::{SimDisk, SimFault};

@@ -38,3 +38,5 @@ mod tail;
 mod upgrade;
 #[cfg(ringwal_uring)]
 mod uring_refused;
+#[cfg(target_os = "linux")]
+mod writer;

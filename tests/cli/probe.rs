@@ -201,3 +201,21 @@ fn a_disk_with_too_little_space_is_refused() {
     }
     assert!(message.contains("a probe takes up to 512 MiB: free some space"), "{message}");
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn the_mount_is_found_beside_a_hidden_one_and_one_whose_name_is_not_utf8() {
+    let script = r#"
+        cd "$D"; other=$(printf 'caf\351')
+        mkdir -p "$other" disk/data
+        mount -t tmpfs other "$other"
+        mount -t tmpfs hidden disk/data
+        mount -t tmpfs -o size=1g shown disk; mkdir disk/data
+        "$R" probe disk/data --secs 0.5 --json
+    "#;
+    let test = "the_mount_is_found_beside_a_hidden_one";
+    let Some(output) = crate::full_disk::on_a_small_disk(test, script, "auto") else { return };
+    assert_exit(&output, 0);
+    let found: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert_eq!(found["mount"]["source"], "shown");
+}

@@ -38,6 +38,39 @@ fn syncs_ignored(dir: &Path, backend: BackendKind) {
     }
 }
 
+#[test]
+fn an_option_that_tune2fs_has_stored_gets_a_warning_whose_remedies_work() {
+    run_case("an_option_that_tune2fs_has_stored_gets_a_warning", stored_option, Some(EXT4));
+}
+
+fn stored_option(dir: &Path, backend: BackendKind) {
+    let warning_after = |script: &str, mount_options: &str| {
+        let script =
+            format!(r#"umount "$DISK"; {script}; mount -o loop{mount_options} "$IMAGE" "$DISK""#);
+        let output = Command::new("sh").args(["-ec", &script]).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        builder(dir, backend).open().unwrap().backend().warnings.first().cloned()
+    };
+    let page = include_str!("../../docs/durability.md");
+    for (store, remove) in
+        [("-o nobarrier", "-o ^nobarrier"), ("-E mount_opts=nobarrier", "-E mount_opts=")]
+    {
+        let warning = warning_after(&format!(r#"tune2fs {store} "$IMAGE""#), "").expect(store);
+        assert!(warning.contains("`nobarrier`") && warning.contains("`tune2fs"), "{warning}");
+        assert!(warning.contains("mount it with `barrier`"), "{warning}");
+        assert_eq!(warning_after("true", ",barrier"), None, "{store}");
+        // `mountinfo` omits an option that repeats the stored one.
+        assert!(warning_after("true", ",nobarrier").is_some(), "{store}");
+
+        let unreadable = warning_after("mount -t tmpfs none /proc/fs", "");
+        assert_eq!(unreadable, None, "the log opens without the list of options");
+        assert!(warning_after("umount /proc/fs", "").is_some(), "{store}");
+
+        assert!(page.contains(&format!("`tune2fs {remove} DEVICE`")), "{remove}");
+        assert_eq!(warning_after(&format!(r#"tune2fs {remove} "$IMAGE""#), ""), None, "{remove}");
+    }
+}
+
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn a_tmpfs_refuses_a_spare_without_allocating_its_free_pages() {

@@ -9,8 +9,6 @@ use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{Error, Kind, Recovery};
 
-use crate::util::lock_holder::holder;
-
 /// Maximum number of shards that a message lists.
 const SHARDS_SHOWN: usize = 8;
 
@@ -87,9 +85,15 @@ pub(crate) fn knows_what_it_needs(kind: Kind) -> bool {
 
 /// Returns the id of the process that has the log open for writing, if the system reports it.
 /// `None` does not prove that there is no writer: one in another container is hidden.
+#[cfg(target_os = "linux")]
 pub(crate) fn writer_of(dir: &Path, shard: ShardId) -> Option<u32> {
     // `lock` may have been deleted while the writer runs, so `state` is checked first.
-    ["state", "lock"].iter().find_map(|name| holder(&dir.join(prefix(shard) + name)))
+    crate::util::lock_holder::holder(&["state", "lock"].map(|name| dir.join(prefix(shard) + name)))
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn writer_of(_dir: &Path, _shard: ShardId) -> Option<u32> {
+    None
 }
 
 /// Whether the shard is a replica that still lacks records from before its first one.

@@ -83,6 +83,15 @@ pub(crate) fn share_heap_if_limited() {
     }
 }
 
+/// Whether a process has this id, even one that may not be signalled.
+#[cfg(target_os = "linux")]
+pub(crate) fn process_exists(pid: u32) -> bool {
+    let Ok(pid @ 1..) = libc::pid_t::try_from(pid) else { return false };
+    // SAFETY: the call takes only numbers, and signal 0 is not sent.
+    let code = unsafe { libc::kill(pid, 0) };
+    code == 0 || !has_errno(&std::io::Error::last_os_error(), Some(libc::ESRCH))
+}
+
 /// The capacity of standard output, if it is a pipe.
 #[cfg(target_os = "linux")]
 fn stdout_pipe_bytes() -> Option<i32> {

@@ -7,9 +7,9 @@ use ringwal::Backend;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
-use crate::lab::measure::machine::mount::Mount;
 use crate::lab::measure::sample::{Figure, Latencies, Sample};
 use crate::lab::report::quantity::appenders;
+use crate::util::mount::Mount;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Findings {

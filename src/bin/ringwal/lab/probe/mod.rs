@@ -33,7 +33,6 @@ use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cpu_steal::StealMark;
 use crate::lab::measure::machine::disk::Disk;
 use crate::lab::measure::machine::host::Host;
-use crate::lab::measure::machine::mount::Mount;
 use crate::lab::measure::machine::wake_up;
 use crate::lab::measure::scratch::Scratch;
 use crate::lab::measure::setting::Setting;
@@ -45,6 +44,7 @@ use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::progress::Progress;
 use crate::output::stdio::{print, say_also};
+use crate::util::mount::Mount;
 use crate::util::signal::{Stop, stop_on_signals};
 use crate::util::system::available_bytes;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use crate::lab::measure::machine::block_device;
-use crate::lab::measure::machine::mount::Mount;
+use crate::util::mount::Mount;
 
 /// A fact, or why it is not known.
 pub(crate) type Fact = Result<String, String>;

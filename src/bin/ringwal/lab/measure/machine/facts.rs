@@ -4,8 +4,8 @@ use std::path::Path;
 
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
-use crate::lab::measure::machine::mount::Mount;
 use crate::lab::report::quantity::Bytes;
+use crate::util::mount::Mount;
 
 /// Facts with their labels.
 pub(crate) type Facts = Vec<(&'static str, String)>;

@@ -10,7 +10,6 @@ pub(crate) mod cpu_steal;
 pub(crate) mod disk;
 pub(crate) mod facts;
 pub(crate) mod host;
-pub(crate) mod mount;
 pub(crate) mod wake_up;
 
 use std::fs;

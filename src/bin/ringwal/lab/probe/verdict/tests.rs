@@ -6,12 +6,12 @@ use std::time::SystemTime;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
-use crate::lab::measure::machine::mount::Mount;
 use crate::lab::probe::findings::{DurableWrites, Files, Io, Job, LogLoad, Method, Times};
 use crate::lab::probe::logs::LOADS;
 use crate::lab::probe::raft;
 use crate::lab::probe::writes::{DEPTHS, SIZES};
 use crate::lab::report::quantity::Micros;
+use crate::util::mount::Mount;
 
 fn fact(text: &str) -> Fact {
     Ok(text.to_owned())
@@ -24,6 +24,7 @@ fn times(p50: f64) -> Times {
 
 fn mounted(filesystem: &str, options: &[&str]) -> Result<Mount, String> {
     Ok(Mount {
+        device: (254, 0),
         point: PathBuf::from("/data"),
         filesystem: filesystem.to_owned(),
         source: "/dev/sda1".to_owned(),

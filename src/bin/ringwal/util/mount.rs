@@ -1,12 +1,13 @@
-//! Finds the mount of a directory in the kernel's mount table.
+//! Describes the mount that a file is on.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 /// A mounted file system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Mount {
     pub(crate) point: PathBuf,
+    /// The major and minor number of the file system's device.
+    pub(crate) device: (u32, u32),
     /// Its type, as `mount` shows it.
     pub(crate) filesystem: String,
     /// The device or other source.
@@ -16,28 +17,37 @@ pub(crate) struct Mount {
 }
 
 impl Mount {
-    /// The mount that `dir` is on, or why it is not known.
-    pub(crate) fn of(dir: &Path) -> Result<Mount, String> {
-        const TABLE: &str = "/proc/self/mountinfo";
-        let dir = fs::canonicalize(dir).map_err(|error| error.to_string())?;
-        let table = fs::read_to_string(TABLE).map_err(|error| format!("{TABLE}: {error}"))?;
-        find(&table, &dir).ok_or_else(|| format!("{TABLE} does not list it"))
+    /// The mount that `path` is on, or why it is not known.
+    pub(crate) fn of(path: &Path) -> Result<Mount, String> {
+        let line = mount_line(path)?;
+        parse(&line).ok_or_else(|| format!("mountinfo has an unknown format: {line}"))
     }
 }
 
-/// The deepest mount that contains `dir`. Of two at the same mount point, the later one wins.
-fn find(table: &str, dir: &Path) -> Option<Mount> {
-    let above = table.lines().filter_map(parse).filter(|mount| dir.starts_with(&mount.point));
-    above.max_by_key(|mount| mount.point.components().count())
+#[cfg(target_os = "linux")]
+fn mount_line(path: &Path) -> Result<String, String> {
+    use std::os::unix::fs::OpenOptionsExt;
+
+    // `O_PATH` needs no permission on the file, and does not ask its file system to open it.
+    let file = std::fs::File::options().read(true).custom_flags(libc::O_PATH).open(path);
+    let file = file.map_err(|error| error.to_string())?;
+    ringwal::mount_line(&file).ok_or_else(|| "/proc does not show its mount".to_owned())
+}
+
+#[cfg(not(target_os = "linux"))]
+fn mount_line(_path: &Path) -> Result<String, String> {
+    Err("it is known on Linux only".to_owned())
 }
 
 /// A line of `/proc/self/mountinfo`: `id parent major:minor root point options [tags] - type source
 /// options`.
 fn parse(line: &str) -> Option<Mount> {
     let (own, filesystem) = line.split_once(" - ")?;
-    let mut own = own.split(' ').skip(4);
+    let mut own = own.split(' ').skip(2);
     let mut filesystem = filesystem.split(' ');
-    let point = PathBuf::from(unescaped(own.next()?));
+    let (major, minor) = own.next()?.split_once(':')?;
+    let device = (major.parse().ok()?, minor.parse().ok()?);
+    let point = PathBuf::from(unescaped(own.nth(1)?));
     let mut options: Vec<String> = own.next()?.split(',').map(str::to_owned).collect();
     let (kind, source) = (filesystem.next()?.to_owned(), unescaped(filesystem.next()?));
     for option in filesystem.next().unwrap_or_default().split(',') {
@@ -45,7 +55,7 @@ fn parse(line: &str) -> Option<Mount> {
             options.push(option.to_owned());
         }
     }
-    Some(Mount { point, filesystem: kind, source, options })
+    Some(Mount { point, device, filesystem: kind, source, options })
 }
 
 /// The kernel writes spaces, tabs, newlines and backslashes as `\` and three octal digits.
@@ -72,23 +82,14 @@ fn unescaped(text: &str) -> String {
 mod tests {
     use super::*;
 
-    const TABLE: &str = "\
-28 1 254:0 / / rw,relatime shared:1 - ext4 /dev/vda1 rw,discard
-30 28 0:40 / /data rw - tmpfs tmpfs rw,size=4k
-31 28 0:41 / /data rw,noatime - nfs4 host:/export rw,vers=4.2
-32 28 8:1 /sub /my\\040disk rw - xfs /dev/sda1 rw
-not a line
-";
-
     #[test]
-    fn the_nearest_mount_counts_and_the_last_one_at_a_place() {
-        let at = |dir: &str| find(TABLE, Path::new(dir)).unwrap();
-        let root = at("/database/log");
-        assert_eq!((&*root.filesystem, &*root.source), ("ext4", "/dev/vda1"));
-        assert_eq!(root.options, ["rw", "relatime", "discard"]);
-        assert_eq!(at("/data").filesystem, "nfs4");
-        assert_eq!(at("/my disk/log").point, Path::new("/my disk"));
-        assert_eq!(find("", Path::new("/")), None);
+    fn a_line_gives_the_place_the_device_and_the_options_of_both_lists() {
+        let line = "28 1 254:16 /sub /my\\040disk rw,relatime shared:1 - ext4 /dev/vdb rw,discard";
+        let mount = parse(line).unwrap();
+        assert_eq!((&*mount.filesystem, &*mount.source), ("ext4", "/dev/vdb"));
+        assert_eq!((&*mount.point, mount.device), (Path::new("/my disk"), (254, 16)));
+        assert_eq!(mount.options, ["rw", "relatime", "discard"]);
+        assert_eq!(parse("not a line"), None);
     }
 
     #[cfg(target_os = "linux")]
