@@ -397,12 +397,24 @@ impl fmt::Display for Error {
             Error::Line { path, line, reason } => {
                 write!(f, "line {line} of {}: {reason}; nothing was imported", path.display())
             }
-            Error::Locked { path, pid: Some(pid) } => write!(
-                f,
-                "the log is in use by process {pid} of its own container or host (lock file {}); \
-                 close it there first",
-                path.display()
-            ),
+            Error::Locked { path, pid: Some(pid) } => {
+                write!(
+                    f,
+                    "the log is in use by process {pid} of its own container or host (lock file \
+                     {}); close it there first",
+                    path.display()
+                )?;
+                // The id can also be that of a writer in another container, hence "may".
+                if *pid == std::process::id() {
+                    f.write_str(
+                        "; this process has that id, so a handle of its own may still be open: \
+                         each clone, `Stream`, view or iterator of a store or stream, `Consumers`, \
+                         `WalShipper`, `Feed` and `Archiver` keeps the lock until it is dropped or \
+                         the log is closed",
+                    )?;
+                }
+                Ok(())
+            }
             Error::Locked { path, pid: None } => write!(
                 f,
                 "the log is in use by another writer ({} is locked); close it there first",

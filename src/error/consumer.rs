@@ -68,6 +68,16 @@ pub enum ConsumerError {
     },
 }
 
+impl ConsumerError {
+    /// The part of the message of `InUse` that is also true if another process prints it.
+    pub(crate) fn in_use_by(name: &str, pid: u32) -> String {
+        format!(
+            "consumer {name} is in use by process {pid} of its own container or host; close it \
+             there first"
+        )
+    }
+}
+
 impl fmt::Display for ConsumerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -76,11 +86,17 @@ impl fmt::Display for ConsumerError {
                 "consumer {name} missed records {first_seq} to {last_seq}, which are no longer in \
                  the log; reset the consumer to continue without them"
             ),
-            ConsumerError::InUse { name, pid: Some(pid) } => write!(
-                f,
-                "consumer {name} is in use by process {pid} of its own container or host; close it \
-                 there first"
-            ),
+            ConsumerError::InUse { name, pid: Some(pid) } => {
+                f.write_str(&ConsumerError::in_use_by(name, *pid))?;
+                if *pid == std::process::id() {
+                    f.write_str(
+                        "; this process has that id, so a handle of its own may still be open: a \
+                         `Consumer`, a `Feed` or an `Archiver` keeps the lock until it is dropped, \
+                         and a `WalShipper` while that follower is connected",
+                    )?;
+                }
+                Ok(())
+            }
             ConsumerError::InUse { name, pid: None } => {
                 write!(f, "consumer {name} is in use; close it first")
             }

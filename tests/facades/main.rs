@@ -36,6 +36,7 @@ mod neighbours;
 mod orphans;
 mod periodic_sync;
 mod proof;
+mod second_open;
 mod shipping;
 mod streams;
 mod vanished;
