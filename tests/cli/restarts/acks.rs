@@ -1,6 +1,9 @@
 //! What `append --acks` stores and prints if its reader fails, leaves or waits.
 
 use std::io::Seek;
+use std::num::NonZeroU32;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::OpenOptionsExt;
 
 use super::*;
 use crate::command::{ringwal, stderr};
@@ -86,26 +89,43 @@ fn a_stop_prints_each_ack_before_it_waits_for_the_next_batch() {
     let dir = memory_dir();
     let log = dir.path().join("log");
     let input = file_with(dir.path(), &b"x\n".repeat(40));
-    // Each write is a datagram, so the reader sees which lines were written together.
-    let (reader, writer) = std::os::unix::net::UnixDatagram::pair().unwrap();
-    reader.set_read_timeout(Some(std::time::Duration::from_secs(120))).unwrap();
-    let line =
-        "append --acks --window 1 --batch-records 1 --backend std --strategy write-then-sync";
-    let Some(mut append) = injected("fdatasync:delay_exit=50000", &command(line, &log)) else {
+    // The first ack waits for space in this pipe, and only a stop enlarges it. So the stop comes
+    // before all later acks, however the threads are scheduled.
+    let (reader, writer) = stream(true);
+    let mut filler = non_blocking(&writer, File::options().write(true));
+    support::repeat_while(|| filler.write(&[0; 4096]).is_ok());
+    // The ring thread syncs each record alone, and strace holds its thirtieth sync up.
+    let line = "append --acks --window 1 --batch-records 1 --depth 1 --inline false --backend std";
+    let fault = "fdatasync:delay_enter=1000000000:when=30";
+    let Some(mut append) = injected(fault, &command(line, &log)) else {
         return support::skipped!("a_stop_prints_each_ack_before_it_waits: it needs strace");
     };
-    append.stdin(input).stdout(OwnedFd::from(writer)).stderr(Stdio::null());
-    let mut append = Running::start(&mut append);
-    let mut bytes = [0; 4096];
-    reader.recv(&mut bytes).unwrap();
+    let mut append = Running::start(append.stdin(input).stdout(writer).stderr(Stdio::null()));
+    let records = || run(&["dump"], &log).stdout.lines().count();
+    support::poll_until(|| records() > 0);
     send(&append, SIGTERM);
-    let (mut acks, mut writes) = (1, 1);
-    support::repeat_while(|| {
-        let len = reader.recv(&mut bytes).unwrap();
-        acks += bytes[..len].lines().count();
-        writes += 1;
-        acks < 40
-    });
+    support::poll_until(|| records() == 30);
+
+    let mut reader = non_blocking(&reader, File::options().read(true));
+    let mut printed = Vec::new();
+    let mut acks = || {
+        let error = reader.read_to_end(&mut printed).unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock);
+        printed.iter().filter(|byte| **byte == b'\n').count()
+    };
+    support::poll_until(|| acks() == 29);
+
+    // Without its tracer, the sync returns.
+    let status = fs::read_to_string(format!("/proc/{}/status", append.0.id())).unwrap();
+    let tracer = status.lines().find_map(|line| line.strip_prefix("TracerPid:")).unwrap();
+    let tracer: NonZeroU32 = tracer.trim().parse().unwrap();
+    signal(tracer.get(), "-KILL");
     assert!(append.wait().success());
-    assert!(writes > 4, "{writes} writes");
+    assert_eq!(acks(), 40);
+}
+
+/// Opens a pipe again, which leaves its other descriptors blocking.
+fn non_blocking(pipe: &impl AsRawFd, options: &mut fs::OpenOptions) -> File {
+    let path = format!("/proc/self/fd/{}", pipe.as_raw_fd());
+    options.custom_flags(libc::O_NONBLOCK).open(path).unwrap()
 }
