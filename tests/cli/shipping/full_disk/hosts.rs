@@ -12,7 +12,7 @@ use ringwal::{Kind, Log};
 use crate::command::{Writer, assert_exit};
 use crate::full_disk::fixtures::{Disk, Service, commands};
 
-const FAILOVER: &str = include_str!("../../../../docs/failover.md");
+pub(super) const FAILOVER: &str = include_str!("../../../../docs/failover.md");
 
 pub(super) struct Hosts {
     pub(super) kind: Kind,
@@ -41,8 +41,10 @@ impl Hosts {
         if shard != 0 {
             line = line.replace("/srv/orders", &format!("/srv/orders --shard {shard}"));
         }
-        let line = line.replace("ssh db1 ringwal ship /srv", "ringwal ship \"$DB1\"");
-        let line = line.replace("ssh db1 ringwal verify /srv", "ringwal verify \"$DB1\"");
+        for name in ["ship", "verify", "history"] {
+            let remote = format!("ssh db1 ringwal {name} /srv");
+            line = line.replace(&remote, &format!("ringwal {name} \"$DB1\""));
+        }
         let mut command = disk.shell(line.trim_end_matches(" &"));
         command.env("DB1", &self.db1.0);
         if !line.ends_with(" &") {

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringwal::replication::WalShipper;
-use ringwal::{Error, Kind, MachineError, Seq};
+use ringwal::{BackendKind, Error, Kind, Log, MachineError, Seq};
 
-use super::hosts::{Hosts, for_each_kind};
+use super::hosts::{FAILOVER, Hosts, for_each_kind};
 use crate::command::{assert_exit, stderr};
 use crate::full_disk::fixtures::{Disk, PAGE, Service, commands, with_own_mounts};
 use crate::operator::stdout;
@@ -27,6 +27,7 @@ const LATE_KEY: u8 = 3;
 
 // The text before each block of commands.
 const CHECK: &str = "**1. Check that the leader continues the replica.**";
+const HISTORIES: &str = "**If the second command says `the replica needs record`**";
 const SHRINK: &str = "**2. Shrink the leader.**";
 const MEASURE: &str = "must be at most [half]";
 const FOLLOW: &str = "**4. Follow again.**";
@@ -36,6 +37,14 @@ const FOLLOW: &str = "**4. Follow again.**";
 fn quoted(text: &str) -> &str {
     assert!(PAGE.contains(&format!("`{text}`")), "the page does not quote {text}");
     text
+}
+
+/// The epoch and the last record of each line of `ringwal history` that ends with a range.
+fn ranges(history: &str) -> impl Iterator<Item = (&str, u64)> {
+    history.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [_, _, epoch, .., "wrote", _, "to", end] => Some((epoch, end.parse().unwrap())),
+        _ => None,
+    })
 }
 
 /// A running leader, and a standby whose disk the backlog of the last shard has filled.
@@ -101,13 +110,25 @@ impl Pair {
             return Err(format!("first command: {}", stderr(&opened)));
         }
         let lacks_space = stderr(&compared).contains(quoted("see \"Full disks\""));
-        if !lacks_space && !compared.status.success() {
+        if stderr(&compared).contains(quoted("the replica needs record")) {
+            self.compare_histories(shard)?;
+        } else if !lacks_space && !compared.status.success() {
             return Err(format!("second command: {}", stderr(&compared)));
         }
         if !verified.status.success() {
             return Err(format!("third command: {}", stdout(&verified)));
         }
         Ok(())
+    }
+
+    fn compare_histories(&self, shard: u16) -> Result<(), String> {
+        let [replica, leader] = self.hosts.run(PAGE, HISTORIES, shard).map(|it| stdout(&it));
+        let (epoch, end) = ranges(&replica).last().unwrap();
+        match ranges(&leader).find(|(other, _)| *other == epoch) {
+            Some((_, leader_end)) if leader_end >= end => Ok(()),
+            Some(_) => Err(format!("histories: the leader's epoch ends earlier: {leader}")),
+            None => Err(format!("histories: the leader lacks the epoch: {leader}")),
+        }
     }
 
     #[track_caller]
@@ -121,7 +142,9 @@ impl Pair {
         (0..self.shards).for_each(|shard| self.check(shard).unwrap());
         for shard in 0..self.shards {
             let [removed] = self.hosts.run(PAGE, SHRINK, shard);
-            assert_exit(&removed, 0);
+            if !stderr(&removed).contains(quoted("there is no consumer")) {
+                assert_exit(&removed, 0);
+            }
         }
     }
 
@@ -153,7 +176,8 @@ impl Pair {
     /// Step 3, on either host. Returns whether its check lets the reader delete the log.
     fn delete(&self, disk: &Disk) -> bool {
         let stat = self.hosts.run_line(disk, "ringwal stat /srv/orders", 0);
-        if !stdout(&stat).contains(quoted("a replica of")) {
+        let says = |text| stdout(&stat).contains(quoted(text));
+        if !says("a replica of") && !says("an incomplete replica of") {
             return false;
         }
         assert_exit(&disk.shell("rm -r /srv/orders/*").output().unwrap(), 0);
@@ -225,11 +249,14 @@ fn a_restored_leader_stops_the_replacement() {
         let mut pair = Pair::new(&root, kind, 1);
         pair.restore(0);
         pair.assert_stops(0, "second", "has diverged");
+        // The backup was taken during the replica's last epoch, so the leader lists that.
+        assert!(pair.compare_histories(0).unwrap_err().contains("ends earlier"));
         // The leader passes the replica's last number, and then frees the records that differ.
         (0..BACKLOG_PUTS).for_each(|_| pair.services[0].put(LATE_KEY, 1).unwrap());
         pair.assert_stops(0, "second", "has diverged");
         pair.services[0].free().unwrap();
         pair.assert_stops(0, "second", "has diverged");
+        assert!(pair.compare_histories(0).unwrap_err().contains("ends earlier"));
         pair.assert_old_replica_takes_over();
     });
 }
@@ -335,6 +362,7 @@ fn a_state_machine_runs_without_its_follower_until_that_is_replaced() {
     assert!(pair.delete(&pair.hosts.db2));
     service.put(LATE_KEY, 2).unwrap();
     pair.follow_again();
+    assert!(FAILOVER.contains(&format!("\n{}\n```", quoted("orders follower db2"))));
     machine.set_follower(Some(("db2", Duration::from_secs(120)))).unwrap();
     service.assert_has(LATE_KEY, 2);
 
@@ -351,13 +379,15 @@ fn the_replacement_deletes_nothing_on_the_wrong_machine() {
     pair.services.clear();
     let hosts = &pair.hosts;
     let mut wrong = None;
-    for line in [CHECK, SHRINK, MEASURE, FOLLOW].into_iter().flat_map(|it| commands(PAGE, it)) {
+    for line in
+        [CHECK, HISTORIES, SHRINK, MEASURE, FOLLOW].into_iter().flat_map(|it| commands(PAGE, it))
+    {
         if line.starts_with("# db1:") {
             wrong = Some(&hosts.db2);
         } else if line.starts_with("# db2:") {
             wrong = Some(&hosts.db1);
         } else {
-            let only_reads = line.contains(" verify ") || line.contains(" stat ");
+            let only_reads = [" verify ", " history ", " stat "].iter().any(|it| line.contains(it));
             let output = hosts.run_line(wrong.unwrap(), line, 0);
             assert_eq!(output.status.success(), only_reads, "{line}: {}", stderr(&output));
         }
@@ -367,4 +397,100 @@ fn the_replacement_deletes_nothing_on_the_wrong_machine() {
     leader.assert_has(CONFIRMED_KEY, 1);
     leader.assert_has(BACKLOG_KEY, BACKLOG_PUTS);
     pair.assert_old_replica_takes_over();
+}
+
+#[test]
+fn a_full_standby_that_has_exceeded_its_limits_is_replaced() {
+    let Some(root) = with_own_mounts("a_full_standby_that_has_exceeded_its") else { return };
+    for_each_kind(&KINDS, |kind| {
+        let mut pair = Pair::new(&root, kind, 2);
+        let reopen = |pair: &mut Pair| {
+            pair.services.pop();
+            pair.services.push(pair.hosts.open(&pair.hosts.db1, 1));
+        };
+        // The replica learns of an epoch without records, which the leader's next open replaces.
+        reopen(&mut pair);
+        assert_says(&pair.hosts.follow_once(1), 1, "not enough disk space");
+        reopen(&mut pair);
+        let limit = "ringwal consumers /srv/orders --set db2 --lag-bytes-max 1MiB";
+        assert_exit(&pair.hosts.run_line(&pair.hosts.db1, limit, 1), 0);
+        pair.let_consumers_catch_up();
+        support::poll_until(|| pair.shrink());
+        assert_says(&pair.hosts.follow_once(1), 1, "the replica needs record");
+
+        pair.check_and_remove_the_follower();
+        // Step 3 leads back to step 1 if the leader has failed. Step 2 then finds no consumer.
+        reopen(&mut pair);
+        pair.check(1).unwrap();
+        assert_says(&pair.hosts.run::<1>(PAGE, SHRINK, 1)[0], 2, "there is no consumer");
+        assert!(pair.delete(&pair.hosts.db2));
+        pair.services[1].put(LATE_KEY, 1).unwrap();
+        pair.follow_again();
+        pair.hosts.promote(1).assert_has(LATE_KEY, 1);
+    });
+}
+
+#[test]
+fn a_restored_leader_that_has_forgotten_the_replicas_epoch_does_not_pass() {
+    let Some(root) = with_own_mounts("a_restored_leader_that_has_forgotten") else { return };
+    let mut pair = Pair::new(&root, Kind::Raw, 1);
+    pair.restore(0);
+    pair.services.clear();
+    let leader = Log::builder(pair.dir(&pair.hosts.db1, "orders")).backend(BackendKind::Std);
+    for _ in 0..300 {
+        leader.clone().open().unwrap().append([LATE_KEY]).unwrap();
+    }
+    pair.services.push(pair.hosts.open(&pair.hosts.db1, 0));
+    assert!(pair.shrink());
+    assert_says(&pair.hosts.follow_once(0), 1, "the replica needs record");
+    pair.assert_stops(0, "histories", "lacks the epoch");
+
+    // The reader continues with another disk for the old replica.
+    let other = Disk::new(&root);
+    support::copy_tree(&pair.dir(&pair.hosts.db2, "orders"), &pair.dir(&other, "orders"));
+    assert!(pair.delete(&pair.hosts.db2));
+    pair.services[0].put(LATE_KEY, 1).unwrap();
+    pair.follow_again();
+    pair.hosts.promote(0).assert_has(LATE_KEY, 1);
+    pair.hosts.db2 = other;
+    pair.assert_old_replica_takes_over();
+}
+
+#[test]
+fn a_replica_that_has_filled_its_disk_before_it_was_complete_is_replaced() {
+    let Some(root) = with_own_mounts("a_replica_that_has_filled_its_disk_before") else { return };
+    let pair = Pair::new(&root, Kind::Raw, 1);
+    let Service::Raw(log) = &pair.services[0] else { unreachable!() };
+    pair.check_and_remove_the_follower();
+    pair.let_consumers_catch_up();
+    log.checkpoint(log.durable_seq(), "").unwrap();
+    log.truncate_before(Seq::new(10)).unwrap();
+    assert!(pair.delete(&pair.hosts.db2));
+    assert_says(&pair.hosts.follow_once(0), 1, "not enough disk space");
+    let stat = pair.hosts.run_line(&pair.hosts.db2, "ringwal stat /srv/orders", 0);
+    assert_says(&stat, 0, "an incomplete replica of");
+
+    pair.check_and_remove_the_follower();
+    assert!(pair.shrink());
+    assert!(pair.delete(&pair.hosts.db2));
+    pair.services[0].put(LATE_KEY, 1).unwrap();
+    pair.follow_again();
+    pair.hosts.promote(0).assert_has(LATE_KEY, 1);
+}
+
+#[test]
+fn a_replica_that_is_promoted_on_a_full_disk_takes_writes_once_there_is_space() {
+    let Some(root) = with_own_mounts("a_replica_that_is_promoted_on_a_full") else { return };
+    for_each_kind(&[Kind::Kv, Kind::Streams, Kind::Machine], |kind| {
+        let pair = Pair::new(&root, kind, 1);
+        let db2 = &pair.hosts.db2;
+        db2.resize(db2.used_bytes());
+        let service = pair.hosts.promote(0);
+        service.assert_has(CONFIRMED_KEY, 1);
+        let refused = service.put(LATE_KEY, 1).unwrap_err();
+        assert!(matches!(refused, Error::NoSpace { .. }), "{refused}");
+        db2.resize(4 * STANDBY_BYTES);
+        support::poll_until(|| service.put(LATE_KEY, 2).is_ok());
+        service.assert_has(LATE_KEY, 2);
+    });
 }
