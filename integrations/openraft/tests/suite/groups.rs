@@ -6,6 +6,7 @@ use openraft::alias::{EntryOf, VoteOf};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
+use ringwal::SimDisk;
 use ringwal::streams::{StreamId, Streams};
 use ringwal_openraft::RaftLogs;
 
@@ -76,8 +77,8 @@ async fn a_group_has_one_store_and_goes_when_it_is_deleted() {
 
 #[tokio::test]
 async fn groups_share_syncs_and_a_log_with_streams_of_the_users_own() {
-    let dir = tempfile::tempdir().unwrap();
-    let streams = Streams::open(dir.path()).unwrap();
+    // A simulated disk syncs only while a caller waits, so it cannot overtake the appends.
+    let streams = Streams::builder("raft").open_sim(&SimDisk::new(1)).unwrap();
     streams.stream("mine").unwrap().append("hello").unwrap();
     let logs = RaftLogs::new(streams);
     let before = logs.streams().metrics().synced_batches;
@@ -88,11 +89,12 @@ async fn groups_share_syncs_and_a_log_with_streams_of_the_users_own() {
         group.append(entries(0..4), IOFlushed::signal(sender)).await.unwrap();
         flushed.push(receiver);
     }
+    logs.streams().flush().unwrap();
     for receiver in flushed {
         receiver.await.unwrap().unwrap();
     }
     let syncs = logs.streams().metrics().synced_batches - before;
-    assert!(syncs < 50, "{syncs} syncs for 50 groups");
+    assert_eq!(syncs, 1, "for 50 groups");
     assert_eq!(logs.groups().unwrap().len(), 50);
     assert!(logs.streams().ids().unwrap().contains(&StreamId::from("mine")));
 }
