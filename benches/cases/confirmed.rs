@@ -17,14 +17,14 @@ use std::time::{Duration, Instant};
 use ringwal::replication::{Follower, StreamTransport, WalShipper};
 use ringwal::{Log, Seq, TailFrom};
 
-use crate::files::prepared_log;
+use crate::files::prepared_builder;
 use crate::records::{RECORD_BYTES, numbered};
 use crate::rounds::{Bound, Figure, Outcome, ROUNDS, Samples, Setup, interleave, interleave_for};
 use crate::shipping::{LONG, PROGRAM};
 
 use appenders::{Acknowledged, LATENCY_FILE_BYTES, THREADS_FILE_BYTES, TIME};
 
-const NAME: &str = "standby";
+pub(crate) const NAME: &str = "standby";
 /// The number of rounds of the cases that vary little or take long.
 const FEW_ROUNDS: usize = 5;
 const ROUND_TRIP: Duration = Duration::from_millis(40);
@@ -43,11 +43,11 @@ enum Link {
     None,
     /// Through TCP to a shipper in this process, with this round-trip time added.
     Tcp(Duration),
-    /// `ringwal follow` starts `ringwal ship`.
-    Commands,
+    /// `ringwal follow` starts `ringwal ship`. Without `direct_io`, that reads the page cache.
+    Commands { direct_io: bool },
 }
 
-fn confirm(shipper: Option<&WalShipper>, seq: Seq) -> Outcome<()> {
+pub(crate) fn confirm(shipper: Option<&WalShipper>, seq: Seq) -> Outcome<()> {
     let is_confirmed = shipper.map_or(Ok(true), |shipper| shipper.wait_for(NAME, seq, LONG))?;
     Ok(is_confirmed.then_some(()).ok_or("the follower has stopped")?)
 }
@@ -60,7 +60,8 @@ fn measure<const BYTES: usize>(
     load: Load,
 ) -> Outcome<f64> {
     let (leader, replica) = (setup.new_dir()?, setup.new_dir()?);
-    let log = prepared_log(leader.path(), file_bytes)?;
+    let direct_io = !matches!(link, Link::Commands { direct_io: false });
+    let log = prepared_builder(leader.path(), file_bytes).direct_io(direct_io).open()?;
     let shipper = WalShipper::new(log.consumers());
     let run = || {
         let shipper = Some(&shipper).filter(|_| !matches!(link, Link::None));
@@ -71,7 +72,7 @@ fn measure<const BYTES: usize>(
     let (result, mut acknowledged) = match link {
         Link::None => run()?,
         Link::Tcp(round_trip) => over_tcp(&shipper, replica.path(), round_trip, run)?,
-        Link::Commands => with_commands(leader.path(), replica.path(), run)?,
+        Link::Commands { .. } => with_commands(leader.path(), replica.path(), run)?,
     };
     let holder = match link {
         Link::None => leader,
@@ -107,7 +108,11 @@ fn over_tcp<T>(
     })
 }
 
-fn with_commands<T>(leader: &Path, replica: &Path, run: impl FnOnce() -> Outcome<T>) -> Outcome<T> {
+pub(crate) fn with_commands<T>(
+    leader: &Path,
+    replica: &Path,
+    run: impl FnOnce() -> Outcome<T>,
+) -> Outcome<T> {
     let mut command = Command::new(PROGRAM);
     command.arg("follow").arg(replica).args(["--name", NAME, "--", PROGRAM, "ship"]).arg(leader);
     // `ship` complains when its follower is killed.
@@ -233,7 +238,7 @@ pub(crate) fn bulk(setup: &Setup) -> Outcome<Vec<Figure>> {
 
 pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency of one appender through `ringwal ship`";
-    let times = latencies_of_one(setup, FEW_ROUNDS, Link::Commands)?;
+    let times = latencies_of_one(setup, FEW_ROUNDS, Link::Commands { direct_io: true })?;
     let name = format!("{name}, of the limit");
     let ratio = report(&name, "µs", &times);
     Ok(vec![Figure::new(name, ratio, Bound::Cost(8.0))])
@@ -242,11 +247,25 @@ pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
 /// The limit has no appender that skips the wait, so the baseline is a shipper in this process.
 pub(crate) fn mixed(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency through `ringwal ship` with another appender, of an own shipper";
-    let time =
-        |link| measure::<RECORD_BYTES>(setup, THREADS_FILE_BYTES, link, median_beside_another);
-    let own = |_| time(Link::Tcp(Duration::ZERO));
-    let times = interleave_for(FEW_ROUNDS, [&own, &|_| time(Link::Commands)])?;
+    let own = |_| mixed_micros(setup, Link::Tcp(Duration::ZERO));
+    let ship = |_| mixed_micros(setup, Link::Commands { direct_io: true });
+    let times = interleave_for(FEW_ROUNDS, [&own, &ship])?;
     Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(7.0))])
+}
+
+/// The load of [`mixed`] with a shipper in this process, with `ship`, and with `ship` and
+/// `direct_io(false)`.
+#[cfg(target_os = "linux")]
+pub(crate) fn mixed_millis(setup: &Setup) -> Outcome<[Samples; 3]> {
+    let time = |link| Ok(mixed_micros(setup, link)? / 1e3);
+    let own = |_| time(Link::Tcp(Duration::ZERO));
+    let default = |_| time(Link::Commands { direct_io: true });
+    let cached = |_| time(Link::Commands { direct_io: false });
+    interleave_for(ROUNDS, [&own, &default, &cached])
+}
+
+fn mixed_micros(setup: &Setup, link: Link) -> Outcome<f64> {
+    measure::<RECORD_BYTES>(setup, THREADS_FILE_BYTES, link, median_beside_another)
 }
 
 pub(crate) fn tasks(setup: &Setup) -> Outcome<Vec<Figure>> {

@@ -12,12 +12,13 @@
 //! | `subject` | prepares and verifies a log |
 //! | `hand_written` | the baseline: a hand-written log with a writer thread |
 //! | `table` | the results |
-//! | `backlog` | another case with the same logs |
+//! | `backlog`, `standby` | other cases with the same logs |
 
 mod appenders;
 pub(crate) mod backlog;
 mod hand_written;
 mod load;
+pub(crate) mod standby;
 mod subject;
 mod table;
 

@@ -9,9 +9,9 @@
 //! ```
 //!
 //! The logs are on the disk of the build directory, or in `RINGWAL_BENCH_DIR`. Those of
-//! `contention`, `store-pauses` (4 GiB) and `streams-pauses` are in `/dev/shm`, or in
-//! `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs that are read, copied and
-//! opened; the default is 256. `replay` takes four times that, and `backlog` half.
+//! `contention`, `store-pauses` (4 GiB) and `streams-pauses`, and the replicas of `standby`, are in
+//! `/dev/shm`, or in `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of the logs that are
+//! read, copied and opened; the default is 256. `replay` takes four times that, and `backlog` half.
 //! `RINGWAL_BENCH_DISK`, which `scripts/slow-disk/run.sh` sets, selects the bounds for that disk.
 //!
 //! An argument such as `threads:200:1` replaces the default loads of the case `loads`, and
@@ -46,9 +46,9 @@ use std::process::ExitCode;
 use limit::limit;
 use rounds::{Figure, Outcome, Setup};
 #[cfg(target_os = "linux")]
-use {loads::backlog::backlog, loads::loads, replay::replay};
+use {loads::backlog::backlog, loads::loads, loads::standby::standby, replay::replay};
 #[cfg(not(target_os = "linux"))]
-use {skip as backlog, skip as loads, skip as replay};
+use {skip as backlog, skip as loads, skip as replay, skip as standby};
 
 #[cfg(not(ringwal_uring))]
 fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
@@ -58,14 +58,14 @@ fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
 
 #[cfg(not(target_os = "linux"))]
 fn skip(_: &Setup) -> Outcome<Vec<Figure>> {
-    println!("SKIPPED backlog, loads and replay: they need the direct I/O of Linux");
+    println!("SKIPPED backlog, loads, replay and standby: they need the direct I/O of Linux");
     Ok(Vec::new())
 }
 
 /// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 35] = [
+const CASES: [(&str, Case); 36] = [
     ("loads", loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
@@ -90,6 +90,7 @@ const CASES: [(&str, Case); 35] = [
     ("confirmed-ship", confirmed::ship),
     ("confirmed-mixed", confirmed::mixed),
     ("confirmed-tasks", confirmed::tasks),
+    ("standby", standby),
     ("puts", unsynced::puts),
     ("rejoin", failover::rejoin),
     ("execute", machine::execute),

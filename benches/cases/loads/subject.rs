@@ -84,7 +84,7 @@ impl Subject {
         Subject { wal, records: AtomicU64::new(0), kept_seq: AtomicU64::new(1), dir }
     }
 
-    fn new(wal: Wal, dir: TempDir, plan: Plan) -> Outcome<Subject> {
+    pub(super) fn new(wal: Wal, dir: TempDir, plan: Plan) -> Outcome<Subject> {
         let subject = Subject::empty(wal, dir);
         // The first append waits until the first segment is prepared.
         subject.append(&mut vec![FILLER; plan.load.record_bytes()])?;
