@@ -238,8 +238,9 @@ pub enum Error {
         /// The highest number that the operation accepts now.
         max: Seq,
     },
-    /// An earlier write or sync failed, so the content of the disk is unknown until the log is
-    /// opened again. Nothing was retried, and nothing after the failure was acknowledged.
+    /// An earlier write or sync failed, or another program has deleted, moved or shortened the
+    /// log's files. The content of the disk is unknown until the log is opened again. Nothing was
+    /// retried, and nothing after the failure was acknowledged.
     ///
     /// The failed log keeps its lock. [Close](crate::Log::close) it, or drop all its handles,
     /// before you open it again; otherwise opening fails with [`Error::Locked`].

@@ -1,4 +1,4 @@
-//! Runs blocking calls for async callers on any runtime.
+//! Runs blocking calls for async callers, without the runtime's help.
 //!
 //! 1. Calls run in order, on at most one thread, however many a hung disk holds up. The thread ends
 //!    when no call is left: each call syncs a file, which costs more than starting a thread.

@@ -103,8 +103,8 @@ pub struct Backend {
     /// memory, or one of the mount options `volatile`, `fsync=volatile`, `nobarrier`, `barrier=0`,
     /// `barrier=none`, `fsync_mode=nobarrier`, `checkpoint=disable`, `journal_flush_disabled` and
     /// `nostrictsync`. An overlay is reported if it appears to be in memory. Detected only on
-    /// Linux, with `/proc` mounted; the [manual](crate::manual::durability#mounts-that-ignore-syncs)
-    /// lists what goes unnoticed.
+    /// Linux, with `/proc` mounted; the
+    /// [manual](crate::manual::durability#mounts-that-ignore-syncs) lists what goes unnoticed.
     pub warnings: Vec<String>,
     /// Why the log's lock may not keep out a second writer: gVisor, BeeGFS, 9p, FUSE, SMB
     /// before Linux 5.5, or one of the mount options `nolock`, `local_lock=all`,

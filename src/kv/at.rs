@@ -52,8 +52,8 @@ impl DataWal {
         self.at_default().put(key, value)
     }
 
-    /// The async form of [`put`](Self::put). It never blocks a thread, and works in any runtime,
-    /// including a single-threaded one.
+    /// The async form of [`put`](Self::put). It never blocks a thread, so it also works in a
+    /// single-threaded runtime.
     ///
     /// Cancellation: a future that is dropped before its first poll, or while it waits under
     /// backpressure, writes nothing. After that the record is queued, and the put completes without

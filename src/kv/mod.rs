@@ -53,7 +53,7 @@
 //! Every method takes `&self` and may be called from any thread. A reader waits for its own read
 //! and for index updates, never for a sync. Concurrent writes share a group commit; writers of one
 //! key are serialized only until they have their sequence numbers. The `_async` methods block no
-//! thread and work in any runtime.
+//! thread, and depend on no particular [runtime](crate::manual::tasks#runtimes).
 //!
 //! # Disk space
 //!

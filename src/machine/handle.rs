@@ -105,8 +105,8 @@ impl<S: StateMachine> Durable<S> {
         Ok(reply)
     }
 
-    /// The async form of [`execute`](Self::execute), for any runtime. `apply` runs on the thread
-    /// that polls the future.
+    /// The async form of [`execute`](Self::execute). `apply` runs on the thread that polls the
+    /// future.
     ///
     /// Pending calls in one `join!`, `join_all`, `buffered` or `FuturesUnordered` are applied in
     /// the order of their first polls. **They can be reordered if you nest those**, or if a timer
@@ -174,8 +174,7 @@ impl<S: StateMachine> Durable<S> {
         Ok(value)
     }
 
-    /// The async form of [`read`](Self::read), for any runtime. Dropping the future cancels only
-    /// the wait.
+    /// The async form of [`read`](Self::read). Dropping the future cancels only the wait.
     ///
     /// # Errors
     ///

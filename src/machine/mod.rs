@@ -61,8 +61,8 @@
 //!
 //! **Your code on other threads.** `open` runs your code on the calling thread, unless the state
 //! has more than 128 levels. Automatic snapshots and `snapshot()` use a background thread, which
-//! has no async runtime, and takes 64 MiB of address space for its stack. `close` may use another
-//! thread too.
+//! has no async runtime, and takes 64 MiB of address space for its stack. Under `mlockall`, all of
+//! that is resident. `close` may use another thread too.
 //!
 //! **Crashes during snapshots.** If a start finds two unfinished snapshots, they may be what ended
 //! the program, for example through lack of memory. It reports that in `snapshot_failure()`, and

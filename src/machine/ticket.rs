@@ -12,8 +12,8 @@ use crate::wakers::may_block;
 /// The ticket of a command that has been applied. It yields the reply once the command is durable,
 /// and confirmed by the [follower](super::DurableBuilder::follower) if there is one.
 ///
-/// Block on it with [`wait`](Self::wait), or `.await` it in any runtime. Dropping it does not
-/// cancel the command. When a ticket succeeds, all earlier commands are as safe as its own.
+/// Block on it with [`wait`](Self::wait), or `.await` it. Dropping it does not cancel the command.
+/// When a ticket succeeds, all earlier commands are as safe as its own.
 #[must_use = "the command is acknowledged only when its ticket is waited for"]
 pub struct CommandCommit<R> {
     /// `None` once the future has returned it.

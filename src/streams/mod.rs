@@ -130,8 +130,8 @@
 //! # Concurrency and memory
 //!
 //! Every method takes `&self` and may be called from any thread. Appends to one stream are
-//! serialized only until they have their indexes. The `_async` methods block no thread and work in
-//! any runtime.
+//! serialized only until they have their indexes. The `_async` methods block no thread, and depend
+//! on no particular [runtime](crate::manual::tasks#runtimes).
 //!
 //! An open log takes about 30 bytes per live record, 350 bytes per stream, and `cache_bytes` for
 //! the newest records.

@@ -1,4 +1,4 @@
-//! Makes async calls that complete at once yield now and then, on any runtime.
+//! Makes async calls that complete at once yield now and then, without the runtime's help.
 //!
 //! A task that loops over such calls would otherwise keep every other task of its thread from
 //! running. Each thread has a budget of calls. Once it is spent, a call wakes its own task and

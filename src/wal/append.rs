@@ -99,7 +99,7 @@ impl WalHandle {
     }
 
     /// The async form of [`append`](Self::append). It blocks no thread for queue capacity or for
-    /// the disk, and works in any runtime, including a single-threaded one.
+    /// the disk, so it also works in a single-threaded runtime.
     ///
     /// Cancellation: a future that is dropped before its first poll, or while it waits for
     /// capacity, appends nothing and remembers no event. Once an event has its sequence number, it

@@ -93,7 +93,7 @@ impl WalHandle {
         self.log.flush().map(u64::from)
     }
 
-    /// [`flush`](Self::flush) without blocking a thread, in any runtime.
+    /// [`flush`](Self::flush) without blocking a thread.
     ///
     /// # Errors
     ///
@@ -118,7 +118,7 @@ impl WalHandle {
         }
     }
 
-    /// [`wait_durable`](Self::wait_durable) without blocking a thread, in any runtime.
+    /// [`wait_durable`](Self::wait_durable) without blocking a thread.
     ///
     /// # Errors
     ///
@@ -147,7 +147,7 @@ impl WalHandle {
         self.log.checkpoint(Seq::new(seq), [])
     }
 
-    /// [`checkpoint`](Self::checkpoint) without blocking a thread, in any runtime.
+    /// [`checkpoint`](Self::checkpoint) without blocking a thread.
     ///
     /// # Errors
     ///
@@ -191,7 +191,7 @@ impl WalHandle {
         self.log.truncate_before(self.truncation_point(seq)?)
     }
 
-    /// [`truncate_before`](Self::truncate_before) without blocking a thread, in any runtime.
+    /// [`truncate_before`](Self::truncate_before) without blocking a thread.
     ///
     /// # Errors
     ///

@@ -14,8 +14,8 @@ use crate::{Commit, Result};
 pub(super) const DUPLICATE: u64 = 0;
 
 /// The completion handle (ticket) of [`WalHandle::submit`](crate::wal::WalHandle::submit). Call
-/// [`wait`](Self::wait), or `.await` it in any runtime. Once the event is durable, it yields the
-/// sequence number, or 0 for a duplicate. Dropping it does not cancel the append.
+/// [`wait`](Self::wait), or `.await` it. Once the event is durable, it yields the sequence number,
+/// or 0 for a duplicate. Dropping it does not cancel the append.
 ///
 /// ```
 /// use ringwal::wal::{SignalEvent, WalConfig, WalHandle};

@@ -15,6 +15,7 @@ mod left_out;
 mod limits;
 #[cfg(unix)]
 mod manual;
+mod page_cache;
 mod pair;
 #[cfg(unix)]
 mod permissions;

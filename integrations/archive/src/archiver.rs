@@ -1,7 +1,7 @@
 //! [`Archiver`]: uploads a log's batches on a thread of its own.
 //!
-//! The thread has its own runtime, so the application may use any executor. The lag is computed
-//! when it is asked for, so it keeps growing if an upload hangs.
+//! The thread has its own runtime, so the application needs none. The lag is computed when it is
+//! asked for, so it keeps growing if an upload hangs.
 
 use std::ops::ControlFlow;
 use std::pin::pin;

@@ -54,8 +54,8 @@ impl Log {
         self.block_until_durable(Target::Any(seq))
     }
 
-    /// The async form of [`flush`](Log::flush), for any runtime. It covers every record appended
-    /// before the first poll. Dropping the future cancels only the wait.
+    /// The async form of [`flush`](Log::flush). It covers every record appended before the first
+    /// poll. Dropping the future cancels only the wait.
     ///
     /// ```
     /// use ringwal::{Durability, Log};
@@ -82,9 +82,9 @@ impl Log {
         Ok(seq)
     }
 
-    /// The async form of [`wait_durable`](Log::wait_durable), for any runtime. It is cancel-safe.
-    /// To watch the watermark, wait for the next sequence number and read
-    /// [`durable_seq`](Log::durable_seq) in a loop.
+    /// The async form of [`wait_durable`](Log::wait_durable). It is cancel-safe. To watch the
+    /// watermark, wait for the next sequence number and read [`durable_seq`](Log::durable_seq) in a
+    /// loop.
     ///
     /// ```
     /// use ringwal::{Log, Seq};

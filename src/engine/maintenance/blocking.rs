@@ -13,8 +13,8 @@ use crate::error::Result;
 use crate::seq::Seq;
 
 impl Log {
-    /// The async version of [`checkpoint`](Self::checkpoint), for any runtime. If the future is
-    /// dropped early, the checkpoint may or may not be stored, but it never replaces a later one.
+    /// The async version of [`checkpoint`](Self::checkpoint). If the future is dropped early, the
+    /// checkpoint may or may not be stored, but it never replaces a later one.
     ///
     /// # Errors
     ///

@@ -128,8 +128,8 @@ impl WalShipper {
         }
     }
 
-    /// The async form of [`wait_for`](Self::wait_for), for any runtime and any number of tasks. It
-    /// has no timeout: use the runtime's. Dropping the future cancels only the wait.
+    /// The async form of [`wait_for`](Self::wait_for), for any number of tasks. It has no timeout:
+    /// use the runtime's. Dropping the future cancels only the wait.
     ///
     /// ```
     /// use ringwal::replication::WalShipper;

@@ -14,7 +14,7 @@ pub(super) const KINDS: [Kind; 2] = [Kind::Raw, Kind::Machine];
 
 /// The value that was last written.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(super) struct Register(u8);
+pub(super) struct Register(pub(super) u8);
 
 impl StateMachine for Register {
     type Command = u8;
