@@ -128,8 +128,9 @@ impl fmt::Display for ReplicationError {
             ReplicationError::Gap { next_seq, first_seq } => write!(
                 f,
                 "the replica needs record {next_seq} and the one before it, but the leader now \
-                 begins at record {first_seq}; start a new replica in an empty directory; if this \
-                 one had a consumer on the leader, raise the limits in the shipper's options"
+                 begins at record {first_seq}; keep this replica elsewhere, and start a new \
+                 replica in an empty directory; if this one had a consumer on the leader, raise \
+                 the limits in the shipper's options"
             ),
             ReplicationError::Diverged { seq, last_common: Some(common) } => write!(
                 f,

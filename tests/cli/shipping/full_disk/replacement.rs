@@ -39,6 +39,10 @@ fn quoted(text: &str) -> &str {
     text
 }
 
+fn shows_a_replica(stat: &str) -> bool {
+    stat.contains(quoted("a replica of")) || stat.contains(quoted("an incomplete replica of"))
+}
+
 /// The epoch and the last record of each line of `ringwal history` that ends with a range.
 fn ranges(history: &str) -> impl Iterator<Item = (&str, u64)> {
     history.lines().filter_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
@@ -122,7 +126,8 @@ impl Pair {
     }
 
     fn compare_histories(&self, shard: u16) -> Result<(), String> {
-        let [replica, leader] = self.hosts.run(PAGE, HISTORIES, shard).map(|it| stdout(&it));
+        let [stat, replica, leader] = self.hosts.run(PAGE, HISTORIES, shard).map(|it| stdout(&it));
+        assert!(shows_a_replica(&stat), "{stat}");
         let (epoch, end) = ranges(&replica).last().unwrap();
         match ranges(&leader).find(|(other, _)| *other == epoch) {
             Some((_, leader_end)) if leader_end >= end => Ok(()),
@@ -176,8 +181,7 @@ impl Pair {
     /// Step 3, on either host. Returns whether its check lets the reader delete the log.
     fn delete(&self, disk: &Disk) -> bool {
         let stat = self.hosts.run_line(disk, "ringwal stat /srv/orders", 0);
-        let says = |text| stdout(&stat).contains(quoted(text));
-        if !says("a replica of") && !says("an incomplete replica of") {
+        if !shows_a_replica(&stdout(&stat)) {
             return false;
         }
         assert_exit(&disk.shell("rm -r /srv/orders/*").output().unwrap(), 0);
@@ -442,8 +446,15 @@ fn a_restored_leader_that_has_forgotten_the_replicas_epoch_does_not_pass() {
     }
     pair.services.push(pair.hosts.open(&pair.hosts.db1, 0));
     assert!(pair.shrink());
-    assert_says(&pair.hosts.follow_once(0), 1, "the replica needs record");
+    let refused = pair.hosts.follow_once(0);
+    assert_says(&refused, 1, "the replica needs record");
+    assert_says(&refused, 1, "keep this replica elsewhere");
     pair.assert_stops(0, "histories", "lacks the epoch");
+    // On the leader, the block lists one history twice, but its first command shows that.
+    let guard = commands(PAGE, HISTORIES).nth(1).unwrap();
+    let on_leader = pair.hosts.run_line(&pair.hosts.db1, guard, 0);
+    assert_says(&on_leader, 0, "a raw log");
+    assert!(!shows_a_replica(&stdout(&on_leader)));
 
     // The reader continues with another disk for the old replica.
     let other = Disk::new(&root);
