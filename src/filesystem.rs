@@ -154,7 +154,8 @@ mod platform {
         {
             found.warning = Some(format!(
                 "ext4 has `nobarrier` as a stored default, so {UNSYNCED_EFFECT}; mount it with \
-                 `barrier`, or run `tune2fs -o ^nobarrier {device}`, unmount it and mount it again"
+                 `barrier`, or unmount it and run `tune2fs -o ^nobarrier {device}`; if `tune2fs \
+                 -l` lists it under `Mount options`, remove it there with `-E mount_opts=`"
             ));
         }
         Some(found)

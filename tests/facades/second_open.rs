@@ -1,4 +1,4 @@
-//! A program that opens a log or a consumer twice is told which of its handles keep the lock.
+//! If a program opens a log or a consumer twice, the error lists the handles that keep the lock.
 
 use std::any::Any;
 use std::path::Path;

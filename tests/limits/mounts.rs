@@ -56,7 +56,7 @@ fn stored_option(dir: &Path, backend: BackendKind) {
         [("-o nobarrier", "-o ^nobarrier"), ("-E mount_opts=nobarrier", "-E mount_opts=")]
     {
         let warning = warning_after(&format!(r#"tune2fs {store} "$IMAGE""#), "").expect(store);
-        assert!(warning.contains("`nobarrier`") && warning.contains("`tune2fs"), "{warning}");
+        assert!(warning.contains("`nobarrier`") && warning.contains(remove), "{warning}");
         assert!(warning.contains("mount it with `barrier`"), "{warning}");
         assert_eq!(warning_after("true", ",barrier"), None, "{store}");
         // `mountinfo` omits an option that repeats the stored one.
