@@ -1,8 +1,8 @@
 //! File system properties that affect a log: copy-on-write, direct I/O, block size, locking, and
 //! mount options that make syncs or locks ineffective.
 //!
-//! Add a quirk to `KNOWN`, by its `statfs` magic number. `io/probe/strategies.rs` lists the file
-//! systems that honour `RWF_DSYNC`.
+//! Add a quirk to `KNOWN`, by its `statfs` magic number, and a mount option to `mount`.
+//! `io/probe/strategies.rs` lists the file systems that honour `RWF_DSYNC`.
 
 #[cfg(target_os = "linux")]
 pub(crate) mod mount;
