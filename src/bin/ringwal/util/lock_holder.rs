@@ -10,7 +10,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::util::mount::Mount;
+use crate::util::mount::{Mount, device_numbers};
 use crate::util::system::process_exists;
 
 /// The size of a read of `/proc/locks`. The kernel returns at most a page.
@@ -65,7 +65,7 @@ fn granted_locks() -> io::Result<Vec<Lock>> {
 
 fn holder_among(locks: &[Lock], path: &Path) -> Option<u32> {
     let file = fs::metadata(path).ok()?;
-    let own_device = (libc::major(file.dev()), libc::minor(file.dev()));
+    let own_device = device_numbers(file.dev());
     for lock in locks.iter().filter(|lock| lock.inode == file.ino()) {
         // On btrfs and on overlays, a lock has the mount's device, and `stat` reports another.
         let mount_device = Mount::of(path).ok().map(|mount| mount.device);

@@ -77,8 +77,7 @@ pub(crate) fn block_device(dir: &Path) -> Result<(String, PathBuf), String> {
     use std::os::unix::fs::MetadataExt;
 
     let dev = fs::metadata(dir).map_err(|error| error.to_string())?.dev();
-    let major = ((dev >> 8) & 0xfff) | ((dev >> 32) & !0xfff);
-    let minor = (dev & 0xff) | ((dev >> 12) & 0xffff_ff00);
+    let (major, minor) = crate::util::mount::device_numbers(dev);
     let path = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"))
         .map_err(|_| "the file system is not on a single block device".to_owned())?;
     let whole = match path.parent() {
