@@ -1,4 +1,4 @@
-//! Tasks under seeded schedules, on a queue so small that their commands keep waiting.
+//! Tasks on a simulated disk, where the test decides the schedule.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
@@ -73,6 +73,7 @@ impl<F: Future<Output = ringwal::Result<Option<usize>>>> Task<F> {
 
 #[test]
 fn tasks_finish_in_their_own_order_while_others_are_not_polled() {
+    // The queue is so small that the commands keep waiting.
     let line = "x".repeat(700);
     for seed in 0..u64::from(support::cases(32)) {
         let mut rng = support::rng::Rng::new(seed);
@@ -98,4 +99,21 @@ fn tasks_finish_in_their_own_order_while_others_are_not_polled() {
         }
         assert_eq!(diary.metrics().turns_missed, 0, "seed {seed}");
     }
+}
+
+#[test]
+fn tasks_share_a_sync() {
+    // A simulated disk syncs only when it is stepped, so it cannot overtake the commands.
+    let diary = Durable::<Diary>::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+    write(&diary, "prepares the first segment");
+    let before = diary.metrics().synced_batches;
+    let line = "x".to_owned();
+    let mut commands: Vec<_> = (0..100).map(|_| Box::pin(diary.execute_async(&line))).collect();
+    for command in &mut commands {
+        assert!(command.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+    support::repeat_while(|| diary.step());
+    let replies: Vec<_> = run_all(commands).into_iter().filter_map(Result::unwrap).collect();
+    assert_eq!(replies, Vec::from_iter(2..102));
+    assert_eq!(diary.metrics().synced_batches - before, 1);
 }
