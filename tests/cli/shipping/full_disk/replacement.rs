@@ -145,6 +145,10 @@ impl Pair {
     /// Step 1, and the first command of step 2.
     fn check_and_remove_the_follower(&self) {
         (0..self.shards).for_each(|shard| self.check(shard).unwrap());
+        self.remove_the_follower();
+    }
+
+    fn remove_the_follower(&self) {
         for shard in 0..self.shards {
             let [removed] = self.hosts.run(PAGE, SHRINK, shard);
             if !stderr(&removed).contains(quoted("there is no consumer")) {
@@ -195,6 +199,18 @@ impl Pair {
             assert_exit(&copied, 0);
             assert_exit(&following, 0);
         }
+    }
+
+    /// Steps 3 and 4, with another disk for the old replica. Checks both replicas.
+    fn assert_replaced_and_kept(mut self, root: &Path) {
+        let other = Disk::new(root);
+        support::copy_tree(&self.hosts.db2.0.join("orders"), &other.0.join("orders"));
+        assert!(self.delete(&self.hosts.db2));
+        self.services[0].put(LATE_KEY, 1).unwrap();
+        self.follow_again();
+        self.hosts.promote(0).assert_has(LATE_KEY, 1);
+        self.hosts.db2 = other;
+        self.assert_old_replica_takes_over();
     }
 
     fn assert_old_replica_takes_over(&self) {
@@ -262,6 +278,19 @@ fn a_restored_leader_stops_the_replacement() {
         pair.assert_stops(0, "second", "has diverged");
         assert!(pair.compare_histories(0).unwrap_err().contains("ends earlier"));
         pair.assert_old_replica_takes_over();
+    });
+}
+
+#[test]
+fn a_replica_that_has_diverged_is_replaced_if_another_disk_keeps_it() {
+    let Some(root) = with_own_mounts("a_replica_that_has_diverged_is_replaced") else { return };
+    for_each_kind(&KINDS, |kind| {
+        let mut pair = Pair::new(&root, kind, 1);
+        pair.restore(0);
+        pair.assert_stops(0, "second", quoted("the replica has diverged"));
+        pair.remove_the_follower();
+        assert!(pair.shrink());
+        pair.assert_replaced_and_kept(&root);
     });
 }
 
@@ -396,6 +425,8 @@ fn the_replacement_deletes_nothing_on_the_wrong_machine() {
             assert_eq!(output.status.success(), only_reads, "{line}: {}", stderr(&output));
         }
     }
+    let first = hosts.run_line(&hosts.db1, commands(PAGE, CHECK).nth(1).unwrap(), 0);
+    assert_says(&first, 2, quoted("is not a replica"));
     assert!(!pair.delete(&hosts.db1));
     let leader = hosts.open(&hosts.db1, 0);
     leader.assert_has(CONFIRMED_KEY, 1);
@@ -456,15 +487,7 @@ fn a_restored_leader_that_has_forgotten_the_replicas_epoch_does_not_pass() {
     assert_says(&on_leader, 0, "a raw log");
     assert!(!shows_a_replica(&stdout(&on_leader)));
 
-    // The reader continues with another disk for the old replica.
-    let other = Disk::new(&root);
-    support::copy_tree(&pair.dir(&pair.hosts.db2, "orders"), &pair.dir(&other, "orders"));
-    assert!(pair.delete(&pair.hosts.db2));
-    pair.services[0].put(LATE_KEY, 1).unwrap();
-    pair.follow_again();
-    pair.hosts.promote(0).assert_has(LATE_KEY, 1);
-    pair.hosts.db2 = other;
-    pair.assert_old_replica_takes_over();
+    pair.assert_replaced_and_kept(&root);
 }
 
 #[test]
