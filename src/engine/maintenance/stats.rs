@@ -68,7 +68,8 @@ pub struct LogStats {
     pub spares: (u64, u64),
     /// The last checkpoint.
     pub checkpoint: Option<Checkpoint>,
-    /// Whether the log was closed cleanly and has had no appends since.
+    /// Whether the log was closed cleanly. After a reopen, it can stay true until about a second
+    /// after the first new record is synced.
     pub is_closed: bool,
     /// Whether the `state` file is missing or unreadable.
     pub is_state_lost: bool,
