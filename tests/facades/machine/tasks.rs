@@ -108,12 +108,13 @@ fn tasks_share_a_sync() {
     write(&diary, "prepares the first segment");
     let before = diary.metrics().synced_batches;
     let line = "x".to_owned();
-    let mut commands: Vec<_> = (0..100).map(|_| Box::pin(diary.execute_async(&line))).collect();
-    for command in &mut commands {
-        assert!(command.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-    }
-    support::repeat_while(|| diary.step());
-    let replies: Vec<_> = run_all(commands).into_iter().filter_map(Result::unwrap).collect();
-    assert_eq!(replies, Vec::from_iter(2..102));
+    let mut task = Task::new(true);
+    (0..100).for_each(|_| task.push(diary.execute_async(&line)));
+    support::repeat_while(|| {
+        task.run(0);
+        diary.step();
+        task.replies.len() < 100
+    });
+    assert!(task.replies.into_values().eq((2..102).map(Some)));
     assert_eq!(diary.metrics().synced_batches - before, 1);
 }
