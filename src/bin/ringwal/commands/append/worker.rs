@@ -1,7 +1,8 @@
 //! A worker thread: appends the records of each chunk and acknowledges them.
 //!
 //! 1. A worker keeps at most `window` appends in flight, and then waits for the oldest.
-//! 2. It never waits for input while it has an unacknowledged append.
+//! 2. Otherwise it waits for input and for its oldest append at once. Waiting only for input would
+//!    withhold an acknowledgement, and waiting only for the append would leave the disk idle.
 //! 3. It acknowledges a record only after the log returned `Ok` for it.
 //! 4. When it stops, it still waits for its pending appends and acknowledges those that succeed.
 //! 5. After a signal or a failure of standard output, it appends all that has been read, because
@@ -13,7 +14,7 @@ use std::num::NonZeroUsize;
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use crossbeam_channel::{Receiver, TryRecvError, select};
+use crossbeam_channel::{Receiver, TryRecvError, bounded, never, select};
 use hdrhistogram::Histogram;
 use ringwal::{Commit, Error, Log, Seq};
 
@@ -123,6 +124,18 @@ struct Pending {
     digest: Option<Digest>,
     bytes: usize,
     since: Instant,
+    /// Disconnects when `commit` completes or fails. It exists only once the worker needs it.
+    ended: Option<Receiver<()>>,
+}
+
+impl Pending {
+    fn ended(&mut self) -> &Receiver<()> {
+        self.ended.get_or_insert_with(|| {
+            let (running, ended) = bounded(0);
+            self.commit.on_done(move |_| drop(running));
+            ended
+        })
+    }
 }
 
 struct Worker<'a> {
@@ -160,17 +173,26 @@ impl Worker<'_> {
             match self.run_state.chunks.try_recv() {
                 Ok(message) => return message.map(Some).map_err(Failure::Input),
                 Err(TryRecvError::Disconnected) => return Ok(None),
-                Err(TryRecvError::Empty) if self.pending.is_empty() => break,
-                Err(TryRecvError::Empty) => self.acknowledge_oldest()?,
+                Err(TryRecvError::Empty) => {}
             }
-        }
-        self.acks.flush();
-        select! {
-            recv(self.run_state.chunks) -> message => match message {
-                Ok(message) => message.map(Some).map_err(Failure::Input),
-                Err(_) => Ok(None),
-            },
-            recv(self.run_state.abort.receiver()) -> _ => Ok(None),
+            if self.pending.front().is_some_and(|oldest| oldest.commit.is_done()) {
+                self.acknowledge_oldest()?;
+                continue;
+            }
+            self.acks.flush();
+            let oldest = match self.pending.front_mut() {
+                Some(oldest) => oldest.ended(),
+                None => &never(),
+            };
+            select! {
+                recv(self.run_state.chunks) -> message => return match message {
+                    Ok(message) => message.map(Some).map_err(Failure::Input),
+                    Err(_) => Ok(None),
+                },
+                recv(self.run_state.abort.receiver()) -> _ => return Ok(None),
+                recv(oldest) -> _ => {}
+            }
+            self.acknowledge_oldest()?;
         }
     }
 
@@ -195,7 +217,7 @@ impl Worker<'_> {
                 other => break other?,
             }
         };
-        self.pending.push_back(Pending { commit, digest, bytes: record.len(), since });
+        self.pending.push_back(Pending { commit, digest, bytes: record.len(), since, ended: None });
         while self.pending.front().is_some_and(|oldest| oldest.commit.is_done()) {
             self.acknowledge_oldest()?;
         }
@@ -226,6 +248,41 @@ mod tests {
     use super::*;
 
     use std::time::Duration;
+
+    /// A simulated log commits nothing until it is told to.
+    #[cfg(feature = "sim")]
+    #[test]
+    fn a_worker_takes_input_while_its_oldest_append_is_in_flight() {
+        let log = Log::builder("sim").open_sim(&ringwal::SimDisk::new(1)).unwrap();
+        let (input, chunks) = bounded(0);
+        let run_state = AppendRun {
+            log: &log,
+            chunks,
+            stop: &Stop::new(),
+            abort: &Stop::new(),
+            progress: &Progress::new(None, true),
+            window: NonZeroUsize::new(1024).unwrap(),
+            acks: false,
+            ack_failure: OnceLock::new(),
+        };
+        std::thread::scope(|scope| {
+            let worker = scope.spawn(|| run(&run_state));
+            for seq in 1..=20 {
+                let mut chunk = Chunk::default();
+                chunk.push(b"record");
+                if input.send_timeout(Ok(chunk), Duration::from_secs(60)).is_err() {
+                    break;
+                }
+                support::poll_until(|| log.appended_seq() == Seq::new(seq));
+            }
+            let durable_seq = log.durable_seq();
+            log.flush().unwrap();
+            drop(input);
+            let (tally, result) = worker.join().unwrap();
+            assert!(result.is_ok());
+            assert_eq!((durable_seq, tally.records), (Seq::NONE, 20));
+        });
+    }
 
     #[test]
     fn tallies_keep_waits_of_any_length_and_add_up() {
