@@ -232,3 +232,50 @@ fn a_writer_on_a_mount_that_hangs_does_not_hang_stat_on_another() {
     server.wait().unwrap();
     assert_eq!(named_in(&stat), None, "the manual states this limit");
 }
+
+/// The calls with which `stat` opens files, or `None` without strace.
+fn opened_by_stat(test: &str, root: &Path, log: &Path) -> Option<String> {
+    if !prepares(test, root, "strace -o /dev/null true") {
+        return None;
+    }
+    let trace = format!(r#"strace -f -e trace=openat -o '{}/calls' "$@""#, root.display());
+    assert_exit(&stat_as(&trace, log), 0);
+    Some(fs::read_to_string(root.join("calls")).unwrap())
+}
+
+#[test]
+fn stat_reads_the_fdinfo_of_files_only() {
+    let test = "stat_reads_the_fdinfo_of_files_only";
+    let Some(root) = with_own_mounts(test) else { return };
+    // Its pipes come before its lock, as the epoll of a server does.
+    let writer = start_writer(&root.join("log"));
+    let Some(calls) = opened_by_stat(test, &root, &root.join("log")) else { return };
+    let process = format!("/proc/{}/", writer.child.id());
+    let read: Vec<_> = calls.split(&format!("{process}fdinfo/")).skip(1).collect();
+    assert!(!read.is_empty(), "{calls}");
+    for rest in read {
+        let descriptor = rest.split_once('"').unwrap().0;
+        // A descriptor that is gone was that of a spare.
+        if let Ok(link) = fs::read_link(format!("{process}fd/{descriptor}")) {
+            assert!(link.is_absolute(), "{link:?}");
+        }
+    }
+    assert!(writer.end().success());
+}
+
+#[test]
+fn stat_does_not_read_the_mount_table_for_each_lock() {
+    let test = "stat_does_not_read_the_mount_table_for_each_lock";
+    let Some(root) = with_own_mounts(test) else { return };
+    let mut logs = Vec::new();
+    for _ in 0..6 {
+        let Some(pair) = twins(test, &root, VOLUMES[0].1) else { return };
+        logs.extend(pair);
+    }
+    let own = logs.pop().unwrap();
+    Log::open(&own).unwrap().close().unwrap();
+    let locks: Vec<_> = logs.iter().map(|it| fs::File::open(it.join("lock")).unwrap()).collect();
+    locks.iter().for_each(|file| file.lock().unwrap());
+    let Some(calls) = opened_by_stat(test, &root, &own) else { return };
+    assert!((1..locks.len()).contains(&calls.matches("mountinfo").count()), "{calls}");
+}

@@ -5,6 +5,7 @@
 //! `state` has the same inode number on every fresh volume, and all subvolumes and snapshots of a
 //! btrfs have one device there. So the holder's descriptors decide if they are visible.
 
+use std::cell::LazyCell;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -66,10 +67,11 @@ fn granted_locks() -> io::Result<Vec<Lock>> {
 fn holder_among(locks: &[Lock], path: &Path) -> Option<u32> {
     let file = fs::metadata(path).ok()?;
     let own_device = device_numbers(file.dev());
+    // On btrfs and on overlays, a lock has the mount's device, and `stat` reports another. The
+    // lookup reads the whole mount table, and thousands of locks can have this inode number.
+    let mount_device = LazyCell::new(|| Mount::of(path).ok().map(|mount| mount.device));
     for lock in locks.iter().filter(|lock| lock.inode == file.ino()) {
-        // On btrfs and on overlays, a lock has the mount's device, and `stat` reports another.
-        let mount_device = Mount::of(path).ok().map(|mount| mount.device);
-        let is_on_device = lock.device == own_device || Some(lock.device) == mount_device;
+        let is_on_device = lock.device == own_device || Some(lock.device) == *mount_device;
         if !is_on_device && mount_device.is_some() {
             // It is on another file system, where a `stat` of its descriptor could hang.
             continue;
@@ -105,16 +107,22 @@ fn is_held_on(lock: &Lock, file: &Metadata) -> Option<bool> {
     has_descriptors.then_some(false)
 }
 
-/// The file of a descriptor, if that holds `lock`. `fdinfo` is read first, because a `stat` of an
-/// unrelated file can hang.
+/// The file of a descriptor, if that holds `lock`.
 fn locked_file(process: &Path, fdinfo: &fs::DirEntry, lock: &Lock) -> io::Result<Option<Metadata>> {
+    let link = process.join("fd").join(fdinfo.file_name());
+    // A read of the `fdinfo` of an epoll stops the process's event loop while the kernel lists its
+    // entries. Only a file's link is a path; the others are such as `anon_inode:[eventpoll]`.
+    if !fs::read_link(&link)?.is_absolute() {
+        return Ok(None);
+    }
+    // `fdinfo` comes before the `stat`, which can hang for an unrelated file.
     let info = fs::read(fdinfo.path())?;
     let info = String::from_utf8_lossy(&info);
     let mut locks = info.lines().filter_map(|line| Lock::parse(line.strip_prefix("lock:")?));
     if !locks.any(|held| held == *lock) {
         return Ok(None);
     }
-    fs::metadata(process.join("fd").join(fdinfo.file_name())).map(Some)
+    fs::metadata(link).map(Some)
 }
 
 /// A lock outlives the process that took it if another has inherited the descriptor.
