@@ -5,6 +5,8 @@
 //! `io/probe/strategies.rs` lists the file systems that honour `RWF_DSYNC`.
 
 #[cfg(target_os = "linux")]
+mod ext4;
+#[cfg(target_os = "linux")]
 pub(crate) mod mount;
 
 use std::fs::{File, TryLockError};
@@ -129,12 +131,9 @@ mod platform {
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::MetadataExt;
 
-    use super::Filesystem;
-    use super::mount::{ext4_without_barriers, local_lock_option, mount_line, unsynced_option};
+    use super::mount::{UNSYNCED_EFFECT, local_lock_option, mount_line, unsynced_option};
+    use super::{Filesystem, ext4};
     use crate::sys::statfs;
-
-    const UNSYNCED_EFFECT: &str =
-        "syncs do not flush the disk and a power failure can lose acknowledged records";
 
     pub(super) fn filesystem(dir: &File) -> Option<Filesystem> {
         let (magic, block_bytes) = magic_and_block_bytes(dir)?;
@@ -148,15 +147,8 @@ mod platform {
                     .to_owned(),
             );
         }
-        if magic == EXT4
-            && found.warning.is_none()
-            && let Some(device) = ext4_without_barriers(&mount)
-        {
-            found.warning = Some(format!(
-                "ext4 has `nobarrier` as a stored default, so {UNSYNCED_EFFECT}; mount it with \
-                 `barrier`, or unmount it and run `tune2fs -o ^nobarrier {device}`; if `tune2fs \
-                 -l` lists it under `Mount options`, remove it there with `-E mount_opts=`"
-            ));
+        if magic == EXT4 && found.warning.is_none() {
+            found.warning = ext4::warning(&mount, version(&release));
         }
         Some(found)
     }
@@ -259,6 +251,11 @@ mod platform {
                 "{name} keeps locks within one mount unless its server implements them, so they \
                  may not {EFFECT}; write to the log only through this mount"
             )),
+            FAKEOWNER => Some(format!(
+                "{name} is a bind mount of Docker Desktop, whose locks do not reach the host, so \
+                 they may not keep out a writer there, and two writers lose acknowledged records; \
+                 put the log on a named volume"
+            )),
             // gVisor shows every volume as 9p.
             NINE_P => Some(format!(
                 "{name} keeps locks within one sandbox under gVisor, and within one machine under \
@@ -295,6 +292,7 @@ mod platform {
     const EXT4: u32 = 0xef53;
     const OVERLAY: u32 = 0x794c_7630;
     const FUSE: u32 = 0x6573_5546;
+    const FAKEOWNER: u32 = 0x6a65_6a63;
     const NINE_P: u32 = 0x0102_1997;
     const BEEGFS: u32 = 0x1983_0326;
     pub(super) const XFS: u32 = 0x5846_5342;
@@ -314,6 +312,7 @@ mod platform {
         (0x8584_58f6, "ramfs", Class::Memory),
         (OVERLAY, "overlayfs", Class::Other),
         (FUSE, "fuse", Class::Remote),
+        (FAKEOWNER, "fakeowner", Class::Remote),
         (NFS, "nfs", Class::Remote),
         (NINE_P, "9p", Class::Remote),
         (CIFS, "cifs", Class::Remote),
@@ -471,6 +470,17 @@ mod tests {
     fn the_warning_for_a_volume_of_gvisor_covers_containers_on_one_machine() {
         let warning = platform::describe(0x0102_1997, 4096, "", "4.4.0").lock_warning.unwrap();
         assert!(warning.contains("gVisor") && warning.contains("stop the old container"));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_bind_mount_of_docker_desktop_is_like_fuse_with_its_own_warning() {
+        let [found, fuse] =
+            [0x6a65_6a63, 0x6573_5546].map(|it| platform::describe(it, 1 << 20, "", ""));
+        let warning = found.lock_warning.clone().unwrap();
+        assert!(warning.contains("Docker Desktop") && warning.contains("named volume"));
+        let name = "fakeowner".to_owned();
+        assert_eq!(found, Filesystem { name, lock_warning: Some(warning), ..fuse });
     }
 
     #[cfg(target_os = "linux")]

@@ -3,6 +3,9 @@
 use std::fs::File;
 use std::os::fd::AsRawFd;
 
+pub(super) const UNSYNCED_EFFECT: &str =
+    "syncs do not flush the disk and a power failure can lose acknowledged records";
+
 /// Options with which a sync succeeds although the data is not on stable storage. They are spelled
 /// as the kernel prints them, which is not always as `mount` takes them.
 const UNSYNCED: [&str; 9] = [
@@ -64,31 +67,6 @@ pub(super) fn local_lock_option(options: &str) -> Option<&str> {
     options.split(',').find(|option| LOCAL_LOCKS.contains(option))
 }
 
-/// The device of the ext4 in this line of `mountinfo`, if it is known to run without barriers.
-/// The line itself omits every option that `tune2fs` has stored as a default.
-pub(super) fn ext4_without_barriers(mount: &str) -> Option<String> {
-    // `/sys/dev/block` has the names too, but Podman hides it.
-    let partitions = std::fs::read_to_string("/proc/partitions").ok()?;
-    let device = device_name(&partitions, mount.split(' ').nth(2)?)?;
-    let path = format!("/proc/fs/ext4/{}/options", device.replace('/', "!"));
-    let options = std::fs::read_to_string(path).ok()?;
-    options.lines().any(|option| option == "nobarrier").then(|| format!("/dev/{device}"))
-}
-
-/// The name of the device `major:minor`, from lines of the form `major minor blocks name`.
-fn device_name<'a>(partitions: &'a str, numbers: &str) -> Option<&'a str> {
-    let wanted = numbers.split_once(':')?;
-    for line in partitions.lines() {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        if let [major, minor, _, name] = fields[..]
-            && (major, minor) == wanted
-        {
-            return Some(name);
-        }
-    }
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,13 +86,5 @@ mod tests {
         }
         assert_eq!(local_lock_option("rw,localflocks,,atime_quantum=60"), Some("localflocks"));
         assert_eq!(local_lock_option("rw,flock,lazystatfs"), None);
-    }
-
-    #[test]
-    fn a_device_is_named_by_both_of_its_numbers() {
-        let partitions = "major minor  #blocks  name\n\n 253  1  800 dm-1\n 253  10  80 dm-10\n";
-        assert_eq!(device_name(partitions, "253:10"), Some("dm-10"));
-        assert_eq!(device_name(partitions, "253:0"), None);
-        assert_eq!(device_name(partitions, "25:1"), None);
     }
 }

@@ -102,14 +102,14 @@ pub struct Backend {
     /// Known reasons why syncs do not make records durable in this directory: a file system in
     /// memory, or one of the mount options `volatile`, `fsync=volatile`, `nobarrier`, `barrier=0`,
     /// `barrier=none`, `fsync_mode=nobarrier`, `checkpoint=disable`, `journal_flush_disabled` and
-    /// `nostrictsync`. An overlay is reported if it appears to be in memory. Detected only on
-    /// Linux, with `/proc` mounted; the
+    /// `nostrictsync`. An overlay is reported if it appears to be in memory, and ext4 without a
+    /// journal on Linux 5.5 to 6.4. Detected only on Linux, with `/proc` mounted; the
     /// [manual](crate::manual::durability#mounts-that-ignore-syncs) lists what goes unnoticed.
     pub warnings: Vec<String>,
-    /// Why the log's lock may not keep out a second writer: gVisor, BeeGFS, 9p, FUSE, SMB
-    /// before Linux 5.5, or one of the mount options `nolock`, `local_lock=all`,
-    /// `local_lock=flock`, `nobrl`, `localflock` and `localflocks`. Detected only on Linux, with
-    /// `/proc` mounted.
+    /// Why the log's lock may not keep out a second writer: a bind mount of Docker Desktop, gVisor,
+    /// BeeGFS, 9p, FUSE, SMB before Linux 5.5, or one of the mount options `nolock`,
+    /// `local_lock=all`, `local_lock=flock`, `nobrl`, `localflock` and `localflocks`. Detected only
+    /// on Linux, with `/proc` mounted.
     pub lock_warning: Option<String>,
     /// The median latency of a small durable write, for each strategy that was measured.
     pub measured: Vec<(Strategy, Duration)>,

@@ -71,6 +71,30 @@ fn stored_option(dir: &Path, backend: BackendKind) {
     }
 }
 
+#[test]
+fn ext4_without_a_journal_gets_a_warning_on_some_kernels_and_its_remedies_work() {
+    run_case("ext4_without_a_journal_gets_a_warning", no_journal, Some(EXT4));
+}
+
+fn no_journal(dir: &Path, backend: BackendKind) {
+    let warning_after = |script: &str, release: &str| {
+        let script = format!(
+            r#"umount "$DISK"; {script}; mount -o loop "$IMAGE" "$DISK"
+            echo {release} > "$IMAGE.release"
+            mount --bind "$IMAGE.release" /proc/sys/kernel/osrelease"#
+        );
+        let output = Command::new("sh").args(["-ec", &script]).output().unwrap();
+        assert!(output.status.success(), "{script}: {output:?}");
+        builder(dir, backend).open().unwrap().backend().warnings.first().cloned()
+    };
+    let remedy = "tune2fs -O has_journal";
+    let warning = warning_after(r#"tune2fs -O ^has_journal "$IMAGE""#, "6.1.0-9-amd64").unwrap();
+    assert!(warning.contains("no journal") && warning.contains(remedy), "{warning}");
+    assert!(include_str!("../../docs/durability.md").contains(&format!("`{remedy} DEVICE`")));
+    assert_eq!(warning_after("true", "6.5.0"), None);
+    assert_eq!(warning_after(&format!(r#"{remedy} "$IMAGE""#), "6.1.0-9-amd64"), None);
+}
+
 #[cfg(target_arch = "x86_64")]
 #[test]
 fn a_tmpfs_refuses_a_spare_without_allocating_its_free_pages() {

@@ -21,7 +21,7 @@ const WAKE_UP_MAX_MICROS: f64 = 200.0;
 /// No idle state explains a slower wake-up, so the thread must have waited for a CPU.
 const BUSY_MICROS: f64 = 1_000.0;
 
-const NETWORK: [&str; 12] = [
+const NETWORK: [&str; 13] = [
     "nfs",
     "nfs4",
     "cifs",
@@ -34,6 +34,7 @@ const NETWORK: [&str; 12] = [
     "lustre",
     "ocfs2",
     "gfs2",
+    "fakeowner",
 ];
 
 /// The first sign, if any, that the disk may lose acknowledged writes.
