@@ -18,6 +18,7 @@ mod large_records;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 pub(crate) mod model_check;
 mod page_cache;
+mod second_writer;
 #[cfg(not(ringwal_model))]
 mod shared_disk;
 mod spares;

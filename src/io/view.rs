@@ -221,6 +221,10 @@ impl<V: FileView> StorageFile for V {
         self.read(buf, offset)
     }
 
+    fn peek_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.read(buf, offset)
+    }
+
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.read_uncached(buf, offset)
     }

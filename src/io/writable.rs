@@ -172,6 +172,10 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
         self.current()?.file.read_at(buf, offset)
     }
 
+    fn peek_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.current()?.file.peek_at(buf, offset)
+    }
+
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.current()?.file.read_uncached_at(buf, offset)
     }

@@ -38,5 +38,7 @@ mod tail;
 mod upgrade;
 #[cfg(ringwal_uring)]
 mod uring_refused;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod weak_locks;
 #[cfg(target_os = "linux")]
 mod writer;

@@ -39,6 +39,8 @@ fn empty_and_append(log: &Log) {
 #[track_caller]
 fn assert_lost(error: &Error) {
     assert!(error.root_cause().to_string().contains("shortened or overwritten"), "{error}");
+    // Where the page cache hides its `state`, only the trim of a segment reveals one.
+    assert!(error.root_cause().to_string().contains("second writer"), "{error}");
 }
 
 #[test]

@@ -37,6 +37,7 @@ mod orphans;
 mod periodic_sync;
 mod proof;
 mod second_open;
+mod second_writer;
 mod shipping;
 mod streams;
 mod vanished;

@@ -59,6 +59,10 @@ impl StorageFile for BorrowedFile {
         self.with(|file| file.read_at(buf, offset))
     }
 
+    fn peek_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.with(|file| file.peek_at(buf, offset))
+    }
+
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.with(|file| file.read_uncached_at(buf, offset))
     }

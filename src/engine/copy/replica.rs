@@ -546,6 +546,8 @@ impl Replica {
     fn store(&mut self, mut state: State, intent: Intent) -> Result<()> {
         let consumers = self.consumers();
         self.change(|open, storage| {
+            // An idle follower writes no state, and would otherwise not notice a second writer.
+            open.state.require_sole_writer()?;
             open.writer.sync()?;
             // An idle follower must not go on confirming the records of a replica that is gone.
             open.writer.check_files()?;

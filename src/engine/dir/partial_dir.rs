@@ -26,7 +26,7 @@ use crate::engine::dir::log_dir::create_all;
 use crate::engine::dir::target_dir;
 use crate::engine::dir::target_dir::{found, parent_of, require_empty};
 use crate::error::{Error, Result};
-use crate::io::{StdStorage, Storage};
+use crate::io::{Access, OpenMode, StdStorage, Storage};
 use crate::sync::Process;
 use crate::sync::plain::Mutex;
 use crate::sys::{PerProcess, ProcessFile};
@@ -172,9 +172,9 @@ fn create_private(dir: &Path) -> io::Result<()> {
 fn marked(partial: &Path) -> io::Result<ProcessFile> {
     let is_taken = || Err(ErrorKind::AlreadyExists.into());
     let path = partial.join(MARKER);
-    let marker = match crate::open_file(OpenOptions::new().write(true).create_new(true), &path) {
+    let marker = match OpenMode::Buffered(Access::Create).open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return is_taken(),
-        opened => ProcessFile::new(opened?),
+        opened => ProcessFile::new(opened?.0),
     };
     let text = match marker.get()?.try_lock() {
         Ok(()) => MARKER_TEXT,

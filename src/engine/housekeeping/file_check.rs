@@ -1,4 +1,5 @@
-//! Poisons the log soon after another program has deleted, replaced or emptied its files.
+//! Poisons the log soon after another program has deleted, replaced or emptied its files, or a
+//! second writer has opened them.
 //!
 //! Writes and syncs of such a file succeed, so the commit path never notices. This looks at the
 //! files on a timer instead, and opens none for writing.
@@ -8,9 +9,11 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::committer::Shared;
 use crate::engine::for_readers::truncations::CutMark;
+use crate::engine::manifest::state_file::StateFile;
 use crate::error::Result;
 use crate::io::Storage;
 use crate::segment::sample::{SAMPLED_SEGMENTS_MAX, Sample, SampleCheck};
+use crate::sync::Mutex;
 
 /// The time between the starts of two checks of all files.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,6 +25,7 @@ const STEP_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) struct FileCheck {
     storage: Arc<dyn Storage>,
+    state: Arc<Mutex<StateFile>>,
     batches: BatchCheck,
     /// When the next check of all files begins.
     pass_at: Instant,
@@ -30,9 +34,13 @@ pub(super) struct FileCheck {
 }
 
 impl FileCheck {
-    pub(super) fn new(storage: Arc<dyn Storage>, batches: BatchCheck) -> FileCheck {
+    pub(super) fn new(
+        storage: Arc<dyn Storage>,
+        state: Arc<Mutex<StateFile>>,
+        batches: BatchCheck,
+    ) -> FileCheck {
         let pass_at = Instant::now() + CHECK_INTERVAL;
-        FileCheck { storage, batches, pass_at, due_at: Some(pass_at) }
+        FileCheck { storage, state, batches, pass_at, due_at: Some(pass_at) }
     }
 
     /// Returns when to call again, if ever. The caller must hold no lock.
@@ -41,7 +49,9 @@ impl FileCheck {
         if self.due_at.take_if(|due_at| *due_at <= now).is_none() || shared.check().is_err() {
             return self.due_at;
         }
-        let mut checked = self.storage.check_present(STEP_SEGMENTS);
+        // A second writer also trims and removes files, so this comes first to name the cause.
+        let mut checked =
+            self.require_sole_writer().and_then(|()| self.storage.check_present(STEP_SEGMENTS));
         if self.pass_at <= now && checked.is_ok() {
             checked = self.batches.run(shared, &*self.storage).and(checked);
             self.pass_at = now + CHECK_INTERVAL;
@@ -55,6 +65,14 @@ impl FileCheck {
         let next = |is_over| if is_over { self.pass_at } else { Instant::now() + STEP_INTERVAL };
         self.due_at = checked.ok().map(next);
         self.due_at
+    }
+
+    fn require_sole_writer(&self) -> Result<()> {
+        match self.state.try_lock() {
+            Some(file) => file.require_sole_writer(),
+            // The thread that has the lock makes the same check before it writes.
+            None => Ok(()),
+        }
     }
 
     /// An install replaces a linked spare too, but that frees no disk space, and its records have

@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `state_file` | loads and atomically replaces the file |
+//! | `known_slots` | notices a second writer by the state that it has stored |
 //! | `history_file` | loads and extends the history that `state` names |
 //! | `step_writer` | stores a step of the wall clock in both files |
 //! | `log_clock` | measures the age of a record in log time |
@@ -13,6 +14,7 @@
 pub(crate) mod checkpoint;
 pub(crate) mod history_file;
 pub(crate) mod identity;
+pub(crate) mod known_slots;
 pub(crate) mod log_clock;
 pub(crate) mod state_file;
 pub(crate) mod step_writer;

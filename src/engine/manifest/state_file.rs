@@ -14,9 +14,12 @@
 //!    is locked under its temporary name, and so is any file that it replaces.
 //! 4. An upgrade from format 1 is an ordinary write, so it is atomic and needs no space. The first
 //!    release refuses the log as soon as either slot has a newer version.
+//! 5. A lock can fail, so no write replaces the state of [another writer](super::known_slots).
 
 use std::io;
+use std::path::PathBuf;
 
+use crate::engine::manifest::known_slots::KnownSlots;
 use crate::error::{Error, Result};
 use crate::format::{
     SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, dense, newest, slot_distance,
@@ -38,6 +41,9 @@ const SECTOR_BYTES: usize = 512;
 #[derive(Debug)]
 pub(crate) struct StateFile {
     file: Box<dyn StorageFile>,
+    /// For messages.
+    path: PathBuf,
+    known: KnownSlots,
     current: State,
     slot: usize,
     /// The offset of slot 1.
@@ -81,9 +87,11 @@ impl StateFile {
         }
         let mut bytes = read(&*file)?;
         let mut is_cache_wrong = false;
+        let mut known = KnownSlots::default();
         if to_write {
             let stored = read(&Uncached(&*file))?;
             is_cache_wrong = stored != bytes;
+            known = KnownSlots::of(&bytes, &stored);
             bytes = stored;
         }
         match newest(&bytes) {
@@ -100,6 +108,8 @@ impl StateFile {
                 };
                 Ok(StateOnDisk::Valid(StateFile {
                     file,
+                    path: storage.dir().join(&name),
+                    known,
                     current,
                     slot,
                     distance: slot_distance(&bytes),
@@ -153,7 +163,8 @@ impl StateFile {
         let guard = file.lock()?;
         // No other process can create `state` now, but one may already have done so.
         let _replaced = lock_unreadable(storage, shard)?;
-        file.write_at(&state_file(&current, None), 0)?;
+        let bytes = state_file(&current, None);
+        file.write_at(&bytes, 0)?;
         file.sync()?;
         // Make the directory's name durable before `state` exists, so that later opens need not.
         storage.sync_parent()?;
@@ -161,10 +172,17 @@ impl StateFile {
         storage.sync_dir()?;
         // Keep this handle: if locks are mandatory, no other descriptor can write to the file.
         file.set_name(&name);
-        let distance = SLOT_DISTANCE;
-        let is_torn = false;
-        let is_unsettled = false;
-        Ok(StateFile { file, current, slot: 0, distance, is_torn, is_unsettled, lock: guard })
+        Ok(StateFile {
+            file,
+            path: storage.dir().join(&name),
+            known: KnownSlots::of(&bytes, &bytes),
+            current,
+            slot: 0,
+            distance: SLOT_DISTANCE,
+            is_torn: false,
+            is_unsettled: false,
+            lock: guard,
+        })
     }
 
     /// Hands the file's lock to the open log.
@@ -183,6 +201,17 @@ impl StateFile {
         if is_near_end { Err(Error::StatesUsedUp) } else { Ok(()) }
     }
 
+    /// Fails if another writer has stored a state since this one last did, or opened the file.
+    pub(crate) fn require_sole_writer(&self) -> Result<()> {
+        if !self.known.has_rival(&*self.file, self.distance, &self.current) {
+            return Ok(());
+        }
+        let why = "another writer has changed the file, so the log's lock did not keep that \
+                   writer out, and records of about the last second may be lost; stop both \
+                   writers, verify the log, and from then on write to it through only one mount";
+        Err(Error::io("check", &self.path, io::Error::other(why)))
+    }
+
     /// Durably makes `state` current, with the next generation. After [`Error::NoSpace`] nothing
     /// has changed. After any other error the next open may find either state, and the file must
     /// not be written again.
@@ -197,10 +226,15 @@ impl StateFile {
         let state = State { generation, ..state };
         let slot = 1 - self.slot;
         let at = (slot * self.distance) as u64;
-        if let Err(error) = self.file.write_at(state.encode().as_slice(), at) {
+        let bytes = state.encode();
+        self.require_sole_writer()?;
+        // If the write fails, the slot may have any part of it.
+        self.known.forget(slot);
+        if let Err(error) = self.file.write_at(bytes.as_slice(), at) {
             return Err(self.write_failed(error, at));
         }
         self.file.sync()?;
+        self.known.set(slot, bytes);
         self.is_unsettled = is_unsafe_fallback(&state, &self.current);
         self.current = state;
         self.slot = slot;

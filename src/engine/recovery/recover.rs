@@ -75,6 +75,11 @@ pub(crate) fn recover_showing(
             "only a tolerant policy cuts acknowledged records"
         );
         plan.assert_keeps(shard, &recovered.segments);
+        // If the lock has failed, the other writer has probably stored a state during a long scan.
+        // The next write of `state` would notice that only after the repair has cut its records.
+        if let Some(state) = &recovered.state {
+            state.require_sole_writer()?;
+        }
         copies.clear();
         // Other shards may create and remove these files at any time.
         plan.remove.retain(|name| !ballast::owns(name));

@@ -28,6 +28,48 @@ pub(crate) enum OpenMode {
 impl OpenMode {
     /// Opens `path`; returns the file and its length.
     pub(crate) fn open(self, path: &Path) -> io::Result<(File, u64)> {
+        #[cfg(unix)]
+        return self.open_lockable(|mode| mode.open_once(path));
+        #[cfg(not(unix))]
+        self.open_once(path)
+    }
+
+    /// Opens `name` in `dir`; returns the file and its length.
+    #[cfg(target_os = "linux")]
+    pub(crate) fn open_at(self, dir: &File, name: &str) -> io::Result<(File, u64)> {
+        self.open_lockable(|mode| mode.open_once_at(dir, name))
+    }
+
+    /// Opens a file that may be new a second time. On a bind mount of Docker Desktop, a lock
+    /// through the descriptor that created a file excludes nobody, so a new log would admit a
+    /// second writer.
+    #[cfg(unix)]
+    fn open_lockable(
+        self,
+        open: impl Fn(OpenMode) -> io::Result<(File, u64)>,
+    ) -> io::Result<(File, u64)> {
+        let first = open(self)?;
+        let existing = match self {
+            OpenMode::Lock | OpenMode::Buffered(Access::Create) => {
+                OpenMode::Buffered(Access::Write)
+            }
+            #[cfg(target_os = "linux")]
+            OpenMode::Direct(Access::Create) => OpenMode::Direct(Access::Write),
+            _ => return Ok(first),
+        };
+        // Another program may have given the name to another file meanwhile.
+        if let Ok(second) = open(existing)
+            && let (Ok(created), Ok(named)) = (first.0.metadata(), second.0.metadata())
+            && identity(&created) == identity(&named)
+        {
+            return Ok(second);
+        }
+        // The umask or a lack of descriptors can refuse the second open. That must not stop a log,
+        // because on every other file system the first descriptor is as good.
+        Ok(first)
+    }
+
+    fn open_once(self, path: &Path) -> io::Result<(File, u64)> {
         let mut options = OpenOptions::new();
         options.read(true).write(self.access() != Access::Read);
         options.create(self == OpenMode::Lock).create_new(self.access() == Access::Create);
@@ -47,9 +89,8 @@ impl OpenMode {
         require_regular(opened?)
     }
 
-    /// Opens `name` in `dir`; returns the file and its length.
     #[cfg(target_os = "linux")]
-    pub(crate) fn open_at(self, dir: &File, name: &str) -> io::Result<(File, u64)> {
+    fn open_once_at(self, dir: &File, name: &str) -> io::Result<(File, u64)> {
         let access = match self.access() {
             Access::Read => libc::O_RDONLY,
             Access::Write if self == OpenMode::Lock => libc::O_RDWR | libc::O_CREAT,
@@ -252,6 +293,38 @@ impl Drop for FileLock {
         if let Ok(file) = self.file.get() {
             // If unlocking fails, closing the file releases the lock.
             let _unlocked = file.unlock();
+        }
+    }
+}
+
+#[cfg(unix)]
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_file_keeps_its_first_descriptor_unless_its_name_opens_the_same_file() {
+        let accidents: [fn(&Path) -> io::Result<()>; 3] = [
+            |_| Err(io::ErrorKind::PermissionDenied.into()),
+            |path| std::fs::remove_file(path),
+            |path| std::fs::remove_file(path).and_then(|()| std::fs::write(path, "another file")),
+        ];
+        for creating in [OpenMode::Lock, OpenMode::Buffered(Access::Create)] {
+            for accident in accidents {
+                let dir = tempfile::tempdir().unwrap();
+                let path = dir.path().join("new");
+                let open = |mode: OpenMode| {
+                    if mode != creating {
+                        accident(&path)?;
+                        return mode.open_once(&path);
+                    }
+                    let opened = mode.open_once(&path)?;
+                    write_all_at(&opened.0, b"first", 0)?;
+                    Ok(opened)
+                };
+                let (file, _) = creating.open_lockable(open).unwrap();
+                assert_eq!(io::read_to_string(file).unwrap(), "first");
+            }
         }
     }
 }

@@ -308,6 +308,15 @@ impl StorageFile for SimFile {
         self.read(buf, offset, false)
     }
 
+    fn peek_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        let state = self.disk.state();
+        // After a power cut the inode no longer exists.
+        let Some(inode) = state.inodes.get(self.inode) else { return Ok(0) };
+        let len = inode.seen.len().saturating_sub(offset as usize).min(buf.len());
+        inode.read(offset as usize, &mut buf[..len], None, false);
+        Ok(len)
+    }
+
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.change_cache(Inode::settle_lost);
         self.read(buf, offset, true)

@@ -93,6 +93,11 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         }));
     }
     let writer = writer_of(&dir, shard);
+    if !args.execute && writer.is_none() && !stats.is_closed {
+        say("ringwal: the log is not closed, and a writer may be running in a container or on \
+             another mount; make sure that it has stopped before you use --execute, which can \
+             otherwise destroy its acknowledged records")?;
+    }
     // Opening verifies the log as well, but the check of `before` needs complete statistics.
     let verifies = writer.is_none() && !(args.execute && stats.missing().is_empty());
     if verifies && verified(&dir, shard)?.corruption.is_some() {
