@@ -264,11 +264,11 @@ fn stat_reads_the_fdinfo_of_files_only() {
 }
 
 #[test]
-fn stat_does_not_read_the_mount_table_for_each_lock() {
-    let test = "stat_does_not_read_the_mount_table_for_each_lock";
+fn stat_reads_the_mount_table_once_for_any_number_of_locks() {
+    let test = "stat_reads_the_mount_table_once_for_any_number_of_locks";
     let Some(root) = with_own_mounts(test) else { return };
     let mut logs = Vec::new();
-    for _ in 0..6 {
+    for _ in 0..3 {
         let Some(pair) = twins(test, &root, VOLUMES[0].1) else { return };
         logs.extend(pair);
     }
@@ -277,5 +277,5 @@ fn stat_does_not_read_the_mount_table_for_each_lock() {
     let locks: Vec<_> = logs.iter().map(|it| fs::File::open(it.join("lock")).unwrap()).collect();
     locks.iter().for_each(|file| file.lock().unwrap());
     let Some(calls) = opened_by_stat(test, &root, &own) else { return };
-    assert!((1..locks.len()).contains(&calls.matches("mountinfo").count()), "{calls}");
+    assert_eq!(calls.matches("mountinfo").count(), 1, "{calls}");
 }

@@ -5,7 +5,7 @@
 //! `state` has the same inode number on every fresh volume, and all subvolumes and snapshots of a
 //! btrfs have one device there. So the holder's descriptors decide if they are visible.
 
-use std::cell::LazyCell;
+use std::cell::OnceCell;
 use std::fs::{self, File, Metadata};
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
@@ -17,14 +17,16 @@ use crate::util::system::process_exists;
 /// The size of a read of `/proc/locks`. The kernel returns at most a page.
 const READ_BYTES: usize = 64 << 10;
 
-/// Returns the id of the process that has one of the files locked, if it is known. Earlier files
-/// take precedence.
+/// Returns the id of the process that has one of the files locked, if it is known. The files must
+/// be in one directory, and earlier ones take precedence.
 pub(crate) fn holder(paths: &[PathBuf]) -> Option<u32> {
+    // The lookup reads the whole mount table, and thousands of locks can have one inode number.
+    let mount = OnceCell::new();
     // Each read resumes at a line number, so it skips a line if an earlier lock has been released
     // since the last read. Large reads make that rare, and a second pass much rarer.
     for _ in 0..2 {
         let locks = granted_locks().ok()?;
-        if let Some(pid) = paths.iter().find_map(|path| holder_among(&locks, path)) {
+        if let Some(pid) = paths.iter().find_map(|path| holder_among(&locks, path, &mount)) {
             return Some(pid);
         }
     }
@@ -64,14 +66,13 @@ fn granted_locks() -> io::Result<Vec<Lock>> {
     Ok(locks)
 }
 
-fn holder_among(locks: &[Lock], path: &Path) -> Option<u32> {
+fn holder_among(locks: &[Lock], path: &Path, mount: &OnceCell<Option<Mount>>) -> Option<u32> {
     let file = fs::metadata(path).ok()?;
     let own_device = device_numbers(file.dev());
-    // On btrfs and on overlays, a lock has the mount's device, and `stat` reports another. The
-    // lookup reads the whole mount table, and thousands of locks can have this inode number.
-    let mount_device = LazyCell::new(|| Mount::of(path).ok().map(|mount| mount.device));
     for lock in locks.iter().filter(|lock| lock.inode == file.ino()) {
-        let is_on_device = lock.device == own_device || Some(lock.device) == *mount_device;
+        // On btrfs and on overlays, a lock has the mount's device, and `stat` reports another.
+        let mount_device = mount.get_or_init(|| Mount::of(path).ok()).as_ref().map(|it| it.device);
+        let is_on_device = lock.device == own_device || Some(lock.device) == mount_device;
         if !is_on_device && mount_device.is_some() {
             // It is on another file system, where a `stat` of its descriptor could hang.
             continue;
