@@ -13,6 +13,8 @@ mod link;
 mod phase;
 mod reconcile;
 mod retention;
+#[cfg(test)]
+mod tests;
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -47,7 +49,8 @@ const UNSYNCED_TIME_MAX: Duration = Duration::from_millis(500);
 /// [module](crate::replication) has an example.
 ///
 /// The replica has the leader's sequence numbers, times, batches and checkpoint, and frees what the
-/// leader frees. A new replica starts at the leader's first retained record.
+/// leader frees. A new replica starts at the leader's first retained record, so its
+/// [lag limit](crate::manual::replication#followers) must be above the size of the log.
 #[derive(Debug)]
 pub struct Follower {
     replica: Replica,
@@ -151,7 +154,8 @@ impl Follower {
     /// # Errors
     ///
     /// After [`ReplicationError::Connection`], call this again with a new transport. That error
-    /// also stands for a damaged message after the greeting, and for a lack of descriptors. After
+    /// also stands for a damaged message after the greeting, for a lack of descriptors, and for a
+    /// leader that frees a new replica's first record before it has sent it. After
     /// [`Error::NoSpace`], open the follower again first. The other errors need an operator:
     /// [`ReplicationError::Diverged`], [`ReplicationError::Gap`], [`ReplicationError::Superseded`],
     /// [`ReplicationError::LateStart`], [`ReplicationError::OtherLog`],
@@ -425,9 +429,13 @@ impl Session<'_> {
                 Connection { .. } | Protocol { .. } | Refused { .. } | Version { .. }
             )
         );
-        if is_broken {
-            return;
+        if !is_broken {
+            self.leave();
         }
+    }
+
+    /// Ends the session on a connection that still works.
+    fn leave(&mut self) {
         // The two ends alternate, so an open request needs its reply first.
         if self.link.is_waiting() && self.link.receive().is_err() {
             return;

@@ -5,6 +5,7 @@
 
 mod advice;
 mod behind;
+mod busy_log;
 mod confirmed;
 mod cursors;
 #[cfg(target_os = "linux")]

@@ -9,6 +9,7 @@ use crate::engine::manifest::summary::LogIdentity;
 use crate::error::{ReplicationError, Result};
 use crate::format::{Comparison, History};
 use crate::replication::follower::{Session, unexpected};
+use crate::replication::patience::ended;
 use crate::replication::protocol::{Reply, Request, Standing};
 use crate::seq::Seq;
 
@@ -70,6 +71,16 @@ impl Session<'_> {
 
     /// Handles a leader that cannot continue the replica. Only a rewind is not an error.
     pub(super) fn reconcile(&mut self, reply: Reply) -> Result<()> {
+        if self.written.is_none() && matches!(reply, Reply::Gap { .. }) {
+            // No replica exists, and the leader gives a lost consumer's name to a new one. So the
+            // next session starts at the record that is then the first.
+            self.leave();
+            return Err(ended(
+                "the leader freed its oldest records before it had sent any, as it may if its log \
+                 is larger than this follower's lag limit; raise that limit above the log's size \
+                 (--lag-bytes-max of ringwal ship, or the shipper's options)",
+            ));
+        }
         let seq = self.written.ok_or_else(unexpected)?.seq;
         let diverged = |last_common| ReplicationError::Diverged { seq, last_common };
         self.replica.leader_first_seq = match reply {
