@@ -312,3 +312,28 @@ async fn an_archiver_whose_store_is_down_keeps_no_freed_segment_open() {
         archiver.wait_archived(log.append("three").unwrap()).await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_first_run_whose_log_frees_records_before_the_first_upload_records_a_gap_and_goes_on() {
+    for first_seq in [1, 2] {
+        let (store, log) = (Faulty::new(0), sim_log());
+        for _ in 0..3 {
+            log.append("old").unwrap();
+            log.rotate().unwrap();
+        }
+        let last_seq = log.append("last").unwrap();
+        log.checkpoint(last_seq, "").unwrap();
+        log.truncate_before(Seq::new(first_seq)).unwrap();
+        let limits = ConsumerOptions::new().lag_bytes_max(Some(1));
+        let source = Source { consumers: log.consumers(), name: "archive".to_owned(), limits };
+        let mut writer = Writer::start(store.archive(), source, false).await.unwrap();
+        log.truncate_before(last_seq).unwrap();
+        // The first round begins the next timeline, and the second fills it.
+        for _ in 0..2 {
+            upload(&mut writer).await.unwrap();
+        }
+        let gap = format!("gap: the log freed records {first_seq} to 3");
+        assert!(writer.notices.iter().any(|it| it.starts_with(&gap)), "{:?}", writer.notices);
+        assert!(writer.head.last.seq() == last_seq && writer.head.point.is_some());
+    }
+}
