@@ -66,6 +66,8 @@ life() {
     signalled TERM 0 follow replica --name standby -- "$ringwal" ship log
     traced 0 promote replica
     traced 0 demote replica
+    # A copy looks for an access control list only if the group has more rights than others.
+    chmod 750 log
     traced 0 backup log backup
     traced 0 salvage log --to salvaged
     for subcommand in verify stat history consumers; do traced 0 $subcommand log; done

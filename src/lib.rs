@@ -51,7 +51,6 @@
 #[cfg(test)]
 mod test_helpers;
 
-#[cfg(feature = "cli-support")]
 #[doc(hidden)]
 pub mod cli_support;
 #[cfg(feature = "datawal")]

@@ -4,7 +4,14 @@
 //! An installed `ringwal-archive` may be built with any later compatible version of this crate, so
 //! keep what it uses.
 
+#[cfg(feature = "cli-support")]
 pub mod escape;
+#[cfg(feature = "cli-support")]
 pub mod parse;
+#[cfg(feature = "cli-support")]
 pub mod printer;
+#[cfg(feature = "cli-support")]
 pub mod time;
+
+// It needs no feature, because the archive's library uses it too, and has no use for the parsers.
+pub use crate::segment::name::is_harmless;

@@ -56,7 +56,7 @@ impl ExportTarget {
             None => path.to_path_buf(),
         };
         #[cfg(unix)]
-        let permissions = CopyPermissions::new(Some(store), parent_of(&target), found.as_ref());
+        let permissions = CopyPermissions::new(Some(store), &target, found.as_ref());
         let (partial, file) = with_temporary_name(&target, |partial| {
             let mut options = OpenOptions::new();
             options.write(true).create_new(true);
@@ -72,9 +72,7 @@ impl ExportTarget {
         let made =
             PartialFile { given: path.to_path_buf(), file, target, partial, is_renamed: false };
         #[cfg(unix)]
-        permissions
-            .apply_to_export(&made.file, found.as_ref())
-            .map_err(failed("set the mode of"))?;
+        permissions.apply_to_export(&made.file).map_err(failed("set the mode of"))?;
         Ok(ExportTarget::File(made))
     }
 }

@@ -19,6 +19,7 @@
 //! 3. The name of a spare never parses as that of a segment: only a rename turns one into the
 //!    other.
 
+use std::ffi::OsStr;
 use std::ops::Range;
 
 use crate::error::CONSUMER_NAME_BYTES_MAX;
@@ -278,12 +279,20 @@ pub(crate) fn is_unfinished_copy(shard: ShardId, name: &str) -> bool {
         || is_auxiliary(shard, original) && !is_of_consumer
 }
 
-/// Whether a log of any shard, or the file system, may have created a file with this name.
+/// Whether a file system or a tool puts an entry with this name in a directory that is otherwise
+/// empty. Not every hidden file is harmless: `.state.icloud` stands for a real `state`.
+pub fn is_harmless(name: impl AsRef<OsStr>) -> bool {
+    const NAMES: [&str; 6] =
+        ["lost+found", ".DS_Store", ".gitignore", ".gitkeep", ".snapshot", ".stfolder"];
+    NAMES.iter().any(|harmless| name.as_ref() == *harmless)
+}
+
+/// Whether a log of any shard may have created a file with this name, or it is harmless.
 pub(crate) fn is_expected(name: &str) -> bool {
     let shard = ShardId::of_file(name);
     // NFS and FUSE keep a deleted file under such a name while it is open.
     let is_deleted = [".nfs", ".fuse_hidden"].iter().any(|start| name.starts_with(start));
-    name == "lost+found"
+    is_harmless(name)
         || is_deleted
         || name.strip_suffix(UNSHARE_SUFFIX).is_some_and(is_expected)
         || is_auxiliary(shard, name)

@@ -1,11 +1,15 @@
 //! The operator's commands, on each kind of log, on damaged and running logs, and on other
 //! directories.
 
+#[cfg(target_os = "linux")]
+mod access_lists;
 mod by_stream;
 #[cfg(feature = "sim")]
 mod clocks;
 mod covered;
 mod delivered;
+#[cfg(unix)]
+mod entries;
 mod examples;
 mod exports;
 mod large_batches;

@@ -1,4 +1,5 @@
-//! With `create_if_missing(false)`, every kind of log opens only if it exists.
+//! With `create_if_missing(false)`, every kind of log opens only if it exists. A new one begins
+//! only in a directory whose other entries are harmless.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +9,7 @@ use ringwal::replication::{ShardId, ShardRouter};
 use ringwal::streams::Streams;
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{Error, Log, Result};
-use support::{files, tree};
+use support::{files, harmless, tree};
 
 type Open = fn(&Path, ShardId, bool) -> Result<()>;
 
@@ -34,6 +35,12 @@ fn config(dir: &Path) -> WalConfig {
     WalConfig { dir: dir.to_path_buf(), ..WalConfig::default() }
 }
 
+fn is_events(open: Open) -> bool {
+    let dir = tempfile::tempdir().unwrap();
+    open(dir.path(), ShardId::SINGLE, true).unwrap();
+    dir.path().join("wal").exists()
+}
+
 #[track_caller]
 fn assert_missing<T>(opened: Result<T>) {
     let error = opened.err().unwrap();
@@ -57,6 +64,46 @@ fn a_log_that_must_exist_is_not_created() {
                 open(&dir, shard, true).unwrap();
                 open(&dir, shard, false).unwrap();
             }
+        }
+    }
+}
+
+#[test]
+fn every_kind_of_log_and_shard_begins_beside_harmless_entries_and_leaves_them_alone() {
+    for open in KINDS {
+        let is_events = is_events(open);
+        for shard in [ShardId::SINGLE, ShardId::new(3)] {
+            let root = tempfile::tempdir().unwrap();
+            // An event log begins in the subdirectory `wal`.
+            let dir = root.path().join("wal");
+            harmless::create(&dir);
+            let given = if is_events { root.path() } else { &dir };
+            assert_missing(open(given, shard, false));
+            open(given, shard, true).unwrap();
+            open(given, shard, false).unwrap();
+            harmless::assert_intact(&dir);
+            assert!(Log::builder(&dir).shard(shard).consumers().other_files().unwrap().is_empty());
+        }
+    }
+}
+
+#[test]
+fn any_other_hidden_file_refuses_a_new_log_with_advice_that_works() {
+    for open in KINDS {
+        let is_events = is_events(open);
+        for name in [".state.icloud", ".git", ".gitkeep2", ".snapshots"] {
+            let root = tempfile::tempdir().unwrap();
+            let dir = root.path().join("wal");
+            harmless::create(&dir);
+            fs::write(dir.join(name), "").unwrap();
+            let given = if is_events { root.path() } else { &dir };
+            let before = tree(&dir);
+            let error = open(given, ShardId::SINGLE, true).unwrap_err();
+            assert!(matches!(error, Error::NotALog { .. }), "{error}");
+            let said = error.to_string();
+            assert!(said.contains(&format!("{name:?}")) && said.contains("subdirectory"), "{said}");
+            assert_eq!(tree(&dir), before);
+            open(&dir.join("log"), ShardId::SINGLE, true).unwrap();
         }
     }
 }

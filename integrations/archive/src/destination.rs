@@ -5,6 +5,7 @@ use std::thread::JoinHandle;
 use std::{fs, io};
 
 use ringwal::Rebuild;
+use ringwal::cli_support::is_harmless;
 use ringwal::replication::Batches;
 
 use crate::error::{Error, Result, require_process};
@@ -102,7 +103,7 @@ pub(crate) fn inside(dir: &Path, refusal: ringwal::Error) -> ringwal::Result<Pat
 }
 
 fn is_spare(name: &str) -> bool {
-    name == "lost+found" || name.starts_with(INNER) && name.ends_with(".partial")
+    is_harmless(name) || name.starts_with(INNER) && name.ends_with(".partial")
 }
 
 /// Moves a finished log from the place that [`inside`] chose up into `dir`.

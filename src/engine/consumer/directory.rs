@@ -9,7 +9,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::io::Access;
 use crate::kind::Kind;
-use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, replica_name};
+use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, is_harmless, replica_name};
 
 impl Consumers {
     /// A handle for periodic work, whose cost must not grow with the files of other shards. It may
@@ -48,6 +48,7 @@ impl Consumers {
 
     /// The entries of the log's directory that belong to no log, such as a snapshot file, sorted.
     /// No backup, replica or archive contains them. For an event log, those next to `wal` follow.
+    /// It omits those that [a new log ignores](crate::manual::durability#the-directory).
     ///
     /// ```
     /// let dir = tempfile::tempdir()?;
@@ -83,8 +84,8 @@ fn next_to(dir: &Path) -> Vec<PathBuf> {
     let parent = dir.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
     // The log itself does not need the permission to list its parent.
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let is_other = |path: &PathBuf| !path.ends_with(EVENTS_DIR) && !path.ends_with("lost+found");
-    let mut paths: Vec<_> = entries.map(|entry| entry.path()).filter(is_other).collect();
+    let is_other = |it: &fs::DirEntry| it.file_name() != EVENTS_DIR && !is_harmless(it.file_name());
+    let mut paths: Vec<_> = entries.filter(is_other).map(|entry| entry.path()).collect();
     paths.sort_unstable();
     paths
 }
@@ -94,11 +95,7 @@ impl Consumers {
     /// Whether the modes of the log, or of a directory above it, keep some users from reading it.
     pub(crate) fn is_private(&self) -> bool {
         use crate::engine::dir::target_dir::permissions::CopyPermissions;
-        // The copy is on another machine, so it shares no directory with the log but the root.
-        let log = self.0.dir.storage.real_path(".");
-        let root = Path::new("/");
-        !self.is_simulated()
-            && CopyPermissions::new(Some(&log), root, None).export_mode() & 0o004 == 0
+        !self.is_simulated() && CopyPermissions::is_private(&self.0.dir.storage.real_path("."))
     }
 
     /// Identifies the log's lock file for as long as one process holds it; 0 if there is none.

@@ -11,7 +11,7 @@ use crate::engine::dir::target_dir::found;
 use crate::engine::options::LogOptions;
 use crate::engine::recovery;
 use crate::error::{Error, Result};
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::{Access, IS_LINK, StdStorage, Storage};
 use crate::segment::name;
 
 /// Fails if the log does not exist and must not be created.
@@ -55,7 +55,8 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
     let lock = name::lock_name(shard);
     let is_own = |n: &str| n == state || n == lock || name::parse_segment(shard, n).is_some();
     if let Some(foreign) = names.iter().find(|n| is_own(n.as_str()) && storage.is_irregular(n)) {
-        let reason = format!("{foreign:?} in it is not a regular file");
+        let what = if dir.join(foreign).is_symlink() { IS_LINK } else { "is not a regular file" };
+        let reason = format!("{foreign:?} in it {what}");
         return Err(Error::NotALog { path: dir.clone(), reason });
     }
     if name::has_log(shard, &names) {
@@ -67,7 +68,10 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
         foreign = Some(&lock);
     }
     if let Some(foreign) = foreign {
-        let reason = format!("it contains other files, such as {foreign:?}, and no segment");
+        let reason = format!(
+            "it contains other files, such as {foreign:?}, and no segment; check the path, or for \
+             a new log, name a subdirectory of it"
+        );
         return Err(Error::NotALog { path: dir.clone(), reason });
     }
     Ok(())

@@ -117,13 +117,9 @@ impl PartialDir {
             require_empty(given)?;
         }
         #[cfg(unix)]
-        target_dir::permissions::CopyPermissions::new(
-            source,
-            parent_of(&self.target),
-            replaced.as_ref(),
-        )
-        .apply_to_dir(&content, replaced.as_ref())
-        .map_err(failed("set the permissions of"))?;
+        target_dir::permissions::CopyPermissions::new(source, &self.target, replaced.as_ref())
+            .apply_to_dir(&content)
+            .map_err(failed("set the permissions of"))?;
         let unfinished = UNFINISHED.get().lock();
         if !unfinished.contains(&self.partial) {
             return Err(failed("make")(io::Error::other("a signal has ended this process")));

@@ -120,7 +120,7 @@ impl OpenMode {
         match open(flags | libc::O_NONBLOCK) {
             // A file server holds a lease on this regular file. Wait until the kernel breaks it.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => open(flags),
-            Err(error) if error.raw_os_error() == Some(libc::ELOOP) => Err(not_regular()),
+            Err(error) if error.raw_os_error() == Some(libc::ELOOP) => Err(symbolic_link()),
             opened => opened,
         }
     }
@@ -134,6 +134,15 @@ fn require_regular(file: File) -> io::Result<(File, u64)> {
 fn not_regular() -> io::Error {
     let reason = "it is not a regular file, so it is not part of a log";
     io::Error::new(io::ErrorKind::InvalidFilename, reason)
+}
+
+/// Ends a message about a symbolic link that has the name of one of a log's files.
+pub(crate) const IS_LINK: &str =
+    "is a symbolic link, not a regular file; put the file itself back in its place";
+
+#[cfg(unix)]
+fn symbolic_link() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidFilename, format!("it {IS_LINK}"))
 }
 
 /// A directory entry.

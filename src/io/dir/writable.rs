@@ -11,10 +11,10 @@ use crate::filesystem::{Filesystem, is_linked_on_server};
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{OpenMode, identity};
 use crate::io::dir::kept::{self, Kept};
-use crate::io::dir::owner::try_set_owner;
+use crate::io::dir::owner::{mode_for, try_set_owner};
 use crate::io::portable::file::StdFile;
 use crate::io::writable::LinkedDir;
-use crate::io::{Access, copy_name};
+use crate::io::{Access, UNSHARE_SUFFIX, copy_name};
 use crate::sync::plain::Mutex;
 
 /// The directory of a [`WritableFile`](crate::io::writable::WritableFile).
@@ -117,6 +117,7 @@ fn create_like(dir: &Dir, temp: &str, old: &Metadata) -> io::Result<File> {
     let mode = old.mode() & 0o777;
     // A service's system call filter may kill the process for a call that it has never needed.
     if file.metadata()?.mode() & 0o777 != mode {
+        let mode = mode_for(temp, temp.trim_end_matches(UNSHARE_SUFFIX), mode, dir);
         let _mode = file.set_permissions(Permissions::from_mode(mode));
     }
     try_set_owner(&file, old.uid(), old.gid());

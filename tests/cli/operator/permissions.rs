@@ -13,22 +13,22 @@ use crate::command::{assert_exit, damage_the_middle, new_dir, ringwal, run, run_
 
 const SERVICE: u32 = 4711;
 
-fn mode(path: &Path) -> u32 {
+pub(super) fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().mode() & 0o777
 }
 
-fn chmod(path: &Path, mode: u32) {
+pub(super) fn chmod(path: &Path, mode: u32) {
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
 }
 
-fn prepared(path: PathBuf, mode: u32) -> PathBuf {
+pub(super) fn prepared(path: PathBuf, mode: u32) -> PathBuf {
     fs::create_dir(&path).unwrap();
     chmod(&path, mode);
     path
 }
 
 /// Gives a tree to the service. Returns false, and reports the skipped test, unless this is root.
-fn give_to_service(path: &Path, test: &str) -> bool {
+pub(super) fn give_to_service(path: &Path, test: &str) -> bool {
     let is_root = tree(path).iter().all(|it| chown(it, Some(SERVICE), Some(SERVICE)).is_ok());
     if !is_root {
         support::skipped!("{test}: only root can change owners");
@@ -57,7 +57,7 @@ fn the_files_of_a_consumer_that_root_creates_belong_to_the_owner_of_the_log() {
 }
 
 /// Every way to copy a key-value log to a directory.
-const COPIES: [fn(&Path, &Path); 4] = [
+pub(super) const COPIES: [fn(&Path, &Path); 4] = [
     |dir, new| drop(run(&["backup", new.to_str().unwrap()], dir)),
     |dir, new| drop(run(&["salvage", "--to", new.to_str().unwrap()], dir)),
     |dir, new| _ = DataWal::open(dir).unwrap().compact_to(new).unwrap(),

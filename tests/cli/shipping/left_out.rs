@@ -4,10 +4,11 @@ use std::fs;
 
 use ringwal::Log;
 use ringwal::replication::ShardId;
+use support::harmless;
 
 use super::{append, once};
 use crate::command::{assert_exit, new_dir, run, stderr};
-use crate::operator::event_log;
+use crate::operator::{event_log, raw_log};
 
 #[test]
 fn the_files_of_logs_are_not_named() {
@@ -20,6 +21,23 @@ fn the_files_of_logs_are_not_named() {
     let followed = once(&leader.with_extension("replica"), &leader);
     assert_exit(&followed, 0);
     assert!(!stderr(&followed).contains("other files"), "{}", stderr(&followed));
+}
+
+#[test]
+fn a_replica_begins_beside_harmless_entries_and_those_of_the_leader_are_not_named() {
+    for make in [raw_log, event_log] {
+        let (_parent, leader) = new_dir();
+        let replica = leader.with_extension("replica");
+        make(&leader, 3);
+        harmless::create(&leader);
+        harmless::create(&replica);
+        let followed = once(&replica, &leader);
+        assert_exit(&followed, 0);
+        assert!(!stderr(&followed).contains("other files"), "{}", stderr(&followed));
+        assert_exit(&run(&["promote"], &replica), 0);
+        assert_eq!(run(&["dump"], &replica).stdout, run(&["dump"], &leader).stdout);
+        harmless::assert_intact(&replica);
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 pub mod crash;
 pub mod executor;
+pub mod harmless;
 pub mod releases;
 pub mod rng;
 pub mod stream_model;

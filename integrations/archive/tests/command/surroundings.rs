@@ -31,6 +31,23 @@ fn the_top_of_a_new_file_system_can_hold_an_archive_or_a_restored_log() {
 }
 
 #[test]
+fn a_restore_leaves_harmless_entries_alone_and_refuses_other_hidden_ones() {
+    let it = Fixture::local();
+    it.append("log", 1..=10);
+    it.json("run log URL --once");
+    support::harmless::create(&it.path("new"));
+    it.json("restore URL new --dry-run");
+    it.json("restore URL new");
+    assert_eq!(it.contents("new"), records(1..=10));
+    support::harmless::assert_intact(&it.path("new"));
+
+    support::harmless::create(&it.path("other"));
+    fs::write(it.path("other/.state.icloud"), "").unwrap();
+    it.refuses(2, "restore URL other --dry-run", "is not empty");
+    it.refuses(2, "restore URL other", ".state.icloud");
+}
+
+#[test]
 fn settings_that_would_leave_a_gap_are_reported_at_the_start() {
     let it = Fixture::archived();
     assert!(it.exits(0, "run log URL-second --once").1.contains("its own --name"));

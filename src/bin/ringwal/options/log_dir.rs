@@ -5,6 +5,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ringwal::cli_support::is_harmless;
 use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{Error, Kind, Recovery};
@@ -64,7 +65,7 @@ pub(crate) fn require_log(dir: &Path, shard: ShardId) -> Result<(), Error> {
             format!("it has no shard {shard}, but shard {}{more} (--shard)", listed.join(", "))
         }
         Some(first) => {
-            let foreign = |name: &&String| !matches!(name.as_str(), "lock" | "lost+found");
+            let foreign = |name: &&String| *name != "lock" && !is_harmless(name);
             let found = names.iter().find(foreign).unwrap_or(first);
             format!("it has no segments, but other files such as {found}")
         }

@@ -7,13 +7,17 @@
 //!    belongs to the owner of the source, so that a service can open a copy that root made.
 //! 4. Only root can change an owner. If the group cannot be set either, the group of the copy gets
 //!    only the access that everyone has to the source.
-//!
-//! Access control lists are neither read nor copied.
+//! 5. Access control lists are not copied. On Linux, the group gets a list's mask only as far as
+//!    its own entry allows ([`effective_mode`]). Entries that deny access, and a default list on
+//!    the copy's parent, are exceptions to invariants 1 and 2.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use crate::io::effective_mode;
+use crate::segment::name::is_harmless;
 
 const ROOT: u32 = 0;
 const GROUP: u32 = 0o070;
@@ -30,7 +34,18 @@ pub(crate) struct CopyPermissions {
     file_mode: u32,
     /// Whether the source is a directory, whose mode applies regardless of the umask.
     is_dir: bool,
+    /// The directory or the file that the copy replaces.
+    replaced: Option<Replaced>,
 }
+
+#[derive(Clone, Copy, Debug)]
+struct Replaced {
+    group: u32,
+    mode: u32,
+}
+
+/// Returns what the file at a path, which has this mode, grants.
+type ModeOf = fn(&Path, u32) -> u32;
 
 impl CopyPermissions {
     const OPEN: CopyPermissions = CopyPermissions {
@@ -39,13 +54,15 @@ impl CopyPermissions {
         dir_mode: 0o7777,
         file_mode: 0o7777,
         is_dir: false,
+        replaced: None,
     };
 
-    /// The permissions for a copy of `source` that is created in the directory `parent` and
-    /// replaces `replaced`. The source is a directory or a file. Anything else, such as a pipe,
-    /// counts as private unless the user has prepared a target.
-    pub(crate) fn new(source: Option<&Path>, parent: &Path, replaced: Option<&Metadata>) -> Self {
-        let mut new = match source.map(|source| Self::of(source, parent)) {
+    /// The permissions for a copy of `source` that gets the path `target`, where it replaces
+    /// `replaced`. The source is a directory or a file. Anything else, such as a pipe, counts as
+    /// private unless the user has prepared a target.
+    pub(crate) fn new(source: Option<&Path>, target: &Path, replaced: Option<&Metadata>) -> Self {
+        let parent = super::parent_of(target);
+        let mut new = match source.map(|source| Self::of(source, parent, effective_mode)) {
             Some(Some(known)) => known,
             Some(None) if replaced.is_none() => Self { dir_mode: 0o700, ..Self::OPEN },
             _ => Self::OPEN,
@@ -54,58 +71,80 @@ impl CopyPermissions {
         if let Some(replaced) = replaced.filter(|it| it.uid() != ROOT || !has_other_owner) {
             new.owner = Some((replaced.uid(), replaced.gid()));
         }
+        new.replaced = replaced
+            .map(|it| Replaced { group: it.gid(), mode: effective_mode(target, it.mode()) });
         new
     }
 
-    fn of(source: &Path, parent: &Path) -> Option<Self> {
+    /// Whether the modes of `source`, or of a directory above it, keep some users from reading it.
+    pub(crate) fn is_private(source: &Path) -> bool {
+        // A replica is on another machine, so it shares no directory with the log but the root. No
+        // list is read, because a mask grants nothing to others.
+        let known = Self::of(source, Path::new("/"), |_, mode| mode);
+        known.is_none_or(|known| known.export_mode() & 0o004 == 0)
+    }
+
+    fn of(source: &Path, parent: &Path, mode_of: ModeOf) -> Option<Self> {
         let found = fs::metadata(source).ok()?;
         let (mut new, above) = match found.is_dir() {
-            true => (Self::of_dir(source, &found)?, source.join("..")),
+            true => (Self::of_dir(source, &found, mode_of)?, source.join("..")),
             false if found.is_file() => {
-                (Self::of_file(&found), fs::canonicalize(source).ok()?.parent()?.to_path_buf())
+                let new = Self::of_file(&found, mode_of(source, found.mode()));
+                (new, fs::canonicalize(source).ok()?.parent()?.to_path_buf())
             }
             false => return None,
         };
         let shared = ancestors(parent);
-        for dir in ancestors(&above).iter().filter(|dir| !shared.iter().any(|it| is_same(it, dir)))
-        {
-            new.dir_mode &= classes_with(0o1, for_group(dir.mode(), Some(dir.gid()) == new.group));
+        for (path, dir) in ancestors(&above) {
+            if !shared.iter().any(|(_, it)| is_same(it, &dir)) {
+                let mode = for_group(mode_of(&path, dir.mode()), Some(dir.gid()) == new.group);
+                new.dir_mode &= classes_with(0o1, mode);
+            }
         }
         Some(new)
     }
 
-    fn of_dir(source: &Path, dir: &Metadata) -> Option<Self> {
-        let entries = fs::read_dir(source).ok()?.filter_map(|entry| entry.ok()?.metadata().ok());
-        let files: Vec<Metadata> = entries.filter(Metadata::is_file).collect();
+    fn of_dir(source: &Path, dir: &Metadata, mode_of: ModeOf) -> Option<Self> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(source).ok()?.flatten() {
+            let Ok(found) = entry.metadata() else { continue };
+            if found.is_file() && !is_harmless(entry.file_name()) {
+                files.push((entry.path(), found));
+            }
+        }
         // A service may own its files but not their directory.
-        let owner = std::iter::once(dir).chain(&files).find(|it| it.uid() != ROOT).unwrap_or(dir);
-        let mode = |found: &Metadata| for_group(found.mode(), found.gid() == owner.gid());
+        let mut owners = std::iter::once(dir).chain(files.iter().map(|(_, file)| file));
+        let owner = owners.find(|it| it.uid() != ROOT).unwrap_or(dir);
+        let mode = |path: &Path, found: &Metadata| {
+            for_group(mode_of(path, found.mode()), found.gid() == owner.gid())
+        };
         Some(Self {
             owner: Some((owner.uid(), owner.gid())),
             group: Some(owner.gid()),
-            dir_mode: mode(dir),
-            file_mode: files.iter().fold(0o666, |strictest, file| strictest & mode(file)),
+            dir_mode: mode(source, dir),
+            file_mode: files.iter().fold(0o666, |least, (path, file)| least & mode(path, file)),
             is_dir: true,
+            replaced: None,
         })
     }
 
-    fn of_file(file: &Metadata) -> Self {
-        let mode = classes_with(0o4, file.mode());
+    fn of_file(file: &Metadata, mode: u32) -> Self {
+        let mode = classes_with(0o4, mode);
         let owner = Some((file.uid(), file.gid()));
         let group = Some(file.gid());
-        Self { owner, group, dir_mode: mode, file_mode: mode, is_dir: false }
+        Self { owner, group, dir_mode: mode, file_mode: mode, ..Self::OPEN }
     }
 
     /// Applies the permissions to a new directory and to everything in it, durably.
-    pub(crate) fn apply_to_dir(&self, dir: &Path, replaced: Option<&Metadata>) -> io::Result<()> {
+    pub(crate) fn apply_to_dir(&self, dir: &Path) -> io::Result<()> {
         let own_mode = self.is_dir.then_some(self.dir_mode);
-        self.apply_below(dir, replaced, own_mode)
+        self.apply_below(dir, self.replaced, own_mode)
     }
 
     fn apply_below(
         &self,
         path: &Path,
-        replaced: Option<&Metadata>,
+        replaced: Option<Replaced>,
         own_mode: Option<u32>,
     ) -> io::Result<()> {
         let file =
@@ -116,7 +155,7 @@ impl CopyPermissions {
             fs::read_dir(path)?.try_for_each(|it| self.apply_below(&it?.path(), None, None))?;
         }
         let owned = self.set_owner(&file)?;
-        let base = replaced.map(|it| for_group(it.mode(), it.gid() == owned.gid()));
+        let base = replaced.map(|it| for_group(it.mode, it.group == owned.gid()));
         let base = base.or(own_mode).unwrap_or(before.mode());
         // The owner must be able to open the log, and to rename or remove the copy.
         let mode = match before.is_dir() {
@@ -136,14 +175,10 @@ impl CopyPermissions {
     }
 
     /// Applies the permissions to a new export.
-    pub(crate) fn apply_to_export(
-        &self,
-        file: &File,
-        replaced: Option<&Metadata>,
-    ) -> io::Result<()> {
+    pub(crate) fn apply_to_export(&self, file: &File) -> io::Result<()> {
         let owned = self.set_owner(file)?;
         let base =
-            replaced.map_or(owned.mode(), |it| for_group(it.mode(), it.gid() == owned.gid()));
+            self.replaced.map_or(owned.mode(), |it| for_group(it.mode, it.group == owned.gid()));
         set_mode(file, &owned, base & self.limit(self.readers(), &owned)).map(drop)
     }
 
@@ -177,7 +212,7 @@ impl crate::engine::options::Builder {
             return Ok(false);
         };
         let real = fs::canonicalize(export).unwrap_or_default();
-        let source = CopyPermissions::new(Some(&self.options.dir), super::parent_of(&real), None);
+        let source = CopyPermissions::new(Some(&self.options.dir), &real, None);
         let mode = found.mode() & source.limit(source.readers(), &found);
         let differs = mode != found.mode() & 0o7777;
         if differs {
@@ -210,13 +245,13 @@ fn classes_with(permission: u32, mode: u32) -> u32 {
 }
 
 /// `dir` and the directories above it, as far as this process may see them.
-fn ancestors(dir: &Path) -> Vec<Metadata> {
+fn ancestors(dir: &Path) -> Vec<(PathBuf, Metadata)> {
     let mut path = dir.to_path_buf();
-    let mut found = Vec::<Metadata>::new();
+    let mut found = Vec::<(PathBuf, Metadata)>::new();
     while let Ok(next) = fs::metadata(&path)
-        && !found.last().is_some_and(|last| is_same(last, &next))
+        && !found.last().is_some_and(|(_, last)| is_same(last, &next))
     {
-        found.push(next);
+        found.push((path.clone(), next));
         path.push("..");
     }
     found

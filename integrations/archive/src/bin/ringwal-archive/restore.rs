@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use ringwal::cli_support::time;
+use ringwal::cli_support::{is_harmless, time};
 use ringwal::{Kind, Log, Seq};
 use ringwal_archive::{Error, Target};
 use serde_json::json;
@@ -90,7 +90,7 @@ fn require_empty(dir: &Path) -> Result<(), Failure> {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(|error| Failure::of_path("restore to", dir, &error))?.flatten(),
     };
-    if entries.any(|entry| entry.file_name() != "lost+found") {
+    if entries.any(|entry| !is_harmless(entry.file_name())) {
         let dir = dir.display();
         return Err(Failure::request(format!("{dir} is not empty; choose another directory")));
     }

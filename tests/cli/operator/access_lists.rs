@@ -1,0 +1,153 @@
+//! With an access control list, the group bits of a mode are a mask. No copy grants them to the
+//! owning group.
+
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+use ringwal::kv::DataWal;
+use support::tree;
+
+use super::permissions::{COPIES, chmod, give_to_service, mode, prepared};
+use super::{raw_log, store};
+use crate::command::{assert_exit, new_dir, ringwal, run};
+
+/// One extra reader, and nothing for the owning group.
+const READER: &str = "u:4712:rX,g::-,o::-";
+
+/// Every way to export a key-value log to a file.
+const EXPORTS: [fn(&Path, &Path); 3] = [
+    |dir, new| _ = DataWal::open(dir).unwrap().export_jsonl(new).unwrap(),
+    |dir, new| ringwal::datawal::DataWal::open(dir).unwrap().export_jsonl(new).unwrap(),
+    |dir, new| {
+        let file = File::create(new).unwrap();
+        assert_exit(&ringwal(&["export"], dir).stdout(file).output().unwrap(), 0);
+    },
+];
+
+fn try_setfacl(path: &Path, entries: &str) -> bool {
+    let done = Command::new("setfacl").args(["-m", entries]).arg(path).output();
+    done.is_ok_and(|done| done.status.success())
+}
+
+fn setfacl(path: &Path, entries: &str) {
+    assert!(try_setfacl(path, entries), "{path:?}: {entries}");
+}
+
+/// Returns false, and reports the skipped test, unless files in `dir` can have lists.
+fn has_lists(dir: &Path, test: &str) -> bool {
+    let works = try_setfacl(tempfile::tempdir_in(dir).unwrap().path(), READER);
+    if !works {
+        support::skipped!("{test}: it needs setfacl, and a file system with access control lists");
+    }
+    works
+}
+
+/// The group bits of a directory, and the union of those of its files.
+fn group_bits(dir: &Path) -> [u32; 2] {
+    let files = tree(dir).iter().skip(1).fold(0, |all, file| all | mode(file));
+    [mode(dir) >> 3 & 7, files >> 3 & 7]
+}
+
+/// Creates a store that everybody may read, whatever the umask is.
+fn public_store(dir: &Path) {
+    store(dir, 2);
+    tree(dir).iter().for_each(|path| chmod(path, if path.is_dir() { 0o755 } else { 0o644 }));
+}
+
+#[test]
+fn the_group_of_a_copy_gets_what_both_its_entry_and_the_mask_allow() {
+    let (parent, _) = new_dir();
+    if !has_lists(parent.path(), "the_group_of_a_copy_gets_what_both_its_entry_and_the_mask") {
+        return;
+    }
+    let long: String = (5000..5040).map(|user| format!("u:{user}:r,g:{user}:r,")).collect();
+    let lists = [
+        (READER.to_owned(), 0),
+        (long + READER, 0),
+        ("u:4712:rwX,g::rX,o::-".to_owned(), 5),
+        ("u:4712:rX,g::rwX,m::rX,o::-".to_owned(), 5),
+        ("u:4712:rX,g::w,m::rX,o::-".to_owned(), 0),
+    ];
+    for (case, (list, allowed)) in lists.iter().enumerate() {
+        for (index, copy) in COPIES.iter().enumerate() {
+            let dir = parent.path().join(format!("log-{case}-{index}"));
+            public_store(&dir);
+            tree(&dir).iter().for_each(|path| setfacl(path, list));
+            let new = dir.with_extension("copy");
+            copy(&dir, &new);
+            let [of_dir, of_files] = group_bits(&new);
+            assert_eq!([of_dir, of_files & !allowed], [*allowed, 0], "{new:?}");
+        }
+    }
+}
+
+#[test]
+fn a_list_counts_on_a_directory_above_the_log_on_its_own_and_on_one_file() {
+    let (parent, _) = new_dir();
+    if !has_lists(parent.path(), "a_list_counts_on_a_directory_above_the_log") {
+        return;
+    }
+    for (index, copy) in COPIES.iter().chain(&EXPORTS).enumerate() {
+        for (case, listed) in [".", "log", "log/state"].iter().enumerate() {
+            let above = prepared(parent.path().join(format!("{index}-{case}")), 0o755);
+            public_store(&above.join("log"));
+            setfacl(&above.join(listed), READER);
+            let new = above.with_extension("copy");
+            copy(&above.join("log"), &new);
+            let guard = if new.is_dir() && case == 2 { new.join("state") } else { new };
+            assert_eq!(mode(&guard) & 0o077, 0, "{guard:?}");
+        }
+    }
+}
+
+#[test]
+fn a_list_counts_on_the_source_of_an_import_and_on_what_a_copy_replaces() {
+    let (parent, dir) = new_dir();
+    if !has_lists(parent.path(), "a_list_counts_on_the_source_of_an_import") {
+        return;
+    }
+    public_store(&dir);
+    for (index, copy) in COPIES.iter().enumerate() {
+        let new = prepared(parent.path().join(index.to_string()), 0o700);
+        setfacl(&new, READER);
+        copy(&dir, &new);
+        assert_eq!(mode(&new), 0o700, "{new:?}");
+    }
+    let [pairs, lines, new] = ["pairs", "lines", "new"].map(|name| parent.path().join(name));
+    File::create(&pairs).unwrap();
+    setfacl(&pairs, READER);
+    EXPORTS[0](&dir, &pairs);
+    assert_eq!(mode(&pairs), 0o600);
+
+    EXPORTS[2](&dir, &lines);
+    setfacl(&lines, READER);
+    assert_exit(&run(&["import", new.to_str().unwrap(), "--from", "jsonl"], &lines), 0);
+    assert_eq!(group_bits(&new), [0, 0]);
+}
+
+#[test]
+fn a_new_file_in_a_log_gets_the_mask_only_with_a_list_of_its_own() {
+    const TEST: &str = "a_new_file_in_a_log_gets_the_mask_only_with_a_list_of_its_own";
+    let (parent, _) = new_dir();
+    if !has_lists(parent.path(), TEST) {
+        return;
+    }
+    // No umask gives a new file this mask.
+    for (default, expected) in [(None, 0o600), (Some("d:u:4712:r,d:g::-"), 0o650)] {
+        let dir = parent.path().join(format!("{expected:o}"));
+        let state = dir.join("state");
+        raw_log(&dir, 1);
+        if let Some(default) = default {
+            setfacl(&dir, default);
+        }
+        setfacl(&state, "u:4712:rx,g::-,o::-");
+        fs::hard_link(&state, dir.with_extension("link")).unwrap();
+        if give_to_service(&dir, TEST) {
+            assert_exit(&run(&["consumers", "--set", "audit"], &dir), 0);
+            assert_eq!(mode(&dir.join("consumer-audit.cursor")), expected & 0o666);
+        }
+        assert_exit(&run(&["recover"], &dir), 0);
+        assert_eq!(mode(&state), expected);
+    }
+}
