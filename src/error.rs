@@ -405,13 +405,14 @@ impl fmt::Display for Error {
                      {}); close it there first",
                     path.display()
                 )?;
-                // The id can also be that of a writer in another container, hence "may".
+                // The id proves nothing, because the first process of every container has id 1.
                 if *pid == std::process::id() {
                     f.write_str(
-                        "; this process has that id, so a handle of its own may still be open: \
-                         each clone, `Stream`, view or iterator of a store or stream, `Consumers`, \
-                         `WalShipper`, `Feed` and `Archiver` keeps the lock until it is dropped or \
-                         the log is closed",
+                        "; this process has the same id, so look for a writer in another \
+                         container; if there is none, close the log in this program, where any \
+                         clone, `Stream`, view or iterator keeps the lock until it is dropped, as \
+                         does a `Consumers`, `WalShipper`, `Feed` or `Archiver` unless its log is \
+                         a state machine",
                     )?;
                 }
                 Ok(())

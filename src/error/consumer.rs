@@ -90,7 +90,8 @@ impl fmt::Display for ConsumerError {
                 f.write_str(&ConsumerError::in_use_by(name, *pid))?;
                 if *pid == std::process::id() {
                     f.write_str(
-                        "; this process has that id, so a handle of its own may still be open: a \
+                        "; this process has the same id, so look for its user in another \
+                         container; if there is none, close it in this program, where a \
                          `Consumer`, a `Feed` or an `Archiver` keeps the lock until it is dropped, \
                          and a `WalShipper` while that follower is connected",
                     )?;

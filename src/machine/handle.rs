@@ -24,7 +24,8 @@ use crate::{Builder, MachineError};
 ///
 /// The handle is cheap to clone, and any number of threads and tasks may use it. Concurrent
 /// commands share a sync. Dropping the last handle waits for a snapshot that is due, and closes the
-/// log; only [`close`](Self::close) takes a final snapshot.
+/// log, which releases its lock even if a [`shipper`](Self::shipper) is left. Only
+/// [`close`](Self::close) takes a final snapshot.
 pub struct Durable<S: StateMachine> {
     open: Arc<Open<S>>,
 }

@@ -27,8 +27,9 @@ const PLACEMENTS_MAX: usize = 8;
 
 /// The named consumers of one log; see the [manual](crate::manual::consumers).
 ///
-/// [`Log::consumers`] returns them for an open log, and keeps that log open. [`Builder::consumers`]
-/// returns them for a log that is closed, or open in another process. All methods block.
+/// [`Log::consumers`] returns them for an open log, and keeps that log open. Those of a state
+/// machine do not. [`Builder::consumers`] returns them for a log that is closed, or open in another
+/// process. All methods block.
 ///
 /// ```
 /// use ringwal::{Log, TailFrom};

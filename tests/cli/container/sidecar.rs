@@ -51,6 +51,11 @@ fn a_writer_in_another_container_is_neither_denied_nor_mistaken() {
     for refused in [sidecar("append log"), run(&["append"], &dir), second_tail] {
         assert_exit(&refused, 1);
         assert!(stderr(&refused).contains("process 1 of its own container or host"), "{refused:?}");
+        // Two of these have the holder's id, which must not pass for proof of an open handle.
+        let before_handles = stderr(&refused).split('`').next().unwrap().to_owned();
+        if before_handles.contains("this process") {
+            assert!(before_handles.contains("in another container"), "{refused:?}");
+        }
     }
     assert!(writer.end().success());
     assert!(printed("stat log").contains("closed:     cleanly"));
