@@ -1,8 +1,10 @@
 //! The log store of a Raft cluster: openraft's
 //! [`RaftLogStorage`](openraft::storage::RaftLogStorage) on [`ringwal::streams`].
 //!
-//! All groups of a node are streams of one log, so their appends and votes share each sync. Start
-//! from [`config`] instead of openraft's default `Config`, with which replicas can diverge.
+//! All groups of a node are streams of one log, so their appends and votes share each sync.
+//!
+//! Use openraft 0.10.2 or later, whose default `Config` is safe. With 0.10.0-alpha.37, replicas can
+//! diverge unless you start from [`config`], which suits every version.
 //!
 //! ```
 //! use openraft::storage::{RaftLogReader, RaftLogStorage};
@@ -34,7 +36,8 @@
 //! 1. A vote, a truncation or a purge is durable when its call returns, so the state machine may
 //!    keep its data outside the log. Saving an older vote is an error.
 //! 2. Entries are readable when `append` returns. They and all earlier writes are durable when the
-//!    callback reports `Ok`. The callback runs exactly once, even on failure.
+//!    callback reports `Ok`. If `append` returns `Ok`, the callback runs exactly once, even if the
+//!    write then fails. If `append` returns an error, the callback does not run.
 //! 3. There are no holes: an entry whose index does not follow the last one is an error.
 //! 4. Votes, entries, truncations and purges form one sequence on disk. A crash keeps a prefix of
 //!    it that includes every acknowledged write.

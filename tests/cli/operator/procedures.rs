@@ -6,18 +6,20 @@ use std::process::Command;
 use super::{json, raw_log};
 use crate::command::{assert_exit, damage_the_middle, run};
 
-/// Runs the commands of one section with its paths in `root`, and returns their exit codes.
+/// Runs the commands of one section with its paths in `root`, and returns their exit codes. As in
+/// an interactive shell, a failure stops only the lines that `&&` joins to it.
 fn follow(page: &str, heading: &str, root: &Path) -> Vec<i32> {
     let section = page.split_once(heading).unwrap().1.split("\n## ").next().unwrap();
     let blocks = section.split("```sh\n").skip(1);
-    let lines = blocks.flat_map(|block| block.split_once("```").unwrap().0.lines());
+    let lines: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
     let mut codes = Vec::new();
-    // `sync` would wait for the writes of every other test.
-    for line in lines.filter(|line| *line != "sync") {
+    for line in lines.replace("&&\n", "&& ").lines() {
         let line = line.replace("/srv/", "").replace("/backup/", "");
         assert!(!line.contains('/'), "{line} has a path outside the test's directory");
+        // `sync` would wait for the writes of every other test.
+        let script = format!("sync() {{ :; }}; {}", line.replace("ringwal ", "\"$0\" "));
         let mut shell = Command::new("sh");
-        shell.args(["-c", &line.replace("ringwal ", "\"$0\" "), env!("CARGO_BIN_EXE_ringwal")]);
+        shell.args(["-c", &script, env!("CARGO_BIN_EXE_ringwal")]);
         codes.push(shell.current_dir(root).output().unwrap().status.code().unwrap());
     }
     codes
@@ -53,7 +55,7 @@ fn the_steps_for_a_corrupt_log_leave_one_that_opens() {
     damage_the_middle(&dir);
 
     let page = include_str!("../../../docs/recovery.md");
-    assert_eq!(follow(page, "## If the log does not open", root.path()), [1, 1, 1, 1, 0, 0, 0]);
+    assert_eq!(follow(page, "## If the log does not open", root.path()), [1, 1, 1, 1, 0]);
     assert_exit(&run(&["recover", "--must-exist"], &dir), 0);
     assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 9);
 }
@@ -79,8 +81,26 @@ fn the_steps_for_a_restore_bring_back_the_backup() {
     raw_log(&dir, 3);
     assert_eq!(follow(page, "## Online backup", root.path()), [0]);
     raw_log(&dir, 2);
-    assert_eq!(follow(page, "## Restoring", root.path()), [0; 3]);
+    assert_eq!(follow(page, "## Restoring", root.path()), [0]);
     assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 3);
+}
+
+#[test]
+fn the_steps_that_replace_a_log_stop_if_it_cannot_be_moved() {
+    let restore = (include_str!("../../../docs/backup.md"), "## Restoring", "log.old");
+    let salvage =
+        (include_str!("../../../docs/recovery.md"), "## If the log does not open", "log.damaged");
+    for (page, heading, aside) in [restore, salvage] {
+        let root = tempfile::tempdir().unwrap();
+        let dir = root.path().join("log");
+        raw_log(&dir, 3);
+        raw_log(&root.path().join("log-monday"), 1);
+        // `mv` cannot replace this file, and so fails as it does at the root of a volume.
+        std::fs::write(root.path().join(aside), "").unwrap();
+        let before = support::tree(&dir);
+        assert_ne!(follow(page, heading, root.path()).last(), Some(&0), "{heading}");
+        assert_eq!(support::tree(&dir), before, "{heading}");
+    }
 }
 
 #[test]

@@ -81,7 +81,8 @@ pub(crate) struct EngineArgs {
     #[arg(long, value_name = "DURATION|none", value_parser = parse_idle)]
     sync_after: Option<Limit<Duration>>,
     /// Bypass the page cache, on Linux and where the file system allows it. A log whose durability
-    /// is written uses the cache unless this option is given [default: true].
+    /// is written uses the cache unless this option is given. Avoid false on XFS with Linux 5.18 to
+    /// 6.5, which can rewrite durable blocks [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     direct_io: Option<bool>,
     /// How disk space for a segment is allocated before it is used.

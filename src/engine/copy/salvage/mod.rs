@@ -112,7 +112,7 @@ pub struct Salvage {
 impl Builder {
     /// Finds the records that are provably intact, including those after damage, and the records
     /// that are lost. Changes nothing and takes no lock. [`Salvage::write_to`] then copies the
-    /// intact records to a new log.
+    /// intact records to a new log. Only files that have the name of a segment are searched.
     ///
     /// A damaged record does not cost the other records of its batch, so an atomic batch may be
     /// saved in part ([`Island::is_in_damaged_batch`]). The whole batch is lost if it is larger
