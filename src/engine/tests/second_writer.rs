@@ -67,7 +67,8 @@ fn of_two_writes_of_one_generation_the_one_that_was_overwritten_is_stopped() {
 
 #[test]
 fn damage_and_an_older_state_stop_no_writer() {
-    let accidents: [fn(&mut Vec<u8>, &[u8]); 7] = [
+    type Accident = fn(&mut Vec<u8>, &[u8]);
+    let accidents: [Accident; 7] = [
         |bytes, older| bytes.copy_from_slice(older),
         |bytes, _| bytes[15] ^= 1,
         |bytes, _| bytes[SLOT_DISTANCE + 15] ^= 1,
