@@ -410,9 +410,9 @@ impl fmt::Display for Error {
                     f.write_str(
                         "; this process has the same id, so look for a writer in another \
                          container; if there is none, close the log in this program, where any \
-                         clone, `Stream`, view or iterator keeps the lock until it is dropped, as \
-                         does a `Consumers`, `WalShipper`, `Feed` or `Archiver` unless its log is \
-                         a state machine",
+                         handle, clone, `Stream`, view or iterator keeps the lock until it is \
+                         dropped, as does a `Consumers`, `WalShipper`, `Feed` or `Archiver` unless \
+                         its log is a state machine",
                     )?;
                 }
                 Ok(())
