@@ -86,20 +86,27 @@ fn the_steps_for_a_restore_bring_back_the_backup() {
 }
 
 #[test]
-fn the_steps_that_replace_a_log_stop_if_it_cannot_be_moved() {
+fn the_steps_that_replace_a_log_stop_if_it_cannot_be_moved_aside() {
     let restore = (include_str!("../../../docs/backup.md"), "## Restoring", "log.old");
     let salvage =
         (include_str!("../../../docs/recovery.md"), "## If the log does not open", "log.damaged");
+    let obstacles: [fn(&Path); 2] = [
+        // `mv` cannot replace this link, and so fails as it does at the root of a volume.
+        |aside| std::os::unix::fs::symlink("nowhere", aside).unwrap(),
+        // `mv` would hide the log inside the one that an earlier run has left.
+        |aside| std::fs::create_dir(aside).unwrap(),
+    ];
     for (page, heading, aside) in [restore, salvage] {
-        let root = tempfile::tempdir().unwrap();
-        let dir = root.path().join("log");
-        raw_log(&dir, 3);
-        raw_log(&root.path().join("log-monday"), 1);
-        // `mv` cannot replace this file, and so fails as it does at the root of a volume.
-        std::fs::write(root.path().join(aside), "").unwrap();
-        let before = support::tree(&dir);
-        assert_ne!(follow(page, heading, root.path()).last(), Some(&0), "{heading}");
-        assert_eq!(support::tree(&dir), before, "{heading}");
+        for obstruct in obstacles {
+            let root = tempfile::tempdir().unwrap();
+            let dir = root.path().join("log");
+            raw_log(&dir, 3);
+            raw_log(&root.path().join("log-monday"), 1);
+            obstruct(&root.path().join(aside));
+            let before = support::tree(&dir);
+            assert_ne!(follow(page, heading, root.path()).last(), Some(&0), "{heading}");
+            assert_eq!(support::tree(&dir), before, "{heading}");
+        }
     }
 }
 
