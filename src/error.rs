@@ -9,6 +9,7 @@ mod corruption;
 mod machine;
 mod predicates;
 mod replication;
+pub(crate) mod shortage;
 
 use std::fmt;
 use std::io;
@@ -21,6 +22,7 @@ pub use corruption::{Corruption, CorruptionKind, Witness};
 pub use machine::MachineError;
 pub use replication::ReplicationError;
 
+use crate::error::shortage::Resource;
 use crate::kind::{Kind, LABEL_BYTES, ShowLabel};
 use crate::seq::Seq;
 
@@ -146,7 +148,8 @@ pub enum Error {
     },
     /// There is not enough disk space for another segment, or for a new log. Nothing was written
     /// and the log is intact. The same call succeeds once
-    /// [enough space is free](crate::manual::full_disks#freeing-space).
+    /// [enough space is free](crate::manual::full_disks#freeing-space). A lack of descriptors or
+    /// memory for a segment gives this error too, and its message says so.
     NoSpace {
         /// The segment, the `state` file or the directory that could not be created.
         path: PathBuf,
@@ -430,10 +433,11 @@ impl fmt::Display for Error {
             ),
             Error::NoSpace { path, bytes, source } => write!(
                 f,
-                "not enough disk space for {}{}: {source}; nothing is lost, so free some space \
-                 and retry",
+                "not enough {} for {}{}: {source}; nothing is lost, so {} and retry",
+                Resource::of(source),
                 path.display(),
-                if *bytes == 0 { String::new() } else { format!(", {bytes} bytes") }
+                if *bytes == 0 { String::new() } else { format!(", {bytes} bytes") },
+                Resource::of(source).next_step()
             ),
             Error::NotALog { path, reason } => {
                 write!(f, "{} is not a log: {reason}; nothing was changed", path.display())

@@ -9,10 +9,11 @@ mod ext4;
 #[cfg(target_os = "linux")]
 pub(crate) mod mount;
 
-use std::fs::{File, TryLockError};
+use std::fs::{File, OpenOptions, TryLockError};
 use std::io::ErrorKind;
+use std::path::Path;
 
-use crate::sys::page_bytes;
+use crate::sys::{open_file, page_bytes};
 
 /// The properties of a mounted file system.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +30,8 @@ pub(crate) struct Filesystem {
     pub(crate) renames_atomically: bool,
     /// The block size that `statfs` reports.
     pub(crate) block_bytes: u64,
-    /// Why a sync does not make data durable on this mount, if that is known.
-    pub(crate) warning: Option<String>,
+    /// The known reasons why a sync does not make data durable on this mount.
+    pub(crate) warnings: Vec<String>,
     /// Why a lock may not keep out every other writer on this mount, if that is known.
     pub(crate) lock_warning: Option<String>,
 }
@@ -48,6 +49,12 @@ impl Filesystem {
         let overwrites_in_place = !self.copy_on_write && !self.is_remote;
         cached_unit(page_bytes(), if overwrites_in_place { self.block_bytes } else { 0 })
     }
+}
+
+/// Why records may be lost on the mount of the directory `dir`, through its syncs or its locks.
+pub fn mount_warnings(dir: &Path) -> Vec<String> {
+    let found = Filesystem::of(open_file(OpenOptions::new().read(true), dir).ok().as_ref());
+    found.warnings.into_iter().chain(found.lock_warning).collect()
 }
 
 /// Whether a `flock` on a file in `dir` fails I/O through other descriptors, as it does on SMB.
@@ -140,15 +147,15 @@ mod platform {
         let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         let mount = mount_line(dir).unwrap_or_default();
         let mut found = describe(magic, block_bytes, &mount, &release);
-        if magic == OVERLAY && found.warning.is_none() && resembles_tmpfs(dir) {
-            found.warning = Some(
+        if magic == OVERLAY && found.warnings.is_empty() && resembles_tmpfs(dir) {
+            found.warnings.push(
                 "overlayfs may keep its files in memory here, so all records can vanish with the \
                  container or at a reboot; put the log on a volume or another mount of a disk"
                     .to_owned(),
             );
         }
-        if magic == EXT4 && found.warning.is_none() {
-            found.warning = ext4::warning(&mount, version(&release));
+        if magic == EXT4 {
+            found.warnings.extend(ext4::warnings(&mount, version(&release)));
         }
         Some(found)
     }
@@ -230,7 +237,7 @@ mod platform {
             is_remote: class == Class::Remote,
             renames_atomically: magic == OVERLAY || !matches!(class, Class::Remote | Class::Other),
             block_bytes,
-            warning,
+            warnings: Vec::from_iter(warning),
             lock_warning,
         }
     }
@@ -266,18 +273,21 @@ mod platform {
                 "{name} keeps locks local unless `tuneUseGlobalFileLocks` is set, so they may not \
                  {EFFECT}; set that on every client, or write to the log only from this machine"
             )),
-            CIFS | SMB2 if version(release).is_some_and(|found| found < [5, 5]) => Some(format!(
-                "{name} keeps locks local before Linux 5.5, so they may not {EFFECT}; upgrade the \
+            CIFS | SMB2 if version(release).is_some_and(|found| found < [5, 5, 0]) => {
+                Some(format!(
+                    "{name} keeps locks local before Linux 5.5, so they may not {EFFECT}; upgrade the \
                  kernel, or write to the log only from this machine"
-            )),
+                ))
+            }
             _ => None,
         }
     }
 
-    /// The first two numbers of a kernel release, such as `5.4.0-42-generic`.
-    fn version(release: &str) -> Option<[u32; 2]> {
-        let mut numbers = release.split('.');
-        Some([numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?])
+    /// The three numbers of a kernel release, such as `5.4.0-42-generic` or `6.12-amd64`.
+    fn version(release: &str) -> Option<[u32; 3]> {
+        let dotted = release.split(|it: char| !it.is_ascii_digit() && it != '.').next()?;
+        let mut numbers = dotted.split('.').map_while(|number| number.parse().ok());
+        Some([numbers.next()?, numbers.next()?, numbers.next().unwrap_or(0)])
     }
 
     #[derive(Clone, Copy, PartialEq, Eq)]
@@ -405,7 +415,7 @@ mod tests {
             ("rw,barrier,upperdir=/volatile", false),
         ] {
             let found = ext4(&format!("36 25 0:31 / /volatile rw - type volatile {options}"));
-            assert_eq!(found.warning.is_some(), warns, "{options}");
+            assert_eq!(!found.warnings.is_empty(), warns, "{options}");
         }
     }
 
@@ -442,7 +452,7 @@ mod tests {
             let mount = format!("36 25 0:31 / /nolock rw - nfs server:/ {options}");
             let found = platform::describe(platform::NFS, 4096, &mount, "");
             assert_eq!(found.lock_warning.is_some(), warns, "{options}");
-            assert_eq!(found.warning, None, "syncs work there");
+            assert!(found.warnings.is_empty(), "syncs work there");
         }
     }
 

@@ -70,6 +70,7 @@ pub mod streams;
 pub mod wal;
 
 mod buf;
+mod changes;
 mod clock;
 mod collections;
 mod compaction;

@@ -13,5 +13,8 @@ pub mod printer;
 #[cfg(feature = "cli-support")]
 pub mod time;
 
-// It needs no feature, because the archive's library uses it too, and has no use for the parsers.
+// These need no feature, because the archive's library has no use for the parsers.
+pub use crate::changes::has_changed_log;
+pub use crate::engine::consumer::directory::may_hold_state;
+pub use crate::filesystem::mount_warnings;
 pub use crate::segment::name::is_harmless;

@@ -5,6 +5,8 @@
 //!
 //! [`Error::Io`]: super::Error::Io
 
+use crate::error::shortage::Resource;
+
 pub(crate) const OPEN: &str = "open";
 pub(crate) const READ: &str = "read";
 pub(crate) const RENAME: &str = "rename";
@@ -15,7 +17,11 @@ pub(crate) const SYNC_PARENT: &str = "sync the directory above";
 /// The next step after a failed call, as the end of its message.
 pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
     if source.kind() == std::io::ErrorKind::StorageFull {
-        "; free some disk space"
+        match Resource::of(source) {
+            Resource::DiskSpace => "; free some disk space",
+            Resource::Descriptors => "; close some files or raise their limit",
+            Resource::Memory => "; free some memory",
+        }
     } else if op == READ && is_disk_error(source) {
         // After a failed writeback into preallocated blocks, ext4 can fail every read of them until
         // the next mount. Recovery must not take that for a torn tail, because a bad sector with

@@ -1,42 +1,76 @@
-//! Finds an ext4 that ignores syncs for a reason that `mountinfo` does not show.
+//! Finds an ext4 that loses synced data for a reason that `mountinfo` does not show.
 
-use std::ops::RangeInclusive;
+use super::mount::{UNSYNCED_EFFECT, unsynced_option};
 
-use super::mount::UNSYNCED_EFFECT;
+const EFFECT: &str = "so a crash can lose acknowledged records";
 
-/// The kernels whose `ext4_fsync_nojournal` skips the flush if only a file's data has changed. That
-/// is the case for every write into a preallocated segment, and for every write of `state`.
-const SKIP_FLUSH_WITHOUT_JOURNAL: RangeInclusive<[u32; 2]> = [5, 5]..=[6, 4];
-
-/// Why syncs are known not to flush the ext4 in this line of `mountinfo`. The line itself omits
-/// every option that is a default, including those that `tune2fs` has stored.
-pub(super) fn warning(mount: &str, kernel: Option<[u32; 2]>) -> Option<String> {
+/// Why syncs are known not to be durable on the ext4 in this line of `mountinfo`. The line itself
+/// omits every option that is a default, including those that `tune2fs` has stored.
+pub(super) fn warnings(mount: &str, kernel: Option<[u32; 3]>) -> Vec<String> {
     // `/sys/dev/block` has the names too, but Podman hides it.
-    let partitions = std::fs::read_to_string("/proc/partitions").ok()?;
-    let device = device_name(&partitions, mount.split(' ').nth(2)?)?;
-    let path = format!("/proc/fs/ext4/{}/options", device.replace('/', "!"));
-    warning_for(device, &std::fs::read_to_string(path).ok()?, kernel)
-}
-
-/// `options` has all options of the file system, one on each line.
-fn warning_for(device: &str, options: &str, kernel: Option<[u32; 2]>) -> Option<String> {
-    if options.lines().any(|option| option == "nobarrier") {
-        return Some(format!(
+    let partitions = std::fs::read_to_string("/proc/partitions").unwrap_or_default();
+    let numbers = mount.split(' ').nth(2).unwrap_or_default();
+    let Some(device) = device_name(&partitions, numbers) else { return Vec::new() };
+    let read = |file: &str| {
+        let path = format!("/proc/fs/ext4/{}/{file}", device.replace('/', "!"));
+        std::fs::read_to_string(path).unwrap_or_default()
+    };
+    let options = read("options");
+    let mut warnings = Vec::new();
+    // The caller reports an option that `mountinfo` shows.
+    let is_shown = unsynced_option(mount.rsplit(' ').next().unwrap_or_default()).is_some();
+    if !is_shown && options.lines().any(|option| option == "nobarrier") {
+        warnings.push(format!(
             "ext4 has `nobarrier` as a stored default, so {UNSYNCED_EFFECT}; mount it with \
              `barrier`, or unmount it and run `tune2fs -o ^nobarrier /dev/{device}`; if `tune2fs \
              -l` lists it on the line `Mount options`, not `Default mount options`, remove it \
              with `-E mount_opts=` instead"
         ));
     }
-    // Only a journal has a mode. A sandbox may mask the file with an empty one.
-    let has_journal = options.lines().any(|option| option.starts_with("data="));
-    if has_journal || options.is_empty() || !SKIP_FLUSH_WITHOUT_JOURNAL.contains(&kernel?) {
-        return None;
+    if lacks_journal(&options) && !kernel.is_some_and(syncs_without_journal) {
+        warnings.push(format!(
+            "ext4 has no journal here, {EFFECT}; unmount it and add a journal with \
+             `tune2fs -O has_journal /dev/{device}`"
+        ));
     }
-    Some(format!(
-        "ext4 has no journal here, so on Linux 5.5 to 6.4 most {UNSYNCED_EFFECT}; unmount it and \
-         add a journal with `tune2fs -O has_journal /dev/{device}`, or use Linux 6.5 or newer"
-    ))
+    if has_used_fast_commit(&read("fc_info")) {
+        warnings.push(format!(
+            "ext4 has the feature `fast_commit` here, {EFFECT}; unmount it and remove the feature \
+             with `tune2fs -O ^fast_commit /dev/{device}`"
+        ));
+    }
+    warnings
+}
+
+/// Only a journal has a mode. A sandbox may mask the file `options` with an empty one.
+fn lacks_journal(options: &str) -> bool {
+    !options.is_empty() && !options.lines().any(|option| option.starts_with("data="))
+}
+
+/// Whether the kernel is known to have commit 1308255bbf84, "ext4: fix fsync(2) for nojournal
+/// mode". Without it, a sync does not write the inode, so a preallocated block stays unwritten.
+///
+/// The list names only series on which power cuts have lost nothing. A missing entry costs a
+/// needless warning, whereas a wrong one hides a loss.
+fn syncs_without_journal(kernel: [u32; 3]) -> bool {
+    match kernel {
+        [6, 12, patch] => patch >= 80,
+        [6, 18, patch] => patch >= 21,
+        [major, ..] => major >= 7,
+    }
+}
+
+/// Whether the file `fc_info` counts a fast commit since the mount, or a reason to skip one. No
+/// option shows the feature, and the count stays 0 until a file with changed metadata is synced.
+///
+/// The reasons matter where each new file gets an extended attribute, as from SELinux or a default
+/// access control list, because no sync of an open is a fast commit there. The line `N ineligible`
+/// proves nothing: old kernels count there even without the feature.
+fn has_used_fast_commit(fc_info: &str) -> bool {
+    fc_info.lines().any(|line| {
+        let reason = line.split_once("\":\t").map(|(_name, count)| count);
+        line.strip_suffix(" commits").or(reason).is_some_and(|count| count != "0")
+    })
 }
 
 /// The name of the device `major:minor`, from lines of the form `major minor blocks name`.
@@ -58,25 +92,24 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_journal_matters_only_on_the_kernels_that_skip_the_flush() {
+    fn a_journal_is_missing_only_if_the_options_are_known_and_have_no_mode() {
         let bare = "rw\nbarrier\ndelalloc\ndata_err=abort\nerrors=continue\n";
-        for (kernel, warns) in [
-            (Some([4, 19]), false),
-            (Some([5, 4]), false),
-            (Some([5, 5]), true),
-            (Some([5, 15]), true),
-            (Some([6, 4]), true),
-            (Some([6, 5]), false),
-            (Some([6, 12]), false),
-            (Some([7, 0]), false),
-            (None, false),
-        ] {
-            assert_eq!(warning_for("vda", bare, kernel).is_some(), warns, "{kernel:?}");
-            for mode in ["ordered", "writeback", "journal"] {
-                assert_eq!(warning_for("vda", &format!("{bare}data={mode}\n"), kernel), None);
-            }
-            assert_eq!(warning_for("vda", "", kernel), None);
+        assert!(lacks_journal(bare) && !lacks_journal(""));
+        for mode in ["ordered", "writeback", "journal"] {
+            assert!(!lacks_journal(&format!("{bare}data={mode}\n")), "{mode}");
         }
+    }
+
+    #[test]
+    fn only_a_fast_commit_or_a_reason_to_skip_one_shows_the_feature() {
+        for (commits, skips, is_used) in [(0, 0, false), (10, 0, true), (0, 3, true)] {
+            let fc_info = format!(
+                "fc stats:\n{commits} commits\n7 ineligible\n0 numblks\nIneligible reasons:\n\
+                 \"Extended attributes changed\":\t{skips}\n\"Cross rename\":\t0\n"
+            );
+            assert_eq!(has_used_fast_commit(&fc_info), is_used, "{fc_info}");
+        }
+        assert!(!has_used_fast_commit(""));
     }
 
     #[test]

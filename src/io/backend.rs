@@ -1,6 +1,7 @@
 //! Backend options, and the report on the chosen backend.
 
 use std::fmt;
+use std::fs::File;
 use std::io;
 use std::time::Duration;
 
@@ -102,8 +103,9 @@ pub struct Backend {
     /// Known reasons why syncs do not make records durable in this directory: a file system in
     /// memory, or one of the mount options `volatile`, `fsync=volatile`, `nobarrier`, `barrier=0`,
     /// `barrier=none`, `fsync_mode=nobarrier`, `checkpoint=disable`, `journal_flush_disabled` and
-    /// `nostrictsync`. An overlay is reported if it appears to be in memory, and ext4 without a
-    /// journal on Linux 5.5 to 6.4. Detected only on Linux, with `/proc` mounted; the
+    /// `nostrictsync`. An overlay is reported if it appears to be in memory, and ext4 if it has
+    /// `fast_commit`, or has no journal and the kernel is not known to sync it correctly. Detected
+    /// only on Linux, with `/proc` mounted; the
     /// [manual](crate::manual::durability#mounts-that-ignore-syncs) lists what goes unnoticed.
     pub warnings: Vec<String>,
     /// Why the log's lock may not keep out a second writer: a bind mount of Docker Desktop, gVisor,
@@ -132,10 +134,24 @@ impl Backend {
             is_remote: on.is_remote,
             ring_flags: String::new(),
             refused: Vec::new(),
-            warnings: on.warning.iter().cloned().collect(),
+            warnings: on.warnings.clone(),
             lock_warning: on.lock_warning.clone(),
             measured: Vec::new(),
             reason: why.to_owned(),
+        }
+    }
+
+    /// Adds the warnings that only a sync in `dir` has made visible: ext4 shows `fast_commit` once
+    /// it has used the feature.
+    pub(crate) fn add_warnings_after_sync(&mut self, dir: Option<&File>) {
+        if self.filesystem != "ext4" {
+            return;
+        }
+        // The earlier warnings stay, because a lack of descriptors can hide them now.
+        for warning in Filesystem::of(dir).warnings {
+            if !self.warnings.contains(&warning) {
+                self.warnings.push(warning);
+            }
         }
     }
 

@@ -23,7 +23,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
-use crate::error::{Error, Result, calls};
+use crate::error::{Error, Result, calls, shortage};
 use crate::io::{LockGuard, StorageFile, copy_name};
 use crate::sync::plain::{Mutex, MutexGuard};
 
@@ -154,11 +154,14 @@ impl<D: LinkedDir> WritableFile<D> {
     /// Adds why a change needed a new file.
     fn explained(&self, error: Error) -> Error {
         let Error::Io { source, .. } = &error else { return error };
-        // A lack of descriptors or memory changes nothing either, and must not poison the log.
-        let kind = if error.is_shortage() { ErrorKind::StorageFull } else { ErrorKind::Other };
         let name = &self.name;
         let why = format!("`{name}` has another hard link, so it must be copied first: {source}");
-        Error::io("change", self.dir.path().join(name), io::Error::new(kind, why))
+        // A lack of descriptors or memory changes nothing either, and must not poison the log.
+        let source = match error.is_shortage() {
+            true => shortage::explained(why, source),
+            false => io::Error::other(why),
+        };
+        Error::io("change", self.dir.path().join(name), source)
     }
 }
 

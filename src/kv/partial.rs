@@ -72,7 +72,9 @@ impl ExportTarget {
         let made =
             PartialFile { given: path.to_path_buf(), file, target, partial, is_renamed: false };
         #[cfg(unix)]
-        permissions.apply_to_export(&made.file).map_err(failed("set the mode of"))?;
+        permissions
+            .apply_to_export(&made.file, &made.partial)
+            .map_err(failed("set the mode of"))?;
         Ok(ExportTarget::File(made))
     }
 }

@@ -22,6 +22,7 @@ mod text;
 const LAYERS: [&[&str]; 8] = [
     &[
         "buf",
+        "changes",
         "clock",
         "collections",
         "crc",

@@ -51,7 +51,8 @@ Exit codes, the same for every command:
      reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;
      salvage lost records, even if it created the new log; a consumer is in use or cannot resume;
      a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol;
-     history found that two logs differ; a disk missed a requirement of probe --require.
+     history found that two logs differ; a disk missed a requirement of probe --require; the
+     command lost its rights to a directory after it had begun to write.
   2  Invalid request; nothing was changed: an unknown option or a value out of range; not a log;
      a missing shard; a log of a newer version or, for append, of a kind other than raw; a
      missing or unreadable path; a target directory that is not empty; a bad or unknown consumer

@@ -283,6 +283,7 @@ impl CursorFile {
         let offset = (slot * CURSOR_SLOT_DISTANCE) as u64;
         // A full log can free only what its consumers have committed.
         ballast::retry(&*self.dir.storage, || file.write_at(&bytes, offset))?;
+        crate::changes::note();
         file.sync()?;
         self.current = Some(cursor);
         self.slot = slot;
@@ -313,6 +314,7 @@ impl CursorFile {
         })?;
         self.file_lock = file.lock()?;
         storage.rename(&temp, &name)?;
+        crate::changes::note();
         storage.sync_dir()?;
         file.set_name(&name);
         self.file = Some(file);

@@ -48,7 +48,8 @@ impl Consumers {
 
     /// The entries of the log's directory that belong to no log, such as a snapshot file, sorted.
     /// No backup, replica or archive contains them. For an event log, those next to `wal` follow.
-    /// It omits those that [a new log ignores](crate::manual::durability#the-directory).
+    /// It omits those that [a new log ignores](crate::manual::durability#the-directory), except a
+    /// file named `.snapshot`.
     ///
     /// ```
     /// let dir = tempfile::tempdir()?;
@@ -65,7 +66,11 @@ impl Consumers {
         let storage = &self.0.dir.storage;
         let dir = storage.dir();
         // `history.replaced` is a user's file that the log has renamed.
-        let is_other = |name: &String| !is_expected(name) || name.ends_with("history.replaced");
+        let is_other = |name: &String| {
+            !is_expected(name)
+                || name.ends_with("history.replaced")
+                || is_harmless(name) && may_hold_state(&storage.real_path(name))
+        };
         let names = storage.list()?.into_iter().filter(is_other);
         let mut paths: Vec<_> = names.map(|name| dir.join(name)).collect();
         paths.sort_unstable();
@@ -79,12 +84,20 @@ impl Consumers {
     }
 }
 
+/// Whether an entry that a new log ignores may be a program's saved state, so that a copy must say
+/// that it lacks it. File servers show their snapshots under this name too, but as a directory.
+pub fn may_hold_state(path: &Path) -> bool {
+    path.ends_with(".snapshot") && path.symlink_metadata().is_ok_and(|found| !found.is_dir())
+}
+
 /// The other entries of the directory that contains an event log's `wal`, sorted.
 fn next_to(dir: &Path) -> Vec<PathBuf> {
     let parent = dir.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
     // The log itself does not need the permission to list its parent.
     let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let is_other = |it: &fs::DirEntry| it.file_name() != EVENTS_DIR && !is_harmless(it.file_name());
+    let is_other = |it: &fs::DirEntry| {
+        it.file_name() != EVENTS_DIR && (!is_harmless(it.file_name()) || may_hold_state(&it.path()))
+    };
     let mut paths: Vec<_> = entries.filter(is_other).map(|entry| entry.path()).collect();
     paths.sort_unstable();
     paths

@@ -31,7 +31,7 @@
 
 pub(crate) mod confirmed;
 mod cursor_file;
-mod directory;
+pub(crate) mod directory;
 pub(crate) mod feed;
 #[cfg(feature = "metrics")]
 pub(crate) mod gauges;

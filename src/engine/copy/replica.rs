@@ -43,6 +43,7 @@ use crate::engine::housekeeping::watermark_writer::STORE_INTERVAL;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::manifest::summary::LogIdentity;
+use crate::engine::metrics::trace::trace_mount;
 use crate::engine::options::{Builder, LogOptions};
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
@@ -149,6 +150,10 @@ impl Builder {
     ///
     /// The replica of an event log is in the subdirectory `wal`, as the event log is.
     ///
+    /// When it is opened or created, a replica emits a log's
+    /// [warnings about its mount](crate::manual::durability#mounts-that-ignore-syncs) as tracing
+    /// events.
+    ///
     /// # Errors
     ///
     /// [`ReplicationError::NotReplica`] if the directory holds another log. Otherwise as
@@ -198,8 +203,15 @@ impl Replica {
         let mut replica = Replica::new(builder, storage, is_on_disk);
         if (!is_on_disk || replica.dir().exists()) && replica.exists()? {
             replica.guarded(|it| it.lock().and_then(|()| it.load(it.options.skip)))?;
+            replica.warn_of_mount();
         }
         Ok(replica)
+    }
+
+    fn warn_of_mount(&self) {
+        if self.is_on_disk {
+            trace_mount(self.dir());
+        }
     }
 
     /// Whether the directory holds a replica. Any other log is an error.
@@ -316,13 +328,16 @@ impl Replica {
                 storage.remove(leftover)?;
             }
             storage.open(&markers[usize::from(first_seq > min)], Access::Create)?.sync()?;
+            crate::changes::note();
             storage.sync_dir()?;
             let state = State::new(identity.id, shard.get(), first_seq.get());
             let kind = identity.kind;
             let label = identity.label;
             drop(StateFile::create_with(storage, State { generation: 1, kind, label, ..state })?);
             replica.load(Skip::Nothing)
-        })
+        })?;
+        self.warn_of_mount();
+        Ok(())
     }
 
     #[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has owners and modes"))]
@@ -430,6 +445,7 @@ impl Replica {
             }
             let appended = open.writer.append(batches, open.state.current());
             appended.map_err(|error| error.or_no_space(path, bytes))?;
+            crate::changes::note();
             // The end of a segment makes records durable too.
             open.store_watermark_if_due()
         })

@@ -126,6 +126,7 @@ impl PartialDir {
         }
         target_dir::replace(&content, &self.target, given)?;
         drop(unfinished);
+        crate::changes::note();
         StdStorage::new(&self.target).sync_parent()
     }
 }
@@ -138,7 +139,9 @@ impl Drop for PartialDir {
         }
         let mut unfinished = UNFINISHED.get().lock();
         // Best effort: a later attempt removes the rest.
-        let _ = remove(&self.partial, self.marker.take());
+        if remove(&self.partial, self.marker.take()).is_err() {
+            crate::changes::note();
+        }
         unfinished.retain(|partial| *partial != self.partial);
     }
 }

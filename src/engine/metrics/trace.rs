@@ -41,6 +41,7 @@ mod events {
 
     use super::{Backend, Duration, Error, Event, Path, Recovery, SlowCommit};
     use crate::engine::recovery::Verdict;
+    use crate::filesystem::mount_warnings;
 
     /// A healthy disk has shorter slow commits every second. As warnings, they would bury those of
     /// stalls and lost records.
@@ -104,6 +105,13 @@ mod events {
         }
     }
 
+    /// For a replica, which has no [`Backend`].
+    pub(crate) fn trace_mount(dir: &Path) {
+        for warning in mount_warnings(dir) {
+            warn!(log = %dir.display(), "{warning}");
+        }
+    }
+
     pub(crate) fn trace_failure(dir: &Path, cause: &Error) {
         error!(log = %dir.display(), %cause, "the log has failed; close and reopen it to append");
     }
@@ -140,6 +148,8 @@ mod events {
 
     pub(crate) fn trace_opened(_dir: &Path, _recovery: &Recovery, _backend: &Backend) {}
 
+    pub(crate) fn trace_mount(_dir: &Path) {}
+
     pub(crate) fn trace_failure(_dir: &Path, _cause: &Error) {}
 
     pub(crate) fn trace_retention_obstacle(_dir: &Path, _cause: &str) {}
@@ -155,5 +165,6 @@ mod events {
 #[cfg(feature = "machine")]
 pub(crate) use events::trace_snapshot_failure;
 pub(crate) use events::{
-    trace_failure, trace_opened, trace_retention_obstacle, trace_stall, trace_stall_end,
+    trace_failure, trace_mount, trace_opened, trace_retention_obstacle, trace_stall,
+    trace_stall_end,
 };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ringwal::cli_support::is_harmless;
+use ringwal::cli_support::{is_harmless, may_hold_state};
 use ringwal::replication::ShardId;
 use ringwal::{Log, Recovery};
 
@@ -126,7 +126,7 @@ pub(crate) fn report_other_files(
 fn names_in(dir: &Path) -> BTreeSet<String> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
-    names.filter(|name| !is_harmless(name)).collect()
+    names.filter(|name| !is_harmless(name) || may_hold_state(&dir.join(name))).collect()
 }
 
 /// Reports that a copy leaves out these files of `dir`, if there are any.

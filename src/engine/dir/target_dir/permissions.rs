@@ -10,6 +10,8 @@
 //! 5. Access control lists are not copied. On Linux, the group gets a list's mask only as far as
 //!    its own entry allows ([`effective_mode`]). Entries that deny access, and a default list on
 //!    the copy's parent, are exceptions to invariants 1 and 2.
+//! 6. A copy that has inherited such a default list keeps the mask of a source with a list, unless
+//!    its owning group would gain by that ([`CopyPermissions::with_mask`]).
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
@@ -18,20 +20,25 @@ use std::path::{Path, PathBuf};
 
 use crate::io::effective_mode;
 use crate::segment::name::is_harmless;
+use crate::sys::acl_group_entry;
 
 const ROOT: u32 = 0;
 const GROUP: u32 = 0o070;
 const OTHERS: u32 = 0o007;
 
 /// The most that a copy may grant, and its owner.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct CopyPermissions {
+    source: Option<PathBuf>,
     /// The user and the group; `None` keeps those of the process.
     owner: Option<(u32, u32)>,
     /// The group to which the group bits of both modes refer, if any.
     group: Option<u32>,
     dir_mode: u32,
     file_mode: u32,
+    /// The group bits of both modes, whatever a list allows the owning group.
+    dir_mask: u32,
+    file_mask: u32,
     /// Whether the source is a directory, whose mode applies regardless of the umask.
     is_dir: bool,
     /// The directory or the file that the copy replaces.
@@ -42,6 +49,8 @@ pub(crate) struct CopyPermissions {
 struct Replaced {
     group: u32,
     mode: u32,
+    /// The group bits, whatever a list allows the owning group.
+    mask: u32,
 }
 
 /// Returns what the file at a path, which has this mode, grants.
@@ -49,10 +58,13 @@ type ModeOf = fn(&Path, u32) -> u32;
 
 impl CopyPermissions {
     const OPEN: CopyPermissions = CopyPermissions {
+        source: None,
         owner: None,
         group: None,
         dir_mode: 0o7777,
         file_mode: 0o7777,
+        dir_mask: 0,
+        file_mask: 0,
         is_dir: false,
         replaced: None,
     };
@@ -71,8 +83,11 @@ impl CopyPermissions {
         if let Some(replaced) = replaced.filter(|it| it.uid() != ROOT || !has_other_owner) {
             new.owner = Some((replaced.uid(), replaced.gid()));
         }
-        new.replaced = replaced
-            .map(|it| Replaced { group: it.gid(), mode: effective_mode(target, it.mode()) });
+        new.replaced = replaced.map(|it| Replaced {
+            group: it.gid(),
+            mode: effective_mode(target, it.mode()),
+            mask: it.mode() & GROUP,
+        });
         new
     }
 
@@ -97,11 +112,13 @@ impl CopyPermissions {
         let shared = ancestors(parent);
         for (path, dir) in ancestors(&above) {
             if !shared.iter().any(|(_, it)| is_same(it, &dir)) {
-                let mode = for_group(mode_of(&path, dir.mode()), Some(dir.gid()) == new.group);
-                new.dir_mode &= classes_with(0o1, mode);
+                let admitted =
+                    |mode| classes_with(0o1, for_group(mode, Some(dir.gid()) == new.group));
+                new.dir_mode &= admitted(mode_of(&path, dir.mode()));
+                new.dir_mask &= admitted(dir.mode());
             }
         }
-        Some(new)
+        Some(Self { source: Some(source.to_path_buf()), ..new })
     }
 
     fn of_dir(source: &Path, dir: &Metadata, mode_of: ModeOf) -> Option<Self> {
@@ -118,13 +135,16 @@ impl CopyPermissions {
         let mode = |path: &Path, found: &Metadata| {
             for_group(mode_of(path, found.mode()), found.gid() == owner.gid())
         };
+        let mask = |found: &Metadata| for_group(found.mode(), found.gid() == owner.gid()) & GROUP;
         Some(Self {
             owner: Some((owner.uid(), owner.gid())),
             group: Some(owner.gid()),
             dir_mode: mode(source, dir),
             file_mode: files.iter().fold(0o666, |least, (path, file)| least & mode(path, file)),
+            dir_mask: mask(dir),
+            file_mask: files.iter().fold(0o060, |least, (_, file)| least & mask(file)),
             is_dir: true,
-            replaced: None,
+            ..Self::OPEN
         })
     }
 
@@ -132,7 +152,9 @@ impl CopyPermissions {
         let mode = classes_with(0o4, mode);
         let owner = Some((file.uid(), file.gid()));
         let group = Some(file.gid());
-        Self { owner, group, dir_mode: mode, file_mode: mode, ..Self::OPEN }
+        let mask = classes_with(0o4, file.mode()) & GROUP;
+        let modes = Self { owner, group, dir_mode: mode, file_mode: mode, ..Self::OPEN };
+        Self { dir_mask: mask, file_mask: mask, ..modes }
     }
 
     /// Applies the permissions to a new directory and to everything in it, durably.
@@ -162,6 +184,13 @@ impl CopyPermissions {
             true => base & self.limit(self.dir_mode, &owned) | 0o700,
             false => base & self.limit(self.file_mode, &owned) | 0o600,
         };
+        let mask = match replaced {
+            Some(replaced) => replaced.mask & self.dir_mask,
+            None if own_mode.is_some() => self.dir_mask,
+            None if before.is_dir() => before.mode() & self.dir_mask,
+            None => before.mode() & self.file_mask,
+        };
+        let mode = self.with_mask(path, mode, mask);
         let has_new_owner = (owned.uid(), owned.gid()) != (before.uid(), before.gid());
         if set_mode(&file, &owned, mode)? || has_new_owner {
             file.sync_all()?;
@@ -174,12 +203,42 @@ impl CopyPermissions {
         for_group(self.readers(), false) & 0o666
     }
 
-    /// Applies the permissions to a new export.
-    pub(crate) fn apply_to_export(&self, file: &File) -> io::Result<()> {
+    /// Applies the permissions to a new export, which is at `path`.
+    pub(crate) fn apply_to_export(&self, file: &File, path: &Path) -> io::Result<()> {
         let owned = self.set_owner(file)?;
         let base =
             self.replaced.map_or(owned.mode(), |it| for_group(it.mode, it.group == owned.gid()));
-        set_mode(file, &owned, base & self.limit(self.readers(), &owned)).map(drop)
+        let mode = base & self.limit(self.readers(), &owned);
+        // A new file lacks the group bits that `export_mode` has withheld.
+        let mask = self.replaced.map_or(self.file_mask & !self.export_mode(), |it| it.mask);
+        set_mode(file, &owned, self.with_mask(path, mode, mask & self.readers_mask())).map(drop)
+    }
+
+    /// Adds `mask` to the `mode` of the file `copy`, if both that and the source have a list, and
+    /// the owning group gains nothing. The mask limits every user that the list names, so without
+    /// it, a reader whom both lists admit could not read the copy.
+    fn with_mask(&self, copy: &Path, mode: u32, mask: u32) -> u32 {
+        let added = mask & !mode;
+        // This comes first, because a system call filter may kill the process for reading a list.
+        if added == 0 || !self.source_has_list() {
+            return mode;
+        }
+        match acl_group_entry(copy) {
+            Some(entry) if (entry << 3) & added == 0 => mode | added,
+            _ => mode,
+        }
+    }
+
+    /// A list on one of its files or on a directory above it counts if it has narrowed a mode.
+    fn source_has_list(&self) -> bool {
+        let is_narrowed =
+            self.dir_mask & !self.dir_mode != 0 || self.file_mask & !self.file_mode != 0;
+        is_narrowed || self.source.as_deref().and_then(acl_group_entry).is_some()
+    }
+
+    /// The group bits if the masks of the source admit readers, and otherwise 0.
+    fn readers_mask(&self) -> u32 {
+        classes_with(0o1, self.dir_mask) & classes_with(0o4, self.file_mask) & GROUP
     }
 
     /// A mask that removes the classes without read access to the source.
@@ -214,6 +273,7 @@ impl crate::engine::options::Builder {
         let real = fs::canonicalize(export).unwrap_or_default();
         let source = CopyPermissions::new(Some(&self.options.dir), &real, None);
         let mode = found.mode() & source.limit(source.readers(), &found);
+        let mode = source.with_mask(export, mode, found.mode() & source.readers_mask());
         let differs = mode != found.mode() & 0o7777;
         if differs {
             fs::set_permissions(export, Permissions::from_mode(mode))?;

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use ringwal::ConsumerError;
+use ringwal::cli_support::has_changed_log;
 use ringwal_archive::Error;
 
 /// Exit code of a failure of the store, the data or the machine.
@@ -58,7 +59,8 @@ fn is_bad_request(error: &ringwal::Error) -> bool {
         | Log::NotALog { .. }
         | Log::NotEmpty { .. }
         | Log::UnsupportedVersion { .. } => true,
-        Log::Io { source, .. } => is_bad_path(source),
+        // Exit code 2 promises that nothing was changed.
+        Log::Io { source, .. } => is_bad_path(source) && !has_changed_log(),
         _ => false,
     }
 }

@@ -10,7 +10,7 @@
 //! | `attempt` | how a session went, and the delay before the next |
 //! | `child` | starts and reaps the command of a session |
 //! | `goal` | when `--once` is done |
-//! | `report` | prints the progress |
+//! | `report` | prints the progress, and the warnings about the mount |
 //! | `rewind` | `--rewind-to` |
 
 mod args;

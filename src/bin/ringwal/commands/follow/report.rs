@@ -1,20 +1,24 @@
-//! Prints the follower's progress, without waiting for its reader.
+//! Prints the follower's progress and warnings, without waiting for their reader.
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ringwal::cli_support::mount_warnings;
 use ringwal::cli_support::printer::Printer;
 use ringwal::replication::Progress;
 use serde_json::json;
 
+use crate::options::log_dir::log_dir;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say_also};
 use crate::util::text::count;
 
 pub(super) struct Report {
     json: bool,
     last: Option<(Progress, Instant)>,
+    has_checked_mount: bool,
     pub(super) printer: Arc<Printer<Failure>>,
 }
 
@@ -23,7 +27,18 @@ impl Report {
         // Each report supersedes the earlier ones, so only the newest waits for a stalled reader.
         let printer = Printer::start(1, |line, _dropped| print(line));
         let printer = printer.map_err(|error| Failure::Setup("a thread", error))?;
-        Ok(Report { json, last: None, printer })
+        Ok(Report { json, last: None, has_checked_mount: false, printer })
+    }
+
+    /// Prints the warnings about the mount of the replica in `dir`, at the first call only.
+    pub(super) fn warn_of_mount(&mut self, dir: &Path) {
+        if self.has_checked_mount {
+            return;
+        }
+        self.has_checked_mount = true;
+        for warning in mount_warnings(&log_dir(dir)) {
+            say_also(format_args!("warning: {warning}"));
+        }
     }
 
     /// Prints `progress` if it is new, and the last report is at least `interval` old.

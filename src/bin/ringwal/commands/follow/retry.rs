@@ -95,10 +95,14 @@ fn follow(
     let mut first = None;
     let mut worked = None;
     let was_missing = follower.position().is_none();
+    if !was_missing {
+        report.warn_of_mount(&args.dir);
+    }
     let ended = connected(&args.command, stop, relay, |transport| {
         follower.follow(transport, |progress| {
             if was_missing && first.is_none() {
                 say_also(format_args!("created:  a new replica in {}", args.dir.display()));
+                report.warn_of_mount(&args.dir);
             }
             worked = Some(first.get_or_insert_with(Instant::now).elapsed());
             let is_reached = goal.is_over(progress);

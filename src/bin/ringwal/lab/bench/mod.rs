@@ -77,7 +77,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let setting = Setting { slice: args.slice(), cache_drop, prepare, ..setting };
     let comparisons =
         Comparisons { baselines: args.baselines, wal: args.by_hand, std: args.beside_std };
-    let mut bench = Bench::new(&setting, scratch.path(), &cases, comparisons)?;
+    let mut bench = Bench::new(&setting, scratch.path(), &cases, comparisons);
     let recovered_bytes = args.recovered_bytes();
     let background = BackgroundLoad::start(args.background)?;
     let steal = StealMark::now();
@@ -90,7 +90,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     drop(background);
     scratch.keep_evidence(&measured);
     measured?;
-    let Bench { results, backend, not_direct, .. } = bench;
+    let backend = bench.backend()?;
+    let Bench { results, not_direct, .. } = bench;
     let environment = Environment {
         device: &device,
         filesystem: &backend.filesystem,

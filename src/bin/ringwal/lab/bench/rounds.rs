@@ -52,8 +52,6 @@ pub(crate) struct Bench<'a> {
     /// Why the raw baselines cannot use direct I/O. JSON reports this even if they are off.
     pub(crate) not_direct: Option<String>,
     pub(crate) results: Results,
-    /// The std backend's report on the directory: its file system, and warnings about the mount.
-    pub(crate) backend: Backend,
     /// Seeds the record content, so that each measurement appends different bytes.
     run: u64,
 }
@@ -64,15 +62,19 @@ impl<'a> Bench<'a> {
         dir: &Path,
         cases: &[Case],
         comparisons: Comparisons,
-    ) -> Result<Bench<'a>, Failure> {
+    ) -> Bench<'a> {
         let cases = cases.iter().map(|&case| CaseResult { case, rounds: Vec::new() }).collect();
         let results = Results { cases, ..Results::default() };
-        let options = QueueOptions { kind: BackendKind::Std, ..QueueOptions::default() };
-        let storage = Arc::new(StdStorage::new(dir));
-        let backend = open_queue(storage, &options, "raw-std")?.1;
         let not_direct = RawFile::direct_unit(&dir.join("direct-io")).err();
         let dir = dir.to_path_buf();
-        Ok(Bench { setting, dir, comparisons, raw: None, not_direct, results, backend, run: 0 })
+        Bench { setting, dir, comparisons, raw: None, not_direct, results, run: 0 }
+    }
+
+    /// The std backend's report on the directory: its file system, and warnings about the mount.
+    /// Call it after the measurements, because ext4 shows `fast_commit` once a sync has used it.
+    pub(crate) fn backend(&self) -> Result<Backend, Failure> {
+        let options = QueueOptions { kind: BackendKind::Std, ..QueueOptions::default() };
+        Ok(open_queue(Arc::new(StdStorage::new(&self.dir)), &options, "raw-std")?.1)
     }
 
     /// Creates the files of the raw baselines in the new directory `dir`.

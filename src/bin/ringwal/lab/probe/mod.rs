@@ -111,9 +111,7 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
     let steps = writes::SIZES.len() * writes::DEPTHS.len() + 1 + logs::LOADS.len();
     let progress = Progress::of_measurements(steps as u64);
     let steal = StealMark::now();
-    let (at, storage) = (SystemTime::now(), Arc::new(StdStorage::new(dir)));
-    let (queue, backend) = open_queue(storage, &QueueOptions::default(), "raw-auto")?;
-    drop(queue);
+    let at = SystemTime::now();
     let unit = RawFile::direct_unit(&dir.join("raw-unit")).map(|unit| unit.to_string());
     let wake_up = wake_up::measure(&share(WAKE_UP_SHARE))?;
     let missing =
@@ -126,6 +124,9 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
     });
     progress.clear();
     let (writes, logs) = measured?;
+    // Only now, because ext4 shows `fast_commit` once a sync has used it.
+    let storage = Arc::new(StdStorage::new(dir));
+    let (_, backend) = open_queue(storage, &QueueOptions::default(), "raw-auto")?;
     Ok(Findings {
         dir: args.dir.display().to_string(),
         at,
