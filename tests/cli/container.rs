@@ -19,7 +19,7 @@ fn as_pid_1(dir: &Path) -> Command {
 }
 
 /// Whether `trial` succeeds. If not, reports `test` as skipped.
-fn can_run(test: &str, trial: &mut Command) -> bool {
+pub(crate) fn can_run(test: &str, trial: &mut Command) -> bool {
     let reason = match trial.output() {
         Ok(output) if output.status.success() => return true,
         Ok(output) => crate::command::stderr(&output),

@@ -23,6 +23,10 @@ mod import;
 #[cfg(target_os = "linux")]
 mod interface;
 mod lab;
+#[cfg(target_os = "linux")]
+mod lost_rights;
+#[cfg(target_os = "linux")]
+mod mounts;
 mod operator;
 mod probe;
 #[cfg(target_os = "linux")]

@@ -69,6 +69,7 @@ fn no_descriptors_at_rotation(dir: &Path, backend: BackendKind) {
     Limit::Descriptors.set(Some(3));
     let error = append_until_refused(&log);
     assert_names(&error, dir, "Too many open files");
+    assert_names(&error, dir, "not enough file descriptors");
     // Naming and sealing a segment needs no descriptor; the next spare does, and that can wait.
     assert!(matches!(error, Error::NoSpace { .. }), "{error}");
     assert!(log.durable_seq().get() >= SEGMENT_BYTES / batch_bytes(&log), "none was filled");
@@ -118,4 +119,23 @@ fn no_descriptors_to_cut_the_end(dir: &Path, backend: BackendKind) {
     log.close().unwrap();
     drop(log);
     assert_goes_on(dir, backend, last);
+}
+
+#[test]
+fn a_linked_file_that_cannot_be_copied_without_descriptors_does_not_blame_the_disk() {
+    let test = "a_linked_file_that_cannot_be_copied_without_descriptors_does_not_blame_the_disk";
+    run_case(test, no_descriptors_to_copy, None);
+}
+
+fn no_descriptors_to_copy(dir: &Path, backend: BackendKind) {
+    let log = builder(dir, backend).spare_segments(0).note_after(None).open().unwrap();
+    append(&log, 1);
+    fs::hard_link(dir.join("state"), dir.with_extension("link")).unwrap();
+    Limit::Descriptors.set(Some(3));
+    let refused = log.checkpoint(Seq::FIRST, "");
+    Limit::Descriptors.set(None);
+    let error = refused.unwrap_err();
+    assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+    assert_names(&error, dir, "not enough file descriptors");
+    log.checkpoint(Seq::FIRST, "").unwrap();
 }

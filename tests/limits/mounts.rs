@@ -71,28 +71,110 @@ fn stored_option(dir: &Path, backend: BackendKind) {
     }
 }
 
+/// Runs `script` on the unmounted disk, and mounts it again as if the kernel had this `release`.
+fn remount(script: &str, release: &str) {
+    let script = format!(
+        r#"umount "$DISK"; {script}; mount -o loop "$IMAGE" "$DISK"
+        echo {release} > "$IMAGE.release"
+        mount --bind "$IMAGE.release" /proc/sys/kernel/osrelease"#
+    );
+    let output = Command::new("sh").args(["-ec", &script]).output().unwrap();
+    assert!(output.status.success(), "{script}: {output:?}");
+}
+
+fn warnings(builder: Builder) -> Vec<String> {
+    builder.open().unwrap().backend().warnings.clone()
+}
+
+/// Asserts that the only warning advises `remedy`, as the manual does, and that this ends it.
+#[track_caller]
+fn assert_remedy(builder: impl Fn() -> Builder, remedy: &str) {
+    remount("true", "6.1.0");
+    let found = warnings(builder());
+    assert!(found.len() == 1 && found[0].contains(&format!("`{remedy} /dev/")), "{found:?}");
+    assert!(!found[0].contains("Linux"), "no kernel is advised: {found:?}");
+    assert!(include_str!("../../docs/durability.md").contains(&format!("`{remedy} DEVICE`")));
+    remount(&format!(r#"{remedy} "$IMAGE""#), "6.1.0");
+    assert_eq!(warnings(builder()), [""; 0]);
+}
+
 #[test]
-fn ext4_without_a_journal_gets_a_warning_on_some_kernels_and_its_remedies_work() {
-    run_case("ext4_without_a_journal_gets_a_warning", no_journal, Some(EXT4));
+fn ext4_without_a_journal_gets_a_warning_unless_the_kernel_has_the_fix() {
+    let disk = "mkfs.ext4 -q -O ^has_journal \"$IMAGE\" 20M";
+    run_case("ext4_without_a_journal_gets_a_warning", no_journal, Some(disk));
 }
 
 fn no_journal(dir: &Path, backend: BackendKind) {
-    let warning_after = |script: &str, release: &str| {
-        let script = format!(
-            r#"umount "$DISK"; {script}; mount -o loop "$IMAGE" "$DISK"
-            echo {release} > "$IMAGE.release"
-            mount --bind "$IMAGE.release" /proc/sys/kernel/osrelease"#
-        );
-        let output = Command::new("sh").args(["-ec", &script]).output().unwrap();
-        assert!(output.status.success(), "{script}: {output:?}");
-        builder(dir, backend).open().unwrap().backend().warnings.first().cloned()
+    for (release, has_fix) in [
+        ("4.19.0-27-amd64", false),
+        ("6.5.0", false),
+        ("6.6.131", false),
+        ("6.12.79+deb13-amd64", false),
+        ("6.12.80", true),
+        ("6.12.117+deb13-cloud-amd64", true),
+        ("6.13.90", false),
+        ("6.18-amd64", false),
+        ("6.18.20", false),
+        ("6.18.21.1-custom", true),
+        ("6.19.30", false),
+        ("7.0.0-14-generic", true),
+        ("10.1-amd64", true),
+        ("unknown", false),
+    ] {
+        remount("true", release);
+        assert_eq!(warnings(builder(dir, backend)).is_empty(), has_fix, "{release}");
+    }
+    assert_remedy(|| builder(dir, backend), "tune2fs -O has_journal");
+}
+
+#[test]
+fn ext4_with_fast_commit_gets_a_warning_at_the_first_open_after_a_mount() {
+    let disk = "mkfs.ext4 -q -b 4096 -O fast_commit \"$IMAGE\" 100M";
+    run_case("ext4_with_fast_commit_gets_a_warning", fast_commit, Some(disk));
+}
+
+fn fast_commit(dir: &Path, backend: BackendKind) {
+    let variants: [fn(Builder) -> Builder; 4] = [
+        |it| it,
+        |it| it.durability(ringwal::Durability::Written),
+        |it| it.fast_open(true).spare_segments(0),
+        |it| it.direct_io(false).preallocate(Some(Blocks::AsTheyCome)),
+    ];
+    // Each new file there gets an extended attribute, which keeps its sync from being a fast commit.
+    let listed = dir.with_extension("listed");
+    fs::create_dir(&listed).unwrap();
+    let done = Command::new("setfacl").args(["-m", "d:u:4712:r"]).arg(&listed).status();
+    if !done.is_ok_and(|status| status.success()) {
+        skip("a directory with a default list needs setfacl");
+    }
+    for (number, variant) in variants.iter().enumerate() {
+        for parent in [dir, &listed] {
+            for log in ["new", "existing"] {
+                remount("true", "7.2.13");
+                let found = warnings(variant(builder(&parent.join(number.to_string()), backend)));
+                assert_eq!(found.len(), 1, "variant {number}, {log} log in {parent:?}");
+            }
+        }
+    }
+    assert_remedy(|| builder(&listed.join("0"), backend), "tune2fs -O ^fast_commit");
+}
+
+#[test]
+fn an_ordinary_file_system_gets_no_warning() {
+    let case: Case = |dir, backend| {
+        for _ in 0..2 {
+            let log = builder(dir, backend).open().unwrap();
+            append(&log, 3);
+            assert_eq!(log.backend().warnings, [""; 0]);
+        }
     };
-    let remedy = "tune2fs -O has_journal";
-    let warning = warning_after(r#"tune2fs -O ^has_journal "$IMAGE""#, "6.1.0-9-amd64").unwrap();
-    assert!(warning.contains("no journal") && warning.contains(remedy), "{warning}");
-    assert!(include_str!("../../docs/durability.md").contains(&format!("`{remedy} DEVICE`")));
-    assert_eq!(warning_after("true", "6.5.0"), None);
-    assert_eq!(warning_after(&format!(r#"{remedy} "$IMAGE""#), "6.1.0-9-amd64"), None);
+    for kind in ["ext4", "xfs", "btrfs"] {
+        let disk = format!("truncate -s 400M \"$IMAGE\" && mkfs.{kind} -q \"$IMAGE\"");
+        run_case("an_ordinary_file_system_gets_no_warning", case, Some(&disk));
+        if subprocess::own_dir().is_some() {
+            return;
+        }
+    }
 }
 
 #[cfg(target_arch = "x86_64")]

@@ -168,6 +168,35 @@ fn a_slow_commit_is_a_warning_only_from_100_ms_with_its_queue_time() {
     }
 }
 
+#[cfg(target_os = "linux")]
+#[test]
+fn a_follower_emits_the_warnings_of_its_mount_once() {
+    use ringwal::replication::{Follower, WalShipper};
+
+    const TEST: &str = "a_follower_emits_the_warnings_of_its_mount_once";
+    // The subscriber is global.
+    let Some(disk) = support::subprocess::own_dir() else {
+        let make = r#"mkfs.ext4 -q "$IMAGE" 20M && tune2fs -o nobarrier "$IMAGE""#;
+        return support::subprocess::run(TEST, &tempfile::tempdir().unwrap(), Some(make), &[]);
+    };
+    let leader = tempfile::tempdir().unwrap();
+    let log = Log::open(leader.path()).unwrap();
+    let shipper = WalShipper::new(log.consumers());
+    let lines = Lines::default();
+    tracing::subscriber::set_global_default(lines.clone()).unwrap();
+    // The first follower creates the replica, and the second opens it.
+    for followers in 1..=2 {
+        let mut follower = Follower::open(disk.join("replica"), "standby").unwrap();
+        for _ in 0..2 {
+            log.append("one").unwrap();
+            support::catch_up(&mut follower, &shipper).unwrap();
+        }
+        lines.expect("WARN", "nobarrier");
+        let lines = lines.0.lock().unwrap().clone();
+        assert_eq!(lines.iter().filter(|line| line.contains("nobarrier")).count(), followers);
+    }
+}
+
 /// Delays a commit in the queue and on the disk. Returns it if the metrics list it as slow.
 fn delayed_commit(queued_millis: u64, committed_millis: u64) -> Option<SlowCommit> {
     let pause = |millis| crossbeam_channel::after(Duration::from_millis(millis)).recv().unwrap();

@@ -1,5 +1,5 @@
 //! With an access control list, the group bits of a mode are a mask. No copy grants them to the
-//! owning group.
+//! owning group, and a copy with a list of its own keeps them for its named users.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -124,6 +124,78 @@ fn a_list_counts_on_the_source_of_an_import_and_on_what_a_copy_replaces() {
     setfacl(&lines, READER);
     assert_exit(&run(&["import", new.to_str().unwrap(), "--from", "jsonl"], &lines), 0);
     assert_eq!(group_bits(&new), [0, 0]);
+}
+
+/// Whether the mask of everything in `copy` lets the users that its list names read it.
+fn admits_readers(copy: &Path) -> bool {
+    if copy.is_file() {
+        return mode(copy) & 0o040 != 0;
+    }
+    tree(copy).iter().all(|path| {
+        let needed = if path.is_dir() { 0o050 } else { 0o040 };
+        mode(path) & needed == needed
+    })
+}
+
+#[test]
+fn a_copy_that_inherits_a_list_keeps_the_mask_unless_its_group_would_gain() {
+    let (parent, _) = new_dir();
+    if !has_lists(parent.path(), "a_copy_that_inherits_a_list_keeps_the_mask") {
+        return;
+    }
+    let import: fn(&Path, &Path) = |dir, new| {
+        let lines = dir.with_extension("lines");
+        EXPORTS[2](dir, &lines);
+        chmod(&lines, 0o600);
+        if mode(dir) != 0o700 {
+            setfacl(&lines, READER);
+        }
+        assert_exit(&run(&["import", new.to_str().unwrap(), "--from", "jsonl"], &lines), 0);
+    };
+    // Whether the log has a list, the default entry of the copy's owning group, and the result.
+    let cases = [(true, "-", true), (true, "rx", false), (false, "-", false)];
+    for (case, (has_list, group, is_admitted)) in cases.into_iter().enumerate() {
+        let target = prepared(parent.path().join(case.to_string()), 0o755);
+        setfacl(&target, &format!("d:u:4712:rx,d:g::{group},d:o::-"));
+        for (index, copy) in COPIES.iter().chain([&import]).chain(&EXPORTS).enumerate() {
+            let dir = prepared(parent.path().join(format!("log-{case}-{index}")), 0o700);
+            store(&dir, 2);
+            if has_list {
+                // The default list is for the files that an open of the store creates.
+                setfacl(&dir, "d:u:4712:rx,d:g::-,d:o::-");
+                tree(&dir).iter().for_each(|path| setfacl(path, READER));
+            }
+            let [new, replaced] =
+                ["new", "replaced"].map(|it| target.join(format!("{it}-{index}")));
+            match index <= COPIES.len() {
+                true => fs::create_dir(&replaced).unwrap(),
+                false => drop(File::create(&replaced).unwrap()),
+            }
+            for path in [new, replaced] {
+                copy(&dir, &path);
+                assert_eq!(admits_readers(&path), is_admitted, "{path:?}");
+                assert!(is_admitted || mode(&path) & 0o077 == 0, "{path:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn a_private_directory_above_the_log_or_in_place_of_the_copy_withholds_the_mask() {
+    let (parent, _) = new_dir();
+    if !has_lists(parent.path(), "a_private_directory_above_the_log_or_in_place_of_the_copy") {
+        return;
+    }
+    let target = prepared(parent.path().join("target"), 0o755);
+    setfacl(&target, "d:u:4712:rx,d:g::-,d:o::-");
+    for (above, replaced) in [(0o700, 0o750), (0o755, 0o700)] {
+        let dir = prepared(parent.path().join(format!("{above:o}")), above).join("log");
+        public_store(&dir);
+        tree(&dir).iter().for_each(|path| setfacl(path, READER));
+        let new = prepared(target.join(format!("{above:o}")), replaced);
+        COPIES[0](&dir, &new);
+        assert_eq!(mode(&new), 0o700, "{new:?}");
+    }
 }
 
 #[test]

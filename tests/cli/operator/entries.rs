@@ -30,6 +30,27 @@ fn a_copy_neither_takes_nor_reports_harmless_entries() {
 }
 
 #[test]
+fn every_copy_reports_a_file_named_snapshot_which_a_new_log_accepts() {
+    for (make, inner) in [(raw_log as fn(&_, _), "."), (event_log, "."), (event_log, "wal")] {
+        let (_parent, dir) = new_dir();
+        let saved = dir.join(inner).join(".snapshot");
+        fs::create_dir_all(saved.parent().unwrap()).unwrap();
+        fs::write(&saved, "balance 200").unwrap();
+        make(&dir, 2);
+        let [backup, salvage] = ["backup", "salvage"].map(|name| dir.with_extension(name));
+        let (backup, salvage) = (backup.to_str().unwrap(), salvage.to_str().unwrap());
+        for command in
+            [&["backup", backup][..], &["salvage", "--to", salvage], &["export"], &["ship"]]
+        {
+            let said = stderr(&run(command, &dir));
+            assert_eq!(said.matches("\".snapshot\"").count(), 1, "{command:?}: {said}");
+        }
+        let log = if dir.join("wal").exists() { dir.join("wal") } else { dir };
+        assert_eq!(ringwal::Log::builder(log).consumers().other_files().unwrap(), [saved]);
+    }
+}
+
+#[test]
 fn a_copy_does_not_take_its_mode_from_a_harmless_file() {
     let (parent, dir) = new_dir();
     store(&dir, 2);

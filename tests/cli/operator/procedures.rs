@@ -55,7 +55,7 @@ fn the_steps_for_a_corrupt_log_leave_one_that_opens() {
     damage_the_middle(&dir);
 
     let page = include_str!("../../../docs/recovery.md");
-    assert_eq!(follow(page, "## If the log does not open", root.path()), [1, 1, 1, 1, 0]);
+    assert_eq!(follow(page, "## If the log does not open", root.path()), [1, 1, 1, 0]);
     assert_exit(&run(&["recover", "--must-exist"], &dir), 0);
     assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 9);
 }
@@ -107,6 +107,44 @@ fn the_steps_that_replace_a_log_stop_if_it_cannot_be_moved_aside() {
             assert_ne!(follow(page, heading, root.path()).last(), Some(&0), "{heading}");
             assert_eq!(support::tree(&dir), before, "{heading}");
         }
+    }
+}
+
+#[test]
+fn the_steps_for_a_corrupt_log_do_not_install_an_earlier_salvage() {
+    let root = tempfile::tempdir().unwrap();
+    let dir = root.path().join("log");
+    raw_log(&dir, 9);
+    damage_the_middle(&dir);
+    raw_log(&root.path().join("log.saved"), 2);
+    let before = support::snapshot(&dir);
+
+    let page = include_str!("../../../docs/recovery.md");
+    assert_ne!(follow(page, "## If the log does not open", root.path()).last(), Some(&0));
+    assert_eq!(support::snapshot(&dir), before);
+    std::fs::rename(root.path().join("log.saved"), root.path().join("earlier")).unwrap();
+    assert_eq!(follow(page, "## If the log does not open", root.path()).last(), Some(&0));
+    assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 9);
+}
+
+#[test]
+fn with_the_real_path_the_steps_that_replace_a_log_keep_it_behind_its_link() {
+    for (page, heading) in [
+        (include_str!("../../../docs/backup.md"), "## Restoring"),
+        (include_str!("../../../docs/recovery.md"), "## If the log does not open"),
+    ] {
+        let root = tempfile::tempdir().unwrap();
+        let [link, volume] = ["log", "volume"].map(|name| root.path().join(name));
+        raw_log(&volume.join("log"), 9);
+        raw_log(&volume.join("log-monday"), 9);
+        damage_the_middle(&volume.join("log"));
+        std::os::unix::fs::symlink(volume.join("log"), &link).unwrap();
+
+        assert!(page.contains("use its real path (`realpath /srv/log`)"));
+        let real = link.canonicalize().unwrap();
+        assert_eq!(follow(page, heading, real.parent().unwrap()).last(), Some(&0), "{heading}");
+        assert!(link.is_symlink());
+        assert_exit(&run(&["verify"], &link), 0);
     }
 }
 

@@ -184,6 +184,34 @@ fn an_upload_after_an_idle_time_needs_no_new_thread() {
 }
 
 #[test]
+fn a_standby_that_loses_its_rights_exits_2_only_if_it_has_stored_nothing() {
+    let it = Fixture::archived();
+    let mut user = fs::metadata(it.path("")).unwrap().uid();
+    if user == 0 {
+        user = NOBODY;
+    }
+    let shell = |script: &str| {
+        let mut shell = Command::new("/bin/sh");
+        let done = shell.args(["-c", script, PROGRAM]).current_dir(it.path("")).status();
+        assert!(done.unwrap().success(), "{script}");
+    };
+    shell(&format!("cp \"$0\" program; chown -R {user} ."));
+    if Command::new(it.path("program")).arg("--version").uid(user).output().is_err() {
+        return support::skipped!("a_standby_that_loses_its_rights: {user} cannot run the program");
+    }
+    let start = || Running::start(through_shell(&it, "./program", FOLLOW).uid(user));
+    let mut standby = start();
+    standby.wait_for("caught up");
+    shell("chmod 500 standby");
+    // The new epoch needs a new segment in the standby.
+    it.log("log").open().unwrap().append("record 11").unwrap();
+    assert!(it.command("run log URL --once").output().unwrap().status.success());
+    assert_eq!(standby.child.wait().unwrap().code(), Some(1));
+    assert_eq!(start().child.wait().unwrap().code(), Some(2));
+    shell("chmod 700 standby");
+}
+
+#[test]
 fn an_idle_archiver_and_standby_write_nothing_whatever_other_consumers_do() {
     let it = Fixture::archived();
     let mut run = Running::start(&mut it.command(RUN));
