@@ -1,8 +1,8 @@
 //! Notices a second writer by the state that it has stored.
 //!
-//! Some mounts let two writers hold the lock. Every open stores a new state, so a writer that finds
-//! one that it did not store knows that its sequence numbers are taken. A false alarm would stop a
-//! healthy service, so only that counts as proof:
+//! Some mounts let two writers hold the lock. Every open for appends stores a new state, so a
+//! writer that finds one that it did not store knows that its sequence numbers are taken. A false
+//! alarm would stop a healthy service, so only that counts as proof:
 //!
 //! 1. A failed read, a damaged slot and an older state prove nothing.
 //! 2. A failed write can leave a newer state in the page cache, even for a later process. Such a
