@@ -1,4 +1,4 @@
-//! Whether this process has changed a log, for the exit codes of the commands.
+//! Whether this process has begun to write, for the exit codes of the commands.
 //!
 //! Exit code 2 tells a script that nothing was changed. The error cannot decide that, because a
 //! lack of rights looks the same at the start as after an hour of appends. Nor can a command, which
@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 static HAS_CHANGED: AtomicBool = AtomicBool::new(false);
 
-pub(crate) fn note() {
+/// Records a change. A command calls this for the files that it writes itself.
+pub fn note_change() {
     HAS_CHANGED.store(true, Ordering::Relaxed);
 }
 
-/// Whether this process has opened a log for writing, stored a cursor, changed a replica, or left
-/// a copy or a part of one behind.
-pub fn has_changed_log() -> bool {
+/// Whether this process has opened a log for writing, changed a consumer or a replica, left a copy
+/// or a part of one behind, or noted a change of its own.
+pub fn has_made_change() -> bool {
     HAS_CHANGED.load(Ordering::Relaxed)
 }

@@ -273,12 +273,10 @@ mod platform {
                 "{name} keeps locks local unless `tuneUseGlobalFileLocks` is set, so they may not \
                  {EFFECT}; set that on every client, or write to the log only from this machine"
             )),
-            CIFS | SMB2 if version(release).is_some_and(|found| found < [5, 5, 0]) => {
-                Some(format!(
-                    "{name} keeps locks local before Linux 5.5, so they may not {EFFECT}; upgrade the \
+            CIFS | SMB2 if version(release).is_some_and(|it| it < [5, 5, 0]) => Some(format!(
+                "{name} keeps locks local before Linux 5.5, so they may not {EFFECT}; upgrade the \
                  kernel, or write to the log only from this machine"
-                ))
-            }
+            )),
             _ => None,
         }
     }

@@ -14,7 +14,7 @@ pub mod printer;
 pub mod time;
 
 // These need no feature, because the archive's library has no use for the parsers.
-pub use crate::changes::has_changed_log;
+pub use crate::changes::{has_made_change, note_change};
 pub use crate::engine::consumer::directory::may_hold_state;
 pub use crate::filesystem::mount_warnings;
 pub use crate::segment::name::is_harmless;

@@ -68,7 +68,7 @@ fn a_refusal_at_the_start_is_a_bad_request() {
     raw_log(&dir, 1);
     fs::write(parent.path().join("lines"), run(&["export"], &dir).stdout).unwrap();
     let replica = parent.path().join("replica");
-    support::tree(&replica).iter().for_each(|path| chmod(path, 0o500));
+    chmod(&replica, 0o500);
     assert_denied(&follow.output().unwrap(), 2);
     chmod(&dir, 0o500);
     for line in [
@@ -169,4 +169,36 @@ fn a_copy_fails_if_it_must_leave_its_files_behind() {
     support::poll_until(|| !support::files(&target).is_empty());
     chmod(&target, 0o500);
     assert_fails(import, &target);
+}
+
+#[test]
+fn consumers_fails_if_it_cannot_list_them_after_its_change() {
+    if !modes_apply("consumers_fails_if_it_cannot_list_them_after_its_change") {
+        return;
+    }
+    let (parent, dir) = new_dir();
+    raw_log(&dir, 3);
+    for name in ["audit", "billing"] {
+        assert_exit(&run(&["consumers", "--set", name], &dir), 0);
+    }
+    chmod(&support::segments(&dir)[0], 0o000);
+    assert_denied(&command(parent.path(), "consumers log").output().unwrap(), 2);
+    assert_denied(&command(parent.path(), "consumers log --remove audit").output().unwrap(), 1);
+    assert!(!dir.join("consumer-audit.cursor").exists());
+}
+
+#[test]
+fn probe_and_bench_fail_once_they_measure() {
+    if !modes_apply("probe_and_bench_fail_once_they_measure") {
+        return;
+    }
+    for line in ["probe disk --secs 30", "bench disk --secs 0.1 --rounds 100"] {
+        let parent = crate::command::memory_dir();
+        let disk = parent.path().join("disk");
+        fs::create_dir(&disk).unwrap();
+        let process = Writer::spawn(command(parent.path(), line));
+        support::poll_until(|| !support::files(&disk).is_empty());
+        chmod(&disk, 0o000);
+        assert_fails(process, &disk);
+    }
 }

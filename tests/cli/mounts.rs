@@ -6,8 +6,8 @@ use crate::command::{assert_exit, new_dir};
 use crate::container::can_run;
 use crate::operator::{event_log, raw_log};
 
-/// Runs `script` beside the logs `log` and `events`, after the command `mount` has put a file system
-/// on its last argument, `disk`. Returns all output, or `None` if the test is skipped.
+/// Runs `script` beside the logs `log` and `events`, after the command `mount` has put a file
+/// system on its last argument, `disk`. Returns all output, or `None` if the test is skipped.
 fn on_mount(test: &str, mount: &str, script: &str) -> Option<String> {
     let (parent, dir) = new_dir();
     raw_log(&dir, 2);

@@ -140,7 +140,7 @@ fn fast_commit(dir: &Path, backend: BackendKind) {
         |it| it.fast_open(true).spare_segments(0),
         |it| it.direct_io(false).preallocate(Some(Blocks::AsTheyCome)),
     ];
-    // Each new file there gets an extended attribute, which keeps its sync from being a fast commit.
+    // Each new file there gets an extended attribute, so its sync is no fast commit.
     let listed = dir.with_extension("listed");
     fs::create_dir(&listed).unwrap();
     let done = Command::new("setfacl").args(["-m", "d:u:4712:r"]).arg(&listed).status();

@@ -283,7 +283,7 @@ impl CursorFile {
         let offset = (slot * CURSOR_SLOT_DISTANCE) as u64;
         // A full log can free only what its consumers have committed.
         ballast::retry(&*self.dir.storage, || file.write_at(&bytes, offset))?;
-        crate::changes::note();
+        crate::changes::note_change();
         file.sync()?;
         self.current = Some(cursor);
         self.slot = slot;
@@ -314,7 +314,7 @@ impl CursorFile {
         })?;
         self.file_lock = file.lock()?;
         storage.rename(&temp, &name)?;
-        crate::changes::note();
+        crate::changes::note_change();
         storage.sync_dir()?;
         file.set_name(&name);
         self.file = Some(file);
@@ -359,6 +359,7 @@ impl CursorFile {
     pub(super) fn remove(self) -> Result<()> {
         self.unmark_created()?;
         self.remove_if_present(&self.dir.kind.name(self.dir.shard, &self.name))?;
+        crate::changes::note_change();
         self.unlock()
     }
 

@@ -328,7 +328,7 @@ impl Replica {
                 storage.remove(leftover)?;
             }
             storage.open(&markers[usize::from(first_seq > min)], Access::Create)?.sync()?;
-            crate::changes::note();
+            crate::changes::note_change();
             storage.sync_dir()?;
             let state = State::new(identity.id, shard.get(), first_seq.get());
             let kind = identity.kind;
@@ -445,7 +445,7 @@ impl Replica {
             }
             let appended = open.writer.append(batches, open.state.current());
             appended.map_err(|error| error.or_no_space(path, bytes))?;
-            crate::changes::note();
+            crate::changes::note_change();
             // The end of a segment makes records durable too.
             open.store_watermark_if_due()
         })

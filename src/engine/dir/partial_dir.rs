@@ -126,7 +126,7 @@ impl PartialDir {
         }
         target_dir::replace(&content, &self.target, given)?;
         drop(unfinished);
-        crate::changes::note();
+        crate::changes::note_change();
         StdStorage::new(&self.target).sync_parent()
     }
 }
@@ -140,7 +140,7 @@ impl Drop for PartialDir {
         let mut unfinished = UNFINISHED.get().lock();
         // Best effort: a later attempt removes the rest.
         if remove(&self.partial, self.marker.take()).is_err() {
-            crate::changes::note();
+            crate::changes::note_change();
         }
         unfinished.retain(|partial| *partial != self.partial);
     }

@@ -6,7 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
 use crate::io::dir::Dir;
-use crate::sys::acl_group_entry;
+use crate::sys::acl_group_rights;
 
 /// If root has just created `file` under `name`, gives it the owner and the mode of the log's
 /// `state` file, or else the owner of the directory.
@@ -56,7 +56,7 @@ pub(crate) fn effective_mode(path: &Path, mode: u32) -> u32 {
     if (mode >> 3) & !mode & 0o007 == 0 {
         return mode;
     }
-    match acl_group_entry(path) {
+    match acl_group_rights(path, &[]) {
         Some(entry) => mode & (!0o070 | entry << 3),
         None => mode,
     }
@@ -67,5 +67,6 @@ pub(super) fn mode_for(name: &str, model: &str, mode: u32, dir: &Dir) -> u32 {
     let dir = dir.real_path();
     let effective = effective_mode(&dir.join(model), mode);
     // If the directory has given the new file a list, a smaller mask would shut out its users.
-    if effective != mode && acl_group_entry(&dir.join(name)).is_some() { mode } else { effective }
+    let has_list = || acl_group_rights(&dir.join(name), &[]).is_some();
+    if effective != mode && has_list() { mode } else { effective }
 }

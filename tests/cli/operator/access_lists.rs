@@ -2,6 +2,7 @@
 //! owning group, and a copy with a list of its own keeps them for its named users.
 
 use std::fs::{self, File};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
@@ -152,8 +153,10 @@ fn a_copy_that_inherits_a_list_keeps_the_mask_unless_its_group_would_gain() {
         }
         assert_exit(&run(&["import", new.to_str().unwrap(), "--from", "jsonl"], &lines), 0);
     };
-    // Whether the log has a list, the default entry of the copy's owning group, and the result.
-    let cases = [(true, "-", true), (true, "rx", false), (false, "-", false)];
+    // Whether the log has a list, the default entries of the copy's owning group, and the result.
+    let by_name = format!("-,d:g:{}:rx", parent.path().metadata().unwrap().gid());
+    let cases =
+        [(true, "-", true), (true, "rx", false), (true, &by_name, false), (false, "-", false)];
     for (case, (has_list, group, is_admitted)) in cases.into_iter().enumerate() {
         let target = prepared(parent.path().join(case.to_string()), 0o755);
         setfacl(&target, &format!("d:u:4712:rx,d:g::{group},d:o::-"));

@@ -86,6 +86,17 @@ fn the_steps_for_a_restore_bring_back_the_backup() {
 }
 
 #[test]
+fn the_steps_for_a_restore_copy_a_backup_that_a_link_names() {
+    let root = tempfile::tempdir().unwrap();
+    let [dir, backup, link] = ["log", "backup", "log-monday"].map(|name| root.path().join(name));
+    raw_log(&dir, 3);
+    raw_log(&backup, 2);
+    std::os::unix::fs::symlink(&backup, link).unwrap();
+    assert_eq!(follow(include_str!("../../../docs/backup.md"), "## Restoring", root.path()), [0]);
+    assert!(!dir.is_symlink(), "the service would write to the backup");
+}
+
+#[test]
 fn the_steps_that_replace_a_log_stop_if_it_cannot_be_moved_aside() {
     let restore = (include_str!("../../../docs/backup.md"), "## Restoring", "log.old");
     let salvage =
@@ -140,7 +151,7 @@ fn with_the_real_path_the_steps_that_replace_a_log_keep_it_behind_its_link() {
         damage_the_middle(&volume.join("log"));
         std::os::unix::fs::symlink(volume.join("log"), &link).unwrap();
 
-        assert!(page.contains("use its real path (`realpath /srv/log`)"));
+        assert!(page.contains("its real path (`realpath /srv/log`) in every line"));
         let real = link.canonicalize().unwrap();
         assert_eq!(follow(page, heading, real.parent().unwrap()).last(), Some(&0), "{heading}");
         assert!(link.is_symlink());

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use clap::Command;
 use clap_complete::Shell;
 use clap_mangen::Man;
+use ringwal::cli_support::note_change;
 
 use crate::output::exit::Failure;
 use crate::output::stdio::{print, say};
@@ -54,6 +55,7 @@ pub(crate) fn man(args: &ManArgs, mut command: Command) -> Result<ExitCode, Fail
     let pages: Vec<Command> = shown.cloned().collect();
     fs::create_dir_all(&args.dir).map_err(|error| Failure::Raw(args.dir.clone(), error))?;
     write_page(&args.dir, &name, command)?;
+    note_change();
     for page in &pages {
         let full_name = format!("{name}-{}", page.get_name());
         write_page(&args.dir, &full_name, page.clone())?;

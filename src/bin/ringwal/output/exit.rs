@@ -4,7 +4,7 @@
 //!    unavailable backend, a log in use, or a failing standard stream.
 //! 2. Code 2 is a bad request: an unknown option, a value out of range, or a path that is not a
 //!    log, is unreadable, is occupied, or holds a log of a newer version or another kind. clap also
-//!    uses 2. Once the command has changed a log, a failed system call is never a bad request.
+//!    uses 2. Once the command has begun to write, a failed system call is never a bad request.
 //! 3. The code depends only on the failure, never on the command. The help ([`crate::cli`]) and
 //!    `docs/command.md` list the codes.
 
@@ -12,7 +12,7 @@ use std::fmt;
 use std::io;
 use std::path::PathBuf;
 
-use ringwal::cli_support::has_changed_log;
+use ringwal::cli_support::has_made_change;
 use ringwal::{ConsumerError, Error, ReplicationError};
 
 use crate::output::advice::shard_option;
@@ -138,7 +138,7 @@ fn code_of_io(error: &io::Error) -> u8 {
         InvalidFilename, IsADirectory, NotADirectory, PermissionDenied, ResourceBusy,
     };
     match error.kind() {
-        _ if has_changed_log() => FAILED,
+        _ if has_made_change() => FAILED,
         // Replacing a mount point fails with `ResourceBusy`.
         PermissionDenied | NotADirectory | IsADirectory | InvalidFilename | ResourceBusy => USAGE,
         _ if has_errno(error, errno::SYMLINK_LOOP) => USAGE,
@@ -149,7 +149,7 @@ fn code_of_io(error: &io::Error) -> u8 {
 /// Like [`code_of_io`], for a path that the user supplied.
 fn code_of_path(error: &io::Error) -> u8 {
     match error.kind() {
-        io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists if !has_changed_log() => USAGE,
+        io::ErrorKind::NotFound | io::ErrorKind::AlreadyExists if !has_made_change() => USAGE,
         _ => code_of_io(error),
     }
 }

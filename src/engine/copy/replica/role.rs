@@ -69,7 +69,7 @@ impl Replica {
             let name = replica_name(replica.options.shard);
             replica.change(|_, storage| {
                 storage.open(&name, Access::Create)?.sync()?;
-                crate::changes::note();
+                crate::changes::note_change();
                 storage.sync_dir()
             })?;
         }
@@ -259,13 +259,13 @@ impl Replica {
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs
         // disk space, so it goes first.
         self.change(|open, storage| history_file::require(storage, &mut open.state, epoch))?;
-        crate::changes::note();
         // Take over the cursors before the marker is renamed. After a crash in the other order, the
         // log could be opened without them, and would free the records that they hold.
         self.consumers().take_over_cursors()?;
         let former = promoted_name(self.shard());
         self.change(|_, storage| {
             storage.rename(&marker, &former)?;
+            crate::changes::note_change();
             storage.sync_dir()
         })?;
         ballast::refill(&*self.storage);

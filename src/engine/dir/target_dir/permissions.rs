@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use crate::io::effective_mode;
 use crate::segment::name::is_harmless;
-use crate::sys::acl_group_entry;
+use crate::sys::acl_group_rights;
 
 const ROOT: u32 = 0;
 const GROUP: u32 = 0o070;
@@ -190,7 +190,7 @@ impl CopyPermissions {
             None if before.is_dir() => before.mode() & self.dir_mask,
             None => before.mode() & self.file_mask,
         };
-        let mode = self.with_mask(path, mode, mask);
+        let mode = self.with_mask(path, &owned, mode, mask);
         let has_new_owner = (owned.uid(), owned.gid()) != (before.uid(), before.gid());
         if set_mode(&file, &owned, mode)? || has_new_owner {
             file.sync_all()?;
@@ -211,20 +211,22 @@ impl CopyPermissions {
         let mode = base & self.limit(self.readers(), &owned);
         // A new file lacks the group bits that `export_mode` has withheld.
         let mask = self.replaced.map_or(self.file_mask & !self.export_mode(), |it| it.mask);
-        set_mode(file, &owned, self.with_mask(path, mode, mask & self.readers_mask())).map(drop)
+        let mode = self.with_mask(path, &owned, mode, mask & self.readers_mask());
+        set_mode(file, &owned, mode).map(drop)
     }
 
     /// Adds `mask` to the `mode` of the file `copy`, if both that and the source have a list, and
     /// the owning group gains nothing. The mask limits every user that the list names, so without
     /// it, a reader whom both lists admit could not read the copy.
-    fn with_mask(&self, copy: &Path, mode: u32, mask: u32) -> u32 {
+    fn with_mask(&self, copy: &Path, found: &Metadata, mode: u32, mask: u32) -> u32 {
         let added = mask & !mode;
         // This comes first, because a system call filter may kill the process for reading a list.
         if added == 0 || !self.source_has_list() {
             return mode;
         }
-        match acl_group_entry(copy) {
-            Some(entry) if (entry << 3) & added == 0 => mode | added,
+        // The list can also admit the owning group, or that of the source, by its name.
+        match acl_group_rights(copy, &[found.gid(), self.group.unwrap_or(found.gid())]) {
+            Some(rights) if (rights << 3) & added == 0 => mode | added,
             _ => mode,
         }
     }
@@ -233,7 +235,7 @@ impl CopyPermissions {
     fn source_has_list(&self) -> bool {
         let is_narrowed =
             self.dir_mask & !self.dir_mode != 0 || self.file_mask & !self.file_mode != 0;
-        is_narrowed || self.source.as_deref().and_then(acl_group_entry).is_some()
+        is_narrowed || self.source.as_ref().is_some_and(|it| acl_group_rights(it, &[]).is_some())
     }
 
     /// The group bits if the masks of the source admit readers, and otherwise 0.
@@ -273,7 +275,7 @@ impl crate::engine::options::Builder {
         let real = fs::canonicalize(export).unwrap_or_default();
         let source = CopyPermissions::new(Some(&self.options.dir), &real, None);
         let mode = found.mode() & source.limit(source.readers(), &found);
-        let mode = source.with_mask(export, mode, found.mode() & source.readers_mask());
+        let mode = source.with_mask(export, &found, mode, found.mode() & source.readers_mask());
         let differs = mode != found.mode() & 0o7777;
         if differs {
             fs::set_permissions(export, Permissions::from_mode(mode))?;

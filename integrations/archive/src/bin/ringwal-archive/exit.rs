@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use ringwal::ConsumerError;
-use ringwal::cli_support::has_changed_log;
+use ringwal::cli_support::has_made_change;
 use ringwal_archive::Error;
 
 /// Exit code of a failure of the store, the data or the machine.
@@ -60,7 +60,7 @@ fn is_bad_request(error: &ringwal::Error) -> bool {
         | Log::NotEmpty { .. }
         | Log::UnsupportedVersion { .. } => true,
         // Exit code 2 promises that nothing was changed.
-        Log::Io { source, .. } => is_bad_path(source) && !has_changed_log(),
+        Log::Io { source, .. } => is_bad_path(source) && !has_made_change(),
         _ => false,
     }
 }

@@ -31,6 +31,8 @@ mod rounds;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use ringwal::cli_support::note_change;
+
 use crate::lab::bench::report::results::Environment;
 use crate::lab::bench::report::{json, page, table};
 use crate::lab::bench::rounds::{Bench, Comparisons};
@@ -64,6 +66,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let device = Device::below(scratch.path());
     let open = |path: &Option<PathBuf>| path.as_deref().map(ResultFile::open).transpose();
     let (json, html) = (open(&args.json)?, open(&args.html)?);
+    note_change();
     let cache_drop = CacheDrop::best(args.drop_caches);
     let has_cold_opens = !recoveries.is_empty() || !plans.is_empty();
     if has_cold_opens && cache_drop == CacheDrop::WholeSystem {

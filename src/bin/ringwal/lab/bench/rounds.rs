@@ -347,7 +347,7 @@ mod tests {
             let device = Device::below(dir.path());
             let setting = Setting::new(&args.engine, &device, &stop, std::time::Duration::ZERO);
             let comparisons = Comparisons { baselines, wal: true, std: false };
-            let mut bench = Bench::new(&setting, dir.path(), &[], comparisons).unwrap();
+            let mut bench = Bench::new(&setting, dir.path(), &[], comparisons);
             assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
             bench.measure(&[], 1).unwrap();
             assert_eq!(bench.results.has_baseline(&Baseline::SequentialWrite, 0), baselines);

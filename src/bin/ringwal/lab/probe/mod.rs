@@ -26,6 +26,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use ringwal::cli_support::note_change;
 use ringwal::io::{QueueOptions, StdStorage, open_queue};
 
 use crate::lab::measure::baseline::files::RawFile;
@@ -62,6 +63,7 @@ pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
     require_space(&args.dir)?;
     let mut scratch = Scratch::new(Some(&args.dir), "probe")?;
     let html = args.html.as_deref().map(ResultFile::open).transpose()?;
+    note_change();
     let findings = find(args, &stop, scratch.path());
     scratch.keep_evidence(&findings);
     drop(scratch);
