@@ -13,7 +13,7 @@ pub mod printer;
 #[cfg(feature = "cli-support")]
 pub mod time;
 
-// These need no feature, because the archive's library has no use for the parsers.
+// These need no feature: they have no dependencies, and the archive's library uses `is_harmless`.
 pub use crate::changes::{has_made_change, note_change};
 pub use crate::engine::consumer::directory::may_hold_state;
 pub use crate::filesystem::mount_warnings;
