@@ -1,6 +1,6 @@
 //! Whether this process has begun to write, for the exit codes of the commands.
 //!
-//! Exit code 2 tells a script that nothing was changed. The error cannot decide that, because a
+//! Exit code 2 means that nothing was changed. The error cannot decide that, because a
 //! lack of rights looks the same at the start as after an hour of appends. Nor can a command, which
 //! does not see how far a copy or a shipping session came. The library decides nothing on this.
 
@@ -13,8 +13,8 @@ pub fn note_change() {
     HAS_CHANGED.store(true, Ordering::Relaxed);
 }
 
-/// Whether this process has opened a log for writing, changed a consumer or a replica, left a copy
-/// or a part of one behind, or noted a change of its own.
+/// Whether this process has opened a log for writing, changed a consumer or a replica, made a
+/// copy, failed to remove an unfinished one, or noted a change of its own.
 pub fn has_made_change() -> bool {
     HAS_CHANGED.load(Ordering::Relaxed)
 }

@@ -50,8 +50,8 @@ fn lacks_journal(options: &str) -> bool {
 /// Whether the kernel is known to have commit 1308255bbf84, "ext4: fix fsync(2) for nojournal
 /// mode". Without it, a sync does not write the inode, so a preallocated block stays unwritten.
 ///
-/// The list names only series on which power cuts have lost nothing. A missing entry costs a
-/// needless warning, whereas a wrong one hides a loss.
+/// The commit is part of 7.0. A backport counts only if its series has been tried with power cuts,
+/// because a missing entry costs a needless warning, whereas a wrong one hides a loss.
 fn syncs_without_journal(kernel: [u32; 3]) -> bool {
     match kernel {
         [6, 12, patch] => patch >= 80,

@@ -184,6 +184,27 @@ fn a_copy_that_inherits_a_list_keeps_the_mask_unless_its_group_would_gain() {
 }
 
 #[test]
+fn the_default_list_that_the_manual_gives_admits_the_reader() {
+    let (parent, dir) = new_dir();
+    if !has_lists(parent.path(), "the_default_list_that_the_manual_gives_admits_the_reader") {
+        return;
+    }
+    public_store(&dir);
+    tree(&dir).iter().for_each(|path| setfacl(path, READER));
+    let target = prepared(parent.path().join("target"), 0o755);
+    let page = include_str!("../../../docs/backup.md");
+    let options = page.split_once("`setfacl ").unwrap().1.split_once(" DIR`").unwrap().0;
+    let options = options.replace("USER", "4712");
+    assert!(
+        Command::new("setfacl").args(options.split(' ')).arg(&target).status().unwrap().success()
+    );
+    let new = target.join("new");
+    COPIES[0](&dir, &new);
+    assert!(admits_readers(&new));
+    assert_eq!(mode(&new) & 0o007, 0);
+}
+
+#[test]
 fn a_private_directory_above_the_log_or_in_place_of_the_copy_withholds_the_mask() {
     let (parent, _) = new_dir();
     if !has_lists(parent.path(), "a_private_directory_above_the_log_or_in_place_of_the_copy") {
