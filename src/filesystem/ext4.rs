@@ -28,15 +28,24 @@ pub(super) fn warnings(mount: &str, kernel: Option<[u32; 3]>) -> Vec<String> {
         ));
     }
     if lacks_journal(&options) && !kernel.is_some_and(syncs_without_journal) {
+        // After a crash, blocks of a segment can be marked as free, and the new journal would
+        // overwrite them. A later mount and unmount do not correct that.
         warnings.push(format!(
-            "ext4 has no journal here, {EFFECT}; unmount it and add a journal with \
-             `tune2fs -O has_journal /dev/{device}`"
+            "ext4 has no journal here, {EFFECT}; unmount it, run `e2fsck -f /dev/{device}`, and \
+             only then add a journal with `tune2fs -O has_journal /dev/{device}`"
         ));
     }
     if has_used_fast_commit(&read("fc_info")) {
         warnings.push(format!(
-            "ext4 has the feature `fast_commit` here, {EFFECT}; unmount it and remove the feature \
-             with `tune2fs -O ^fast_commit /dev/{device}`"
+            "ext4 has the feature `fast_commit` here, {EFFECT}; unmount it cleanly, and only \
+             then remove the feature with `tune2fs -O ^fast_commit /dev/{device}`"
+        ));
+    }
+    if options.lines().any(|option| option == "journal_async_commit") {
+        warnings.push(format!(
+            "ext4 has the option `journal_async_commit` here, {EFFECT}; unmount it cleanly, and \
+             mount it without that option; if `tune2fs -l` lists it on the line `Mount options`, \
+             remove it before that mount with `tune2fs -E mount_opts= /dev/{device}`"
         ));
     }
     warnings
@@ -60,16 +69,18 @@ fn syncs_without_journal(kernel: [u32; 3]) -> bool {
     }
 }
 
-/// Whether the file `fc_info` counts a fast commit since the mount, or a reason to skip one. No
-/// option shows the feature, and the count stays 0 until a file with changed metadata is synced.
+/// Whether the file `fc_info` counts a fast commit since the mount, or an attempt at one. No option
+/// shows the feature, and the counts stay 0 until a file with changed metadata is synced.
 ///
-/// The reasons matter where each new file gets an extended attribute, as from SELinux or a default
-/// access control list, because no sync of an open is a fast commit there. The line `N ineligible`
-/// proves nothing: old kernels count there even without the feature.
+/// The reasons to skip one matter where each new file gets an extended attribute, as from SELinux
+/// or a default access control list, because no sync of an open is a fast commit there. Linux 7.3
+/// can give up an attempt without such a reason, and then counts only its `inodes`. The line
+/// `N ineligible` proves nothing: old kernels count there even without the feature.
 fn has_used_fast_commit(fc_info: &str) -> bool {
     fc_info.lines().any(|line| {
         let reason = line.split_once("\":\t").map(|(_name, count)| count);
-        line.strip_suffix(" commits").or(reason).is_some_and(|count| count != "0")
+        let total = line.strip_suffix(" commits").or(line.strip_suffix(" inodes"));
+        total.or(reason).is_some_and(|count| count != "0")
     })
 }
 
@@ -110,6 +121,17 @@ mod tests {
             assert_eq!(has_used_fast_commit(&fc_info), is_used, "{fc_info}");
         }
         assert!(!has_used_fast_commit(""));
+    }
+
+    #[test]
+    fn the_inodes_of_an_attempt_show_the_feature() {
+        for (inodes, is_used) in [(0, false), (3, true)] {
+            let fc_info = format!(
+                "fc stats:\n0 commits\nSnapshot stats:\n{inodes} inodes\n0 ranges\n\
+                 Snapshot failures:\n0 es_miss\n0 inodes_cap\n"
+            );
+            assert_eq!(has_used_fast_commit(&fc_info), is_used, "{fc_info}");
+        }
     }
 
     #[test]

@@ -104,8 +104,8 @@ pub struct Backend {
     /// memory, or one of the mount options `volatile`, `fsync=volatile`, `nobarrier`, `barrier=0`,
     /// `barrier=none`, `fsync_mode=nobarrier`, `checkpoint=disable`, `journal_flush_disabled` and
     /// `nostrictsync`. An overlay is reported if it appears to be in memory, and ext4 if it has
-    /// `fast_commit`, or has no journal and the kernel is not known to sync it correctly. Detected
-    /// only on Linux, with `/proc` mounted; the
+    /// `fast_commit` or `journal_async_commit`, or has no journal and the kernel is not known to
+    /// sync it correctly. Detected only on Linux, with `/proc` mounted; the
     /// [manual](crate::manual::durability#mounts-that-ignore-syncs) lists what goes unnoticed.
     pub warnings: Vec<String>,
     /// Why the log's lock may not keep out a second writer: a bind mount of Docker Desktop, gVisor,

@@ -1,5 +1,7 @@
 //! Mounts on which a sync does not make data durable, such as a tmpfs.
 
+use std::os::unix::fs::MetadataExt;
+
 use super::*;
 
 #[test]
@@ -86,15 +88,23 @@ fn warnings(builder: Builder) -> Vec<String> {
     builder.open().unwrap().backend().warnings.clone()
 }
 
-/// Asserts that the only warning advises `remedy`, as the manual does, and that this ends it.
+/// Asserts that the only warning advises these steps in order, as the manual does, and that they
+/// end it.
 #[track_caller]
-fn assert_remedy(builder: impl Fn() -> Builder, remedy: &str) {
+fn assert_remedy(builder: impl Fn() -> Builder, steps: &[&str]) {
     remount("true", "6.1.0");
     let found = warnings(builder());
-    assert!(found.len() == 1 && found[0].contains(&format!("`{remedy} /dev/")), "{found:?}");
+    assert_eq!(found.len(), 1, "{found:?}");
     assert!(!found[0].contains("Linux"), "no kernel is advised: {found:?}");
-    assert!(include_str!("../../docs/durability.md").contains(&format!("`{remedy} DEVICE`")));
-    remount(&format!(r#"{remedy} "$IMAGE""#), "6.1.0");
+    let mut warning = found[0].as_str();
+    let mut page = include_str!("../../docs/durability.md");
+    for step in steps {
+        warning = warning.split_once(&format!("`{step} /dev/")).expect(step).1;
+        page = page.split_once(&format!("`{step} DEVICE`")).expect(step).1;
+        // Without a terminal, e2fsck cannot ask. It exits 1 after a repair.
+        let step = step.replace("e2fsck -f", "e2fsck -fy");
+        remount(&format!(r#"{step} "$IMAGE" || [ $? = 1 ]"#), "6.1.0");
+    }
     assert_eq!(warnings(builder()), [""; 0]);
 }
 
@@ -124,7 +134,7 @@ fn no_journal(dir: &Path, backend: BackendKind) {
         remount("true", release);
         assert_eq!(warnings(builder(dir, backend)).is_empty(), has_fix, "{release}");
     }
-    assert_remedy(|| builder(dir, backend), "tune2fs -O has_journal");
+    assert_remedy(|| builder(dir, backend), &["e2fsck -f", "tune2fs -O has_journal"]);
 }
 
 #[test]
@@ -151,12 +161,92 @@ fn fast_commit(dir: &Path, backend: BackendKind) {
         for parent in [dir, &listed] {
             for log in ["new", "existing"] {
                 remount("true", "7.2.13");
-                let found = warnings(variant(builder(&parent.join(number.to_string()), backend)));
+                let open = || warnings(variant(builder(&parent.join(number.to_string()), backend)));
+                let mut found = open();
+                // With other options, a kernel may make no fast commit before the check. What it
+                // has counted since may be later than the check, so only the next open must see it.
+                if number > 0 && found.is_empty() {
+                    if !has_counted_fast_commit(dir) {
+                        continue;
+                    }
+                    found = open();
+                }
                 assert_eq!(found.len(), 1, "variant {number}, {log} log in {parent:?}");
             }
         }
     }
-    assert_remedy(|| builder(&listed.join("0"), backend), "tune2fs -O ^fast_commit");
+    assert_remedy(|| builder(&listed.join("0"), backend), &["tune2fs -O ^fast_commit"]);
+}
+
+/// Whether the kernel has counted a fast commit, or the inodes of one, on the disk of `dir`.
+fn has_counted_fast_commit(dir: &Path) -> bool {
+    let device = fs::metadata(dir.parent().unwrap()).unwrap().dev();
+    let (major, minor) = (libc::major(device), libc::minor(device));
+    let device = fs::read_link(format!("/sys/dev/block/{major}:{minor}")).unwrap();
+    let counts = Path::new("/proc/fs/ext4").join(device.file_name().unwrap()).join("fc_info");
+    let counts = fs::read_to_string(counts).unwrap();
+    let mut counts = counts.lines().filter_map(|line| line.split_once(' '));
+    counts.any(|(count, name)| ["commits", "inodes"].contains(&name) && count != "0")
+}
+
+#[test]
+fn ext4_with_asynchronous_commits_gets_a_warning_whose_remedies_work() {
+    run_case("ext4_with_asynchronous_commits_gets_a_warning", async_commit, Some(EXT4));
+}
+
+fn async_commit(dir: &Path, backend: BackendKind) {
+    // The kernel refuses the option with `data=ordered`.
+    remount(r#"tune2fs -o journal_data_writeback "$IMAGE""#, "6.1.0");
+    let script = r#"umount "$DISK"; mount -o loop,journal_async_commit "$IMAGE" "$DISK""#;
+    assert!(Command::new("sh").args(["-ec", script]).status().unwrap().success());
+    let found = warnings(builder(dir, backend));
+    assert!(found.len() == 1 && found[0].contains("mount it without that option"), "{found:?}");
+    remount("true", "6.1.0");
+    assert_eq!(warnings(builder(dir, backend)), [""; 0]);
+
+    remount(r#"tune2fs -E mount_opts=journal_async_commit "$IMAGE""#, "6.1.0");
+    assert_remedy(|| builder(dir, backend), &["tune2fs -E mount_opts="]);
+}
+
+#[test]
+fn after_a_crash_the_manuals_order_removes_fast_commit_and_keeps_the_records() {
+    let disk = "mkfs.ext4 -q -b 4096 -O fast_commit \"$IMAGE\" 100M";
+    let case: Case = |dir, backend| {
+        let script = r#"mount -o loop "$IMAGE" "$DISK"; umount "$DISK"
+            tune2fs -O ^fast_commit "$IMAGE""#;
+        assert_repairs_a_crash(dir, backend, script);
+    };
+    run_case("after_a_crash_the_manuals_order_removes_fast_commit", case, Some(disk));
+}
+
+#[test]
+fn after_a_crash_the_manuals_order_adds_a_journal_and_keeps_the_records() {
+    let disk = "mkfs.ext4 -q -b 4096 -O ^has_journal \"$IMAGE\" 100M";
+    let case: Case = |dir, backend| {
+        let script = r#"e2fsck -fy "$IMAGE" || [ $? = 1 ]; tune2fs -O has_journal "$IMAGE""#;
+        assert_repairs_a_crash(dir, backend, script);
+    };
+    run_case("after_a_crash_the_manuals_order_adds_a_journal", case, Some(disk));
+}
+
+/// Runs `script` on a disk that has crashed. It must keep every record.
+fn assert_repairs_a_crash(dir: &Path, backend: BackendKind, script: &str) {
+    let log = builder(dir, backend).open().unwrap();
+    append(&log, 100);
+    log.close().unwrap();
+    drop(log);
+    if let Err(error) = shut_down(dir) {
+        return skip(format!("the disk cannot be shut down: {error}"));
+    }
+    // These kinds of ext4 can lose records, or refuse the next mount, before any remedy.
+    let mount = r#"umount "$DISK"; cp "$IMAGE" "$IMAGE.crashed"; mount -o loop "$IMAGE" "$DISK""#;
+    let is_mounted = Command::new("sh").args(["-ec", mount]).status().unwrap().success();
+    if !is_mounted || !builder(dir, backend).verify().is_ok_and(|found| found.records == 100) {
+        return skip("the crash itself has lost records on this kernel");
+    }
+    remount(&format!(r#"cp "$IMAGE.crashed" "$IMAGE"; {script}"#), "6.1.0");
+    assert_eq!(warnings(builder(dir, backend)), [""; 0]);
+    assert_goes_on(dir, backend, Seq::new(100));
 }
 
 #[test]
