@@ -1,8 +1,9 @@
 //! Whether this process has begun to write, for the exit codes of the commands.
 //!
-//! Exit code 2 means that nothing was changed. The error cannot decide that, because a
-//! lack of rights looks the same at the start as after an hour of appends. Nor can a command, which
-//! does not see how far a copy or a shipping session came. The library decides nothing on this.
+//! Exit code 2 means that no record, checkpoint or role was changed. The error cannot decide that,
+//! because a lack of rights looks the same at the start as after an hour of appends. Nor can a
+//! command, which does not see how far a copy or a shipping session came. The library decides
+//! nothing on this.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -4,6 +4,7 @@
 //! Add a quirk to `KNOWN`, by its `statfs` magic number, and a mount option to `mount`.
 //! `io/probe/strategies.rs` lists the file systems that honour `RWF_DSYNC`.
 
+pub(crate) mod encryption;
 #[cfg(target_os = "linux")]
 mod ext4;
 #[cfg(target_os = "linux")]

@@ -107,6 +107,9 @@ pub use engine::copy::rebuild::Rebuild;
 pub use engine::copy::salvage::{BadBlock, Island, LostRecords, Salvage};
 #[cfg(feature = "internals")]
 #[doc(hidden)]
+pub use engine::copy::shards_backup::ShardsBackup;
+#[cfg(feature = "internals")]
+#[doc(hidden)]
 pub use engine::dir::partial_dir::remove_unfinished;
 pub use engine::maintenance::stats::{LogStats, SegmentStats};
 pub use engine::maintenance::truncate::{Segment, Truncated};

@@ -7,6 +7,8 @@
 #[cfg(feature = "cli-support")]
 pub mod escape;
 #[cfg(feature = "cli-support")]
+pub mod left_out;
+#[cfg(feature = "cli-support")]
 pub mod parse;
 #[cfg(feature = "cli-support")]
 pub mod printer;
@@ -16,5 +18,7 @@ pub mod time;
 // These need no feature: they have no dependencies, and the archive's library uses `is_harmless`.
 pub use crate::changes::{has_made_change, note_change};
 pub use crate::engine::consumer::directory::may_hold_state;
+pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
+pub use crate::replication::shard_set::ShardSet;
 pub use crate::segment::name::is_harmless;

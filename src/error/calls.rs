@@ -28,9 +28,21 @@ pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
         // acknowledged records gives the same error.
         "; an earlier failed write can cause this, so mount the file system again or reboot; if \
          the error remains, check the disk, and restore or salvage the log"
+    } else if lacks_key(source) {
+        "; the directory is encrypted and locked, so unlock it"
     } else {
         ""
     }
+}
+
+#[cfg(target_os = "linux")]
+fn lacks_key(source: &std::io::Error) -> bool {
+    source.raw_os_error() == Some(libc::ENOKEY)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn lacks_key(_source: &std::io::Error) -> bool {
+    false
 }
 
 fn is_disk_error(source: &std::io::Error) -> bool {

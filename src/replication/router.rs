@@ -3,9 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use crate::engine::Log;
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::options::between;
 use crate::error::{Error, ReplicationError, Result};
 use crate::kind::{LABEL_BYTES, NO_LABEL};
+use crate::replication::shard_set::{ShardSet, count_in, label_of};
 use crate::segment::name::{EVENTS_DIR, state_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -65,19 +67,19 @@ impl ShardRouter {
     /// # Errors
     ///
     /// [`ReplicationError::ShardCount`], before any shard is opened, if `dir` has another number of
-    /// shards. A log with records and no label counts as one shard. [`Error::OtherLabel`] if `open`
-    /// did not set the label. [`Error::NotALog`], before any shard is opened, if one is missing
-    /// although a later one exists or another has records. Otherwise the first error of `open`.
+    /// shards. That number is in the label of shard 0 or, if that has none, of the first shard that
+    /// has one. A log with records counts as one shard if none has a label. [`Error::OtherLabel`]
+    /// if `open` did not set the label. [`Error::NotALog`], before any shard is opened, if one is
+    /// missing although a later one exists or another has records. Otherwise the first error of
+    /// `open`.
     pub fn open<T>(
         self,
         dir: impl AsRef<Path>,
         mut open: impl FnMut(ShardId, [u8; LABEL_BYTES]) -> Result<T>,
     ) -> Result<Vec<T>> {
         let dir = dir.as_ref();
-        let text = format!("of-{:05}", self.count);
-        let wanted: [u8; LABEL_BYTES] = std::array::from_fn(|at| text.as_bytes()[at]);
-        if let Some(path) = first_shard(dir)
-            && let Some(found) = stored_count(&path)?
+        let wanted = label_of(self.count);
+        if let Some((path, found)) = stored_count(dir)?
             && found != self.count
         {
             return Err(ReplicationError::ShardCount { path, found, wanted: self.count }.into());
@@ -105,13 +107,17 @@ impl ShardRouter {
         let Some(missing) = shards.clone().find(|shard| !exists(shard)) else { return Ok(()) };
         // Shards are created in order, and the caller gets none until all exist. So a crash during
         // the creation leaves only earlier shards, without records, and that may be completed.
+        let mut has_label = false;
+        let mut was_complete = false;
         for shard in shards.filter(exists) {
             let log = Log::builder(dir).shard(shard).consumers();
             let state = log.state()?;
-            let is_later = shard.get() > missing.get();
-            if state.label == label
-                && (is_later || state.first_seq > 1 || log.position(Seq::FIRST)?.is_some())
-            {
+            // A salvaged shard may have lost its label.
+            if state.label == label || state.label == NO_LABEL {
+                was_complete = was_complete || shard > missing || is_used(&log)?;
+            }
+            has_label |= state.label == label;
+            if has_label && was_complete {
                 let count = self.count;
                 let file = state_name(missing);
                 let reason = format!(
@@ -131,13 +137,28 @@ fn first_shard(dir: &Path) -> Option<PathBuf> {
     dirs.find(|dir| dir.join(state_name(ShardId::SINGLE)).exists())
 }
 
-/// The number of shards that shard 0 in `dir` was written with, if its label has one.
-fn stored_count(dir: &Path) -> Result<Option<u16>> {
-    let log = Log::builder(dir).consumers();
-    let state = log.state()?;
-    if state.label == NO_LABEL {
-        let is_used = state.first_seq > 1 || log.position(Seq::FIRST)?.is_some();
-        return Ok(if is_used { Some(1) } else { None });
-    }
-    Ok(str::from_utf8(&state.label).ok().and_then(|it| it.strip_prefix("of-")?.parse().ok()))
+/// The number of shards that `dir` was written with, if it is known, and the directory of their
+/// files.
+fn stored_count(dir: &Path) -> Result<Option<(PathBuf, u16)>> {
+    // Shard 0 loses its label with its `state`. Taking it for the only shard would hide the others.
+    let count_of_others = |path: &Path| ShardSet::of(path).count().map(|(_, count)| count);
+    let Some(path) = first_shard(dir) else {
+        let mut dirs = [dir.to_path_buf(), dir.join(EVENTS_DIR)].into_iter();
+        return Ok(dirs.find_map(|path| count_of_others(&path).map(|count| (path, count))));
+    };
+    let log = Log::builder(&path).consumers();
+    let label = log.state()?.label;
+    let count = if label != NO_LABEL {
+        count_in(label)
+    } else if let Some(count) = count_of_others(&path) {
+        Some(count)
+    } else {
+        is_used(&log)?.then_some(1)
+    };
+    Ok(count.map(|count| (path, count)))
+}
+
+/// Whether a log has records, or has had some.
+fn is_used(log: &Consumers) -> Result<bool> {
+    Ok(log.state()?.first_seq > 1 || log.position(Seq::FIRST)?.is_some())
 }

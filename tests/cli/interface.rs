@@ -187,8 +187,9 @@ impl Fields {
 }
 
 /// Commands that print JSON. `LOG` stands for each of [`LOGS`].
-const JSON_COMMANDS: [&str; 13] = [
+const JSON_COMMANDS: [&str; 14] = [
     "verify LOG --json",
+    "verify LOG --all-shards --json",
     "stat LOG --json",
     "stat LOG --json --streams",
     "inspect LOG --seq 5 --json",

@@ -1,5 +1,5 @@
-//! Exit code 2 says that nothing was changed. A command that loses its rights to a directory exits
-//! with it only if it has not begun to write.
+//! Exit code 2 says that no record, checkpoint or role was changed. A command that loses its rights
+//! to a directory exits with it only if it has not begun to write.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -78,7 +78,6 @@ fn a_refusal_at_the_start_is_a_bad_request() {
         "consumers log --set audit",
         "tail log --consumer audit",
         "demote log",
-        "promote replica",
         "backup log replica/new",
         "salvage log --to replica/new",
         "import --from jsonl lines replica/new",
@@ -92,6 +91,32 @@ fn a_refusal_at_the_start_is_a_bad_request() {
         assert_denied(&command(parent.path(), line).output().unwrap(), 2);
     }
     [dir, replica].iter().for_each(|dir| chmod(dir, 0o700));
+}
+
+#[test]
+fn promote_fails_once_the_replica_refuses_its_leader() {
+    if !modes_apply("promote_fails_once_the_replica_refuses_its_leader") {
+        return;
+    }
+    let (parent, dir) = new_dir();
+    raw_log(&dir, 3);
+    let replica = parent.path().join("replica");
+    let promote = || command(parent.path(), "promote replica").output().unwrap();
+    let mut follow = command(parent.path(), "follow replica --name standby --once --");
+    follow.args([RINGWAL, "ship", "log"]);
+    assert_exit(&follow.output().unwrap(), 0);
+
+    chmod(&replica.join("state"), 0o400);
+    assert_denied(&promote(), 2);
+    chmod(&replica.join("state"), 0o600);
+    assert_exit(&follow.output().unwrap(), 0);
+
+    chmod(&replica, 0o500);
+    assert_denied(&promote(), 1);
+    chmod(&replica, 0o700);
+    assert!(stderr(&follow.output().unwrap()).contains("superseded"));
+    assert_exit(&promote(), 0);
+    raw_log(&replica, 1);
 }
 
 #[test]

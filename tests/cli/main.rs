@@ -13,6 +13,8 @@ mod crash;
 #[cfg(target_os = "linux")]
 mod daemons;
 mod damage_reports;
+#[cfg(target_os = "linux")]
+mod encrypted;
 mod events;
 #[cfg(target_os = "linux")]
 mod full_disk;
@@ -32,6 +34,7 @@ mod probe;
 #[cfg(target_os = "linux")]
 mod restarts;
 mod round_trip;
+mod shards;
 mod shipping;
 mod soak;
 #[cfg(target_os = "linux")]

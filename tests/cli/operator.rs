@@ -18,7 +18,7 @@ mod missing;
 #[cfg(unix)]
 mod permissions;
 #[cfg(unix)]
-mod procedures;
+pub(crate) mod procedures;
 mod records;
 mod salvaging;
 mod statistics;

@@ -1,9 +1,10 @@
 //! Files that are gone: what a log reports, and what it no longer acknowledges.
 
 use std::fs;
+use std::path::Path;
 
 use ringwal::Log;
-use ringwal::replication::ShardRouter;
+use ringwal::replication::{ShardId, ShardRouter};
 
 #[test]
 fn a_vanished_shard_is_an_error_but_an_interrupted_creation_is_completed() {
@@ -30,6 +31,77 @@ fn a_vanished_shard_is_an_error_but_an_interrupted_creation_is_completed() {
         assert!(message.contains(&format!("shard {gone} of 3 has vanished")), "{message}");
         assert!(support::snapshot(dir.path()) == before);
     }
+}
+
+/// Makes a shard of `dir` one without a label, with `records` records.
+fn replace_without_label(dir: &Path, shard: u16, records: usize) {
+    remove_shard(dir, shard);
+    let log = Log::builder(dir).shard(ShardId::new(shard)).open().unwrap();
+    (0..records).for_each(|_| assert!(log.append("order").is_ok()));
+    log.close().unwrap();
+}
+
+fn remove_shard(dir: &Path, shard: u16) {
+    for name in support::files(dir) {
+        if name.get(1..6).and_then(|digits| digits.parse().ok()).unwrap_or(0) == shard {
+            fs::remove_file(dir.join(name)).unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_other_shards_have_the_count_if_shard_0_has_none() {
+    type Loss = fn(&Path);
+    let losses: [(Loss, bool); 5] = [
+        (|dir| replace_without_label(dir, 0, 1), true),
+        (|dir| replace_without_label(dir, 0, 0), true),
+        (|dir| (0..2).for_each(|shard| replace_without_label(dir, shard, 1)), true),
+        (|dir| remove_shard(dir, 0), false),
+        (
+            |dir| {
+                replace_without_label(dir, 0, 1);
+                remove_shard(dir, 2);
+            },
+            false,
+        ),
+    ];
+    // An event log keeps its files in `wal`.
+    for inner in ["", "wal"] {
+        for (number, (lose, is_complete)) in losses.into_iter().enumerate() {
+            let base = tempfile::tempdir().unwrap();
+            let dir = base.path().join(inner);
+            let open = |count| {
+                let open = |shard, label| Log::builder(&dir).shard(shard).label(label).open();
+                ShardRouter::new(count)?.open(base.path(), open).map(drop)
+            };
+            open(3).unwrap();
+            lose(&dir);
+            let before = support::snapshot(&dir);
+            for count in [1, 2, 4] {
+                let message = open(count).unwrap_err().to_string();
+                assert!(message.contains("open it with 3"), "{number}: {message}");
+            }
+            assert!(support::snapshot(&dir) == before);
+            match open(3) {
+                Ok(()) => assert!(is_complete, "{number}"),
+                Err(error) => assert!(!is_complete && error.to_string().contains("vanished")),
+            }
+        }
+    }
+}
+
+#[test]
+fn only_create_if_missing_protects_the_shards_after_an_empty_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = |creates| {
+        let log = || Log::builder(dir.path()).create_if_missing(creates);
+        let open = |shard, label| log().shard(shard).label(label).open();
+        ShardRouter::new(2)?.open(dir.path(), open).map(drop)
+    };
+    open(true).unwrap();
+    remove_shard(dir.path(), 1);
+    assert!(matches!(open(false), Err(ringwal::Error::NotALog { .. })));
+    open(true).unwrap();
 }
 
 #[cfg(unix)]

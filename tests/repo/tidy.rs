@@ -68,7 +68,7 @@ const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
 ];
 
 /// The only files that may contain `unsafe`.
-const UNSAFE_ISLANDS: [&str; 13] = [
+const UNSAFE_ISLANDS: [&str; 14] = [
     "examples/minimal_ring.rs",
     "integrations/archive/tests/fork.rs",
     // The command sees only the public API, so it cannot use `src/sys.rs`.
@@ -83,6 +83,7 @@ const UNSAFE_ISLANDS: [&str; 13] = [
     "tests/kill/points.rs",
     "tests/limits/resource.rs",
     "tests/cli/uring_refused.rs",
+    "tests/support/src/fscrypt.rs",
 ];
 
 const COLUMNS_MAX: usize = 100;

@@ -52,12 +52,14 @@ Exit codes, the same for every command:
      salvage lost records, even if it created the new log; a consumer is in use or cannot resume;
      a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol;
      history found that two logs differ; a disk missed a requirement of probe --require; the
-     command lost its rights to a directory after it had begun to write.
-  2  Invalid request; nothing was changed: an unknown option or a value out of range; not a log;
-     a missing shard; a log of a newer version or, for append, of a kind other than raw; a
+     command lost its rights to a directory after it had begun to write; --all-shards found that a
+     shard is missing or has another count.
+  2  Invalid request: an unknown option or a value out of range; not a log; a missing shard,
+     without --all-shards; a log of a newer version or, for append, of a kind other than raw; a
      missing or unreadable path; a target directory that is not empty; a bad or unknown consumer
      name; writing to a replica; following into or promoting a log that is not a replica; a leader
-     with another log or protocol version.
+     with another log or protocol version. The command has changed no record, checkpoint or role,
+     but it can leave a new epoch, or a follower's consumer on its leader.
 As PID 1, a command that a signal would have killed exits with 128 plus the signal's number.";
 
 /// Write, read, inspect, repair and benchmark write-ahead logs.
@@ -128,6 +130,16 @@ pub(crate) enum Command {
 }
 
 impl Command {
+    /// Whether the command must keep working when nobody reads its messages.
+    pub(crate) fn is_long_running(&self) -> bool {
+        match self {
+            Command::Follow(args) => args.rewind_to.is_none(),
+            Command::Ship(_) => true,
+            Command::Tail(args) => args.follow,
+            _ => false,
+        }
+    }
+
     pub(crate) fn run(&self) -> Result<ExitCode, Failure> {
         match self {
             Command::Append(args) => append::run(args),

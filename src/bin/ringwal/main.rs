@@ -28,8 +28,8 @@ use clap::{CommandFactory, FromArgMatches};
 
 use cli::Args;
 use output::exit::Failure;
-use output::stdio::{flush_messages, say_also};
-use output::{advice, usage};
+use output::stdio::{flush_messages, say_also, say_in_background};
+use output::{advice, shards, usage};
 use util::{signal, system};
 
 fn main() -> ExitCode {
@@ -45,12 +45,17 @@ fn main() -> ExitCode {
 
 fn run() -> Result<ExitCode, Failure> {
     signal::end_on_signals().map_err(|error| Failure::Setup("signal handlers", error))?;
-    let parsed = Args::command().try_get_matches().and_then(|matches| {
-        advice::remember_shard(&matches);
-        Args::from_arg_matches(&matches)
-    });
-    match parsed {
-        Ok(args) => args.command.run(),
-        Err(error) => usage::report(&error, Args::command()).map(ExitCode::from),
+    let matches = Args::command().try_get_matches();
+    let parsed = matches.and_then(|matches| Ok((Args::from_arg_matches(&matches)?, matches)));
+    let (args, matches) = match parsed {
+        Ok(parsed) => parsed,
+        Err(error) => return usage::report(&error, Args::command()).map(ExitCode::from),
+    };
+    // This comes before the first message, because standard error may already be blocked.
+    if args.command.is_long_running() {
+        signal::without_signals(say_in_background);
     }
+    advice::remember_shard(&matches);
+    shards::name_other_shards(&matches);
+    args.command.run()
 }

@@ -16,7 +16,7 @@
 //! Threading: any thread. Appends continue. If the log is open in this process and truncations keep
 //! interrupting the backup, it blocks them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -33,6 +33,7 @@ use crate::engine::recovery::live::{Suspect, Suspicion};
 use crate::engine::recovery::snapshot::{DirSnapshot, changes_all_the_time};
 use crate::engine::recovery::{self, Loss, Recovered, SegmentInfo, known};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
+use crate::filesystem::encryption::no_log_in;
 use crate::format::{EpochReason, HEADER_SIZE, History, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::segment::name::{LostName, parse_segment, state_name};
@@ -223,7 +224,7 @@ impl BackupSource<'_> {
 /// Creates the copy under another name, and renames it to `target`.
 fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Result<BackupReport> {
     let start = Instant::now();
-    require_log(source)?;
+    require_log(&*source.storage, source.shard)?;
     let like = source.storage.real_path(".");
     let new = NewDir::begin(target, Some(&like))?;
     let report = copy_log(source, &new.storage(inner)?)?;
@@ -231,8 +232,8 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
     Ok(BackupReport { elapsed: start.elapsed(), ..report })
 }
 
-/// Copies the files of a log onto a simulated disk.
-#[cfg(any(test, feature = "sim"))]
+/// Copies a log into a directory that exists: on a simulated disk, or beside other shards.
+#[cfg(any(test, feature = "internals"))]
 pub(crate) fn copy_on(
     storage: Arc<dyn Storage>,
     shard: ShardId,
@@ -241,11 +242,12 @@ pub(crate) fn copy_on(
     copy_log(&BackupSource { storage, shard, log: None }, copy)
 }
 
-/// Copies a log into an empty directory, and reads it back.
+/// Copies a log into a directory that has no files of its shard, and reads it back.
 fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupReport> {
     let mut copier = Copier {
         source,
         copy,
+        created: BTreeSet::new(),
         copied: BTreeMap::new(),
         suspicion: Suspicion::default(),
         history: History::default(),
@@ -263,6 +265,8 @@ fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupRepor
 struct Copier<'a> {
     source: &'a BackupSource<'a>,
     copy: &'a dyn Storage,
+    /// The files in the copy, complete or not. A listing would also read those of other shards.
+    created: BTreeSet<String>,
     /// The segments that are already copied.
     copied: BTreeMap<String, SegmentInfo>,
     /// The damage or the missing file that the previous snapshot had.
@@ -337,7 +341,7 @@ impl Copier<'_> {
         bytes: Option<u64>,
     ) -> Result<bool> {
         self.copied.remove(name);
-        if self.copy.list()?.iter().any(|found| found == name) {
+        if self.created.remove(name) {
             self.copy.remove(name)?;
         }
         let from = match snapshot.open(name, Access::Read) {
@@ -348,6 +352,7 @@ impl Copier<'_> {
         let bytes = bytes.map_or_else(|| from.bytes(), Ok)?;
         let no_space = |error: Error| error.or_no_space(self.copy.dir().join(name), bytes);
         let to = self.copy.open(name, Access::Create).map_err(no_space)?;
+        self.created.insert(name.to_owned());
         let mut buf = vec![0; CHUNK_BYTES.min(usize::try_from(bytes).unwrap_or(CHUNK_BYTES))];
         let mut at = 0;
         while at < bytes {
@@ -365,10 +370,11 @@ impl Copier<'_> {
     /// Removes segments from the copy that were truncated since an earlier attempt copied them.
     fn remove_truncated(&mut self, recovered: &Recovered) -> Result<()> {
         let shard = self.source.shard;
-        for name in self.copy.list()? {
+        for name in self.created.clone() {
             let lives = recovered.segments.iter().any(|segment| segment.name == name);
             if parse_segment(shard, &name).is_some() && !lives {
                 self.copy.remove(&name)?;
+                self.created.remove(&name);
                 self.copied.remove(&name);
             }
         }
@@ -456,16 +462,13 @@ impl Copier<'_> {
 }
 
 /// Fails if the directory holds no log.
-fn require_log(source: &BackupSource<'_>) -> Result<()> {
-    let storage = &*source.storage;
-    let shard = source.shard;
+pub(super) fn require_log(storage: &dyn Storage, shard: ShardId) -> Result<()> {
     let names = recovery::list(storage)?;
     let state = state_name(shard);
     if names.iter().any(|name| *name == state || parse_segment(shard, name).is_some()) {
         return Ok(());
     }
-    let reason = "it has neither a segment nor a state file".to_owned();
-    Err(Error::NotALog { path: storage.dir().to_path_buf(), reason })
+    Err(no_log_in(storage.dir(), "it has neither a segment nor a state file"))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `backup` | a consistent copy of a log that may be in use |
+//! | `shards_backup` | such copies of several shards in one directory |
 //! | `salvage` | copies the intact records of a damaged log, or truncates its damage away |
 //! | `rebuild` | a log from records that already have sequence numbers and times |
 //! | `replica` | a log that takes another log's batches |
@@ -13,3 +14,5 @@ mod new_log;
 pub(crate) mod rebuild;
 pub(crate) mod replica;
 pub(crate) mod salvage;
+#[cfg(feature = "internals")]
+pub(crate) mod shards_backup;

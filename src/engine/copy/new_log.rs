@@ -18,7 +18,7 @@ use crate::engine::recovery::{self, Recovered, Recovery, RecoveryPolicy};
 use crate::error::{Error, Result};
 use crate::format::{History, State, state_file};
 use crate::io::{Access, StdStorage, Storage};
-use crate::segment::name::state_name;
+use crate::segment::name::{history_name, state_name};
 use crate::shard::ShardId;
 
 /// The directory of a new log, under its temporary name.
@@ -68,7 +68,8 @@ pub(crate) fn verify(storage: &dyn Storage, shard: ShardId) -> Result<Recovered>
     recovery::recover(storage, shard, policy, &any, Mode::ReadOnly, &mut |_| Ok(()))
 }
 
-/// Gives a new log its history, whose newest epoch says how the log was made.
+/// Gives a new log its history, whose newest epoch says how the log was made. [`complete`] syncs
+/// the file.
 pub(crate) fn store_history(
     storage: &dyn Storage,
     state: &mut State,
@@ -77,11 +78,13 @@ pub(crate) fn store_history(
     state.set_epoch(history.id());
     // An open log may go without a history. A copy without this epoch could pass for its source.
     let no_space = |error: Error| error.or_no_space(storage.dir().to_path_buf(), 0);
-    history_file::create(storage, ShardId(state.shard), history).map_err(no_space)
+    let name = history_name(ShardId(state.shard));
+    let file = storage.open(&name, Access::Create).map_err(no_space)?;
+    file.write_at(&history_file::new_file(history), 0).map_err(no_space)
 }
 
-/// Creates the `state` file of a new log, syncs all files, and reads them back. Fails unless the
-/// log has exactly the given records.
+/// Creates the `state` file of a new log, syncs all its files, and reads them back. Fails unless
+/// the log has exactly the given records.
 pub(crate) fn complete(
     storage: &dyn Storage,
     shard: ShardId,
@@ -94,6 +97,10 @@ pub(crate) fn complete(
         file.write_at(&state_file(state, None), 0)?;
     }
     for name in storage.list()? {
+        // The other shards of a backup are already durable.
+        if ShardId::of_file(&name) != shard {
+            continue;
+        }
         let file = storage.open(&name, Access::Write)?;
         let bytes = file.bytes()?;
         file.sync().map_err(|e| e.or_no_space(storage.dir().join(&name), bytes))?;

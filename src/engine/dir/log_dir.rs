@@ -11,6 +11,7 @@ use crate::engine::dir::target_dir::found;
 use crate::engine::options::LogOptions;
 use crate::engine::recovery;
 use crate::error::{Error, Result};
+use crate::filesystem::encryption::no_log_in;
 use crate::io::{Access, IS_LINK, StdStorage, Storage};
 use crate::segment::name;
 
@@ -20,17 +21,19 @@ pub(crate) fn require_existing(options: &LogOptions, storage: &dyn Storage) -> R
         return Ok(());
     }
     let shard = options.shard;
-    let cause = match recovery::list(storage) {
+    let mut error = match recovery::list(storage) {
         Ok(names) if name::has_log(shard, &names) => return Ok(()),
-        Ok(_) => format!("it has neither the file `{}` nor a segment", name::state_name(shard)),
-        Err(Error::NotALog { reason, .. }) => reason,
-        Err(error) => return Err(error),
+        Ok(_) => {
+            let state = name::state_name(shard);
+            no_log_in(storage.dir(), &format!("it has neither the file `{state}` nor a segment"))
+        }
+        Err(error) => error,
     };
-    let reason = format!(
-        "{cause}; check the path and that its file system is mounted, or set \
-         create_if_missing(true) to start an empty log"
-    );
-    Err(Error::NotALog { path: storage.dir().to_path_buf(), reason })
+    if let Error::NotALog { reason, .. } = &mut error {
+        *reason += "; check the path and that its file system is mounted, or set \
+                    create_if_missing(true) to start an empty log";
+    }
+    Err(error)
 }
 
 /// Creates the directory durably, or checks that an existing one may hold a log.
@@ -72,7 +75,7 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
             "it contains other files, such as {foreign:?}, and no segment; check the path, or for \
              a new log, name a subdirectory of it"
         );
-        return Err(Error::NotALog { path: dir.clone(), reason });
+        return Err(no_log_in(dir, &reason));
     }
     Ok(())
 }

@@ -14,6 +14,7 @@
 //!    another.
 //! 4. [`target_dir`](super::target_dir) decides which directory may be replaced, and the
 //!    permissions.
+//! 5. An encrypted NAME is replaced only with a directory that has the same encryption.
 //!
 //! Threading: any thread. No other lock is taken while the list of directories is locked.
 
@@ -29,7 +30,7 @@ use crate::error::{Error, Result};
 use crate::io::{Access, OpenMode, StdStorage, Storage};
 use crate::sync::Process;
 use crate::sync::plain::Mutex;
-use crate::sys::{PerProcess, ProcessFile};
+use crate::sys::{PerProcess, ProcessFile, is_encrypted};
 
 /// The number in the next temporary name of this process.
 static NEXT: AtomicU32 = AtomicU32::new(0);
@@ -81,7 +82,8 @@ impl PartialDir {
         let mut unfinished = UNFINISHED.get().lock();
         let made = with_temporary_name(&target, |partial| {
             create_private(partial)?;
-            marked(partial).inspect_err(|_| drop(remove(partial, None)))
+            let marker = inherit_encryption(partial, &target).and_then(|()| marked(partial));
+            marker.inspect_err(|_| drop(remove(partial, None)))
         });
         let (partial, marker) = made.map_err(failed("create the new directory"))?;
         unfinished.push(partial.clone());
@@ -115,6 +117,10 @@ impl PartialDir {
         let replaced = found(&self.target).map_err(failed("replace"))?;
         if replaced.is_some() {
             require_empty(given)?;
+        }
+        if is_encrypted(&self.target) == Some(true) && is_encrypted(&content) == Some(false) {
+            let reason = "it was encrypted after the copy began; make the copy again";
+            return Err(failed("replace")(io::Error::other(reason)));
         }
         #[cfg(unix)]
         target_dir::permissions::CopyPermissions::new(source, &self.target, replaced.as_ref())
@@ -164,6 +170,22 @@ fn create_private(dir: &Path) -> io::Result<()> {
     #[cfg(unix)]
     std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
     builder.create(dir)
+}
+
+/// Gives the empty directory `partial` the encryption of `target`, if it lacks that. Otherwise the
+/// copy would replace an encrypted directory with a plain one, and be readable without the key.
+///
+/// Only the user who has added a key may set its policy, but any new directory inherits the policy
+/// of its parent, and keeps it when it is moved. It leaves the target at once, because a kill must
+/// not leave anything there.
+fn inherit_encryption(partial: &Path, target: &Path) -> io::Result<()> {
+    // The kernel allows no other policy in an encrypted parent than the parent's own.
+    if is_encrypted(target) != Some(true) || is_encrypted(parent_of(target)) == Some(true) {
+        return Ok(());
+    }
+    let inner = target.join(partial.file_name().expect("a temporary name ends the path"));
+    create_private(&inner)?;
+    fs::rename(&inner, partial).inspect_err(|_| drop(fs::remove_dir(&inner)))
 }
 
 /// Creates and locks the marker of a new directory. Returns `AlreadyExists` if another attempt is

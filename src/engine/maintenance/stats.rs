@@ -21,7 +21,10 @@ use crate::engine::read::tail::Span;
 use crate::engine::recovery::live::{check_same_log, read_state, retry_until_stable};
 use crate::engine::recovery::lost::losses_among;
 use crate::engine::recovery::{Loss, known, list};
-use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
+#[cfg(doc)]
+use crate::error::Error;
+use crate::error::{Corruption, CorruptionKind, Result, Witness};
+use crate::filesystem::encryption::no_log_in;
 use crate::format::{BatchHeader, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
@@ -268,8 +271,7 @@ impl LogStats {
         }
         let segments = segments_among(self.shard, names);
         if state.is_none() && segments.is_empty() {
-            let reason = "it has neither a segment nor a state file".to_owned();
-            return Err(Error::NotALog { path: storage.dir().to_path_buf(), reason });
+            return Err(no_log_in(storage.dir(), "it has neither a segment nor a state file"));
         }
         let live = live_segments(segments, state.as_ref());
         self.segments.retain(|old| live.iter().any(|(_, name)| *name == old.name));

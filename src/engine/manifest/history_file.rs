@@ -138,11 +138,9 @@ fn write(storage: &dyn Storage, state: &State, history: &History) -> Result<()> 
 }
 
 /// Durably creates the file, which must not exist.
-pub(crate) fn create(storage: &dyn Storage, shard: ShardId, history: &History) -> Result<()> {
+fn create(storage: &dyn Storage, shard: ShardId, history: &History) -> Result<()> {
     let name = history_name(shard);
-    let mut encoded = history.to_bytes();
-    // Both slots are allocated now, so that later epochs need no space.
-    encoded.resize(FILE_BYTES, 0);
+    let encoded = new_file(history);
     let file = storage.open(&name, Access::Create)?;
     if let Err(error) = file.write_at(&encoded, 0).and_then(|()| file.sync()) {
         // Best effort: give the space back.
@@ -150,6 +148,14 @@ pub(crate) fn create(storage: &dyn Storage, shard: ShardId, history: &History) -
         return Err(error);
     }
     storage.sync_dir()
+}
+
+/// The content of a new file.
+pub(crate) fn new_file(history: &History) -> Vec<u8> {
+    let mut encoded = history.to_bytes();
+    // Both slots are allocated now, so that later epochs need no space.
+    encoded.resize(FILE_BYTES, 0);
+    encoded
 }
 
 /// Like [`begin`], for an epoch that must not be given up. After an error for lack of space, the

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::recovery::report::Recovery;
 use crate::error::{Error, Result};
+use crate::filesystem::encryption::no_log_in;
 use crate::io::Storage;
 use crate::segment::reader::{Origin, ScannedBatch};
 use crate::seq::Seq;
@@ -69,7 +70,7 @@ pub(crate) fn list(storage: &dyn Storage) -> Result<Vec<String>> {
                 io::ErrorKind::NotADirectory => "it is not a directory",
                 _ => return error,
             };
-            Error::NotALog { path: storage.dir().to_path_buf(), reason: reason.to_owned() }
+            no_log_in(storage.dir(), reason)
         }
         _ => error,
     })

@@ -1,4 +1,5 @@
 //! The manual's commands to free space, salvage a log and restore a backup work as written.
+//! `shards/procedures.rs` runs those for a backup, a restore and a salvage on each layout.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,23 +7,29 @@ use std::process::Command;
 use super::{json, raw_log};
 use crate::command::{assert_exit, damage_the_middle, run};
 
-/// Runs the commands of one section with its paths in `root`, and returns their exit codes. As in
-/// an interactive shell, a failure stops only the lines that `&&` joins to it.
-fn follow(page: &str, heading: &str, root: &Path) -> Vec<i32> {
+/// The commands of one section. As in an interactive shell, a failure stops only the lines that
+/// `&&` joins to it, so those count as one command.
+pub(crate) fn commands(page: &str, heading: &str) -> Vec<String> {
     let section = page.split_once(heading).unwrap().1.split("\n## ").next().unwrap();
     let blocks = section.split("```sh\n").skip(1);
     let lines: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
-    let mut codes = Vec::new();
-    for line in lines.replace("&&\n", "&& ").lines() {
-        let line = line.replace("/srv/", "").replace("/backup/", "");
-        assert!(!line.contains('/'), "{line} has a path outside the test's directory");
-        // `sync` would wait for the writes of every other test.
-        let script = format!("sync() {{ :; }}; {}", line.replace("ringwal ", "\"$0\" "));
-        let mut shell = Command::new("sh");
-        shell.args(["-c", &script, env!("CARGO_BIN_EXE_ringwal")]);
-        codes.push(shell.current_dir(root).output().unwrap().status.code().unwrap());
-    }
-    codes
+    lines.replace("&&\n", "&& ").lines().map(str::to_owned).collect()
+}
+
+/// Runs a command with its paths in `root`, and returns its exit code.
+pub(crate) fn paste(command: &str, root: &Path) -> i32 {
+    let line = command.replace("/srv/", "").replace("/backup/", "").replace("/var/lib/orders/", "");
+    assert!(!line.contains(" /"), "{line} has a path outside the test's directory");
+    // `sync` would wait for the writes of every other test.
+    let script = format!("sync() {{ :; }}; {}", line.replace("ringwal ", "\"$0\" "));
+    let mut shell = Command::new("sh");
+    shell.args(["-c", &script, env!("CARGO_BIN_EXE_ringwal")]);
+    shell.current_dir(root).output().unwrap().status.code().unwrap()
+}
+
+/// Runs the commands of one section, and returns their exit codes.
+pub(crate) fn follow(page: &str, heading: &str, root: &Path) -> Vec<i32> {
+    commands(page, heading).iter().map(|command| paste(command, root)).collect()
 }
 
 #[test]
@@ -48,19 +55,6 @@ fn the_steps_for_a_full_disk_free_what_a_consumer_held() {
 }
 
 #[test]
-fn the_steps_for_a_corrupt_log_leave_one_that_opens() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("log");
-    raw_log(&dir, 9);
-    damage_the_middle(&dir);
-
-    let page = include_str!("../../../docs/recovery.md");
-    assert_eq!(follow(page, "## If the log does not open", root.path()), [1, 1, 1, 0]);
-    assert_exit(&run(&["recover", "--must-exist"], &dir), 0);
-    assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 9);
-}
-
-#[test]
 fn salvage_advises_the_option_that_leaves_a_replay_without_a_gap() {
     let root = tempfile::tempdir().unwrap();
     let [dir, saved] = ["log", "saved"].map(|name| root.path().join(name));
@@ -71,18 +65,6 @@ fn salvage_advises_the_option_that_leaves_a_replay_without_a_gap() {
     assert!(report.contains("salvage with --up-to-damage"), "{report}");
     assert_exit(&run(&["salvage", "--up-to-damage", "--to", saved.to_str().unwrap()], &dir), 1);
     assert_eq!(json(&run(&["verify", "--json"], &saved))["first_seq"], 1);
-}
-
-#[test]
-fn the_steps_for_a_restore_bring_back_the_backup() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("log");
-    let page = include_str!("../../../docs/backup.md");
-    raw_log(&dir, 3);
-    assert_eq!(follow(page, "## Online backup", root.path()), [0]);
-    raw_log(&dir, 2);
-    assert_eq!(follow(page, "## Restoring", root.path()), [0]);
-    assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 3);
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 pub mod crash;
 pub mod executor;
+#[cfg(target_os = "linux")]
+pub mod fscrypt;
 pub mod harmless;
 pub mod releases;
 pub mod rng;

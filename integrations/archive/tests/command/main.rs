@@ -9,6 +9,8 @@ mod container;
 mod copies;
 #[cfg(target_os = "linux")]
 mod daemons;
+#[cfg(target_os = "linux")]
+mod encrypted;
 mod fixture;
 mod interface;
 mod kill;
@@ -22,6 +24,8 @@ mod s3;
 mod server;
 #[cfg(unix)]
 mod service;
+#[cfg(unix)]
+mod shards;
 #[cfg(unix)]
 mod signals;
 #[cfg(target_os = "linux")]

@@ -3,25 +3,27 @@
 //! The copy has the layout of its source: the copy of an event log is an event log, with its log in
 //! `wal/`.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ringwal::Log;
 use ringwal::replication::ShardId;
 use ringwal::wal::{WalConfig, WalHandle};
+use ringwal::{Log, ShardsBackup};
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::output::advice::set_shard;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
-use crate::output::losses::{CopyKind, report_left_out};
+use crate::output::losses::{CopyKind, report_encryption, report_left_out};
 use crate::output::new_dir;
+use crate::output::shards::AllShards;
 use crate::output::stdio::say;
 
 /// `ringwal backup`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example: a daily backup that is either complete or absent
-  ringwal backup /srv/log /backup/log-$(date +%F)
+  ringwal backup /srv/log /backup/log-$(date +%F) --all-shards
 
 The copy has every record that was acknowledged before the backup began, and the log may stay in
 use. The copy is written to NEWDIR.PROCESS-NUMBER.partial, synced, verified and then renamed. If the
@@ -30,8 +32,9 @@ process is killed, the next backup to NEWDIR removes that directory.
 The copy is no more accessible than the log, or than NEWDIR if that exists. When root runs the
 command, the copy belongs to the owner of NEWDIR or, if that is missing or root's, of the log.
 
-Other shards and other files in DIR are not copied; the command lists them. A damaged log is not
-copied (exit code 1): use `ringwal salvage`. The manual's page on backups compares other methods.")]
+Other files in DIR are not copied, nor are other shards without --all-shards; the command lists
+them. A damaged log is not copied (exit code 1): use `ringwal salvage`. The manual's page on backups
+compares other methods.")]
 pub(crate) struct BackupArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
@@ -40,19 +43,60 @@ pub(crate) struct BackupArgs {
     /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
+    /// Copy every shard, or none if one is damaged, is missing or has another shard count. The
+    /// shards are copied one after the other, not at one instant.
+    #[arg(long, conflicts_with = "shard")]
+    pub(crate) all_shards: bool,
 }
 
 pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
-    require_log(&dir, shard)?;
+    // A path without any log is refused as it is without the flag.
+    if args.all_shards
+        && let Some(shards) = AllShards::of(&dir)
+    {
+        copy_all(args, &dir, &shards)?;
+    } else {
+        copy_one(args, &dir, shard)?;
+    }
+    report_left_out(&args.dir, shard, CopyKind::Backup)?;
+    report_encryption(&dir, &args.newdir)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn copy_one(args: &BackupArgs, dir: &Path, shard: ShardId) -> Result<(), Failure> {
+    require_log(dir, shard)?;
     new_dir::begin(&args.newdir)?;
     let report = if dir == args.dir {
-        Log::builder(&dir).shard(shard).backup_to(&args.newdir)
+        Log::builder(dir).shard(shard).backup_to(&args.newdir)
     } else {
         let config = WalConfig { dir: args.dir.clone(), ..WalConfig::default() };
         WalHandle::builder(config).shard(shard).backup_to(&args.newdir)
     };
-    say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)?;
-    report_left_out(&args.dir, shard, CopyKind::Backup)?;
-    Ok(ExitCode::SUCCESS)
+    say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)
+}
+
+fn copy_all(args: &BackupArgs, dir: &Path, shards: &AllShards<'_>) -> Result<(), Failure> {
+    new_dir::begin(&args.newdir)?;
+    for &shard in &shards.expected {
+        let checked = shards.require_present(shard).and_then(|()| shards.require_same_count(shard));
+        checked.map_err(|failure| failure.in_shard(shard))?;
+    }
+    let inner = (dir != args.dir).then_some("wal");
+    let backup = ShardsBackup::begin(dir, &args.newdir, inner)?;
+    let mut reports = Vec::new();
+    for &shard in &shards.expected {
+        set_shard(shard);
+        let copied = with_covered_hint(backup.add(shard).map_err(Failure::from), &args.dir, shard);
+        reports.push((shard, copied.map_err(|failure| failure.in_shard(shard))?));
+    }
+    backup.finish()?;
+    // Only now, because a later failure would have removed the shards that were reported.
+    for (shard, report) in &reports {
+        say(format_args!("shard:    {shard}\n{report}"))?;
+    }
+    if reports.len() > 1 {
+        say("note:     the shards were copied one after the other, not at one instant")?;
+    }
+    Ok(())
 }

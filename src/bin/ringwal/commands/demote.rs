@@ -11,7 +11,6 @@ use crate::options::log_dir::{log_dir, require_log};
 use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::losses::report_other_shards;
 use crate::output::stdio::{print, say};
 
 /// `ringwal demote`.
@@ -62,9 +61,6 @@ pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
             name = info.name,
             shard = shard_option(),
         ))?;
-    }
-    if shard == ShardId::SINGLE {
-        report_other_shards(&dir, shard, "demote")?;
     }
     print(match args.json {
         true => format!("{}\n", exact(json!({ "last_seq": last.get() }))),

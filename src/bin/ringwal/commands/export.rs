@@ -22,7 +22,7 @@ use crate::options::range::RangeArgs;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, exact, kind_name};
-use crate::output::losses::{CopyKind, report_left_out};
+use crate::output::losses::{CopyKind, report_encryption, report_left_out};
 use crate::output::reading::Reading;
 use crate::output::stdio::{print, say};
 use crate::output::view::View;
@@ -94,6 +94,11 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     with_covered_hint(printed, &args.dir, shard)?;
     ended?;
     report_left_out(&args.dir, shard, CopyKind::Export)?;
+    // The other end of a pipe is unknown.
+    let output = Path::new("/dev/stdout");
+    if output.is_file() {
+        report_encryption(&dir, output)?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
-use crate::output::losses::report_other_shards;
 use crate::output::stdio::print;
 use crate::util::text::count;
 
@@ -73,9 +72,6 @@ impl Side {
 pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
     let shard = ShardId::new(args.shard);
     let log = Side::read(&args.dir, shard)?;
-    if shard == ShardId::SINGLE {
-        report_other_shards(&log_dir(&args.dir), shard, "check")?;
-    }
     let Some(other_dir) = &args.other else {
         print(if args.json { format!("{}\n", exact(epochs_json(&log))) } else { show(&log) })?;
         return Ok(ExitCode::SUCCESS);

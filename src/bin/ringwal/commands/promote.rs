@@ -11,7 +11,6 @@ use crate::options::log_dir::{log_dir, require_log};
 use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::losses::report_other_shards;
 use crate::output::stdio::{print, say, say_also};
 
 /// `ringwal promote`.
@@ -113,9 +112,6 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         (false, false) => "any other consumer",
     };
     say(format_args!("ringwal: {which} starts anew at the first record"))?;
-    if shard == ShardId::SINGLE {
-        report_other_shards(&dir, shard, "promote")?;
-    }
     let names: Vec<_> = listed.iter().map(|info| &info.name).collect();
     if args.json {
         let value =

@@ -10,7 +10,7 @@ use crate::options::format::{Format, Framing};
 use crate::options::log_dir::{is_new, log_dir, require_log};
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
-use crate::output::losses::{acknowledge, hint, report_other_shards};
+use crate::output::losses::{acknowledge, hint};
 use crate::output::records::print_records;
 use crate::output::stdio::say;
 
@@ -69,6 +69,5 @@ pub(crate) fn run(args: &RecoverArgs) -> Result<ExitCode, Failure> {
     log.close()?;
     printed?;
     acknowledged?;
-    report_other_shards(&dir, shard, "recover")?;
     Ok(ExitCode::SUCCESS)
 }

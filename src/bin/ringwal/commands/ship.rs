@@ -13,8 +13,8 @@ use ringwal::{ConsumerOptions, Log, TailFrom};
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::output::exit::Failure;
-use crate::output::losses::{other_files, report_files, report_other_shards};
-use crate::output::stdio::{say_also, say_in_background, stdin, stdout, stdout_is_terminal};
+use crate::output::losses::{other_files, report_files};
+use crate::output::stdio::{say_also, stdin, stdout, stdout_is_terminal};
 
 /// The time between two searches for files that the follower does not get.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
@@ -55,7 +55,6 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
                 .to_owned(),
         ));
     }
-    say_in_background();
     let options = ConsumerOptions::new();
     let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
     let options = args.idle_max.map_or(options, |it| options.idle_max(it.0));
@@ -63,10 +62,6 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
     let consumers = Log::builder(&dir).shard(shard).consumers();
     let shipper = WalShipper::new(consumers).options(options).timeout(args.timeout);
     warn_of_withheld_records(&dir, shard);
-    if shard == ShardId::SINGLE {
-        // The session does not depend on standard error.
-        let _said = report_other_shards(&dir, shard, "follow");
-    }
     // Otherwise every file of a wrong directory would be named before the error.
     if require_log(&dir, shard).is_ok() {
         watch_other_files(args.dir.clone(), shard);

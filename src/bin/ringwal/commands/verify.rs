@@ -1,12 +1,14 @@
 //! `ringwal verify`: checks every record without modifying the log.
 //!
 //! Exits 0 for a clean log or a torn tail, 1 for a corrupt log or a failing disk, and 2 for a path
-//! that is unreadable or not a log. `--json` prints an object in every case.
+//! that is unreadable or not a log. `--json` prints an object in every case. With
+//! `--all-shards`, that holds for each shard, and a code of 1 takes precedence.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ringwal::cli_support::left_out::list;
 use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamsStats};
@@ -14,12 +16,13 @@ use ringwal::{Error, Kind, Log, Loss, Recovery, Verdict};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::output::advice::set_shard;
 use crate::output::damage::{damage_to_json, hint_if_covered};
-use crate::output::exit::{FAILED, Failure};
+use crate::output::exit::{FAILED, Failure, USAGE};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};
-use crate::output::losses::report_other_shards;
 use crate::output::machine::MachineStats;
 use crate::output::reading::verified_at;
+use crate::output::shards::AllShards;
 use crate::output::stdio::{print, say_also};
 use crate::util::text::count;
 
@@ -29,7 +32,7 @@ use crate::util::text::count;
 Examples:
   ringwal verify /srv/log
   ringwal verify /srv/log --json | jq -r .verdict
-  ringwal verify /srv/log --rate 20MiB     # scrub the disk while the log is in use
+  ringwal verify /srv/log --all-shards --rate 20MiB   # scrub the disk while the log is in use
 
 Exit code 1 means that the log is damaged or the disk is failing. `ringwal inspect --damage` shows
 the damage, and `ringwal salvage` copies the intact records to a new log.")]
@@ -47,6 +50,10 @@ pub(crate) struct VerifyArgs {
     /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
+    /// Check every shard, and fail if one is damaged, is missing or has another shard count. With
+    /// --json, print one object for each.
+    #[arg(long, conflicts_with = "shard")]
+    pub(crate) all_shards: bool,
 }
 
 /// Parses a size, which may end in `/s`.
@@ -59,56 +66,146 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 
 pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
+    // A path without any log is refused as it is without the flag.
+    if args.all_shards
+        && let Some(shards) = AllShards::of(&dir)
+    {
+        return verify_all(args, &dir, &shards);
+    }
     let shard = ShardId::new(args.shard);
-    let (report, streams) = match verify_log(&dir, shard, args.rate) {
+    let is_sound = report(args, &dir, shard, Findings::of(&dir, shard, args.rate), None)?;
+    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+}
+
+fn verify_all(args: &VerifyArgs, dir: &Path, shards: &AllShards<'_>) -> Result<ExitCode, Failure> {
+    let mut failed = Vec::new();
+    let mut code = USAGE;
+    for &shard in &shards.expected {
+        set_shard(shard);
+        if !args.json {
+            print(format_args!("shard:    {shard}\n"))?;
+        }
+        let present = shards.require_present(shard);
+        let found = present.and_then(|()| Findings::of(dir, shard, args.rate));
+        let other_count = shards.require_same_count(shard).err();
+        let failure_code = match report(args, dir, shard, found, other_count) {
+            Ok(true) => continue,
+            Ok(false) => FAILED,
+            Err(failure @ Failure::Output(_)) => return Err(failure),
+            Err(failure) => {
+                let failure = failure.in_shard(shard);
+                say_also(format_args!("ringwal: {failure}"));
+                failure.code()
+            }
+        };
+        failed.push(shard);
+        // A shard that cannot be read must not hide the damage in another.
+        if failure_code == FAILED {
+            code = FAILED;
+        }
+    }
+    let Some(listed) = list(failed.iter().map(ShardId::to_string)) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let all = count(shards.expected.len() as u64, "shard");
+    say_also(format_args!("ringwal: {} of {all} failed: shard {listed}", failed.len()));
+    Ok(ExitCode::from(code))
+}
+
+/// Prints the report on one shard, and returns whether the shard is sound. `other_count` is a
+/// failure that does not keep its records from being checked.
+fn report(
+    args: &VerifyArgs,
+    dir: &Path,
+    shard: ShardId,
+    found: Result<Findings, Failure>,
+    other_count: Option<Failure>,
+) -> Result<bool, Failure> {
+    let print_json = |mut json: serde_json::Value| {
+        if args.all_shards {
+            json["shard"] = json!(shard.get());
+        }
+        print(format_args!("{}\n", exact(json)))
+    };
+    let found = match found {
         Ok(found) => found,
-        Err(error) => {
-            let failure = Failure::from(error);
-            if args.json {
-                let printed = print(format_args!("{}\n", refusal_to_json(&dir, &failure)));
-                if let Err(unprinted) = printed {
-                    say_also(format_args!("ringwal: {unprinted}"));
-                }
+        Err(failure) => {
+            if args.json
+                && let Err(unprinted) = print_json(refusal_to_json(dir, &failure))
+            {
+                say_also(format_args!("ringwal: {unprinted}"));
             }
             return Err(failure);
         }
     };
-    let cut = streams_with_gaps(&dir, shard, &report);
-    let has_machine = report.kind == Some(Kind::Machine) && report.verdict != Verdict::Corrupt;
-    let machine = (has_machine && args.rate.is_none()).then(|| MachineStats::of(&dir, shard));
-    let machine = machine.transpose()?;
-    match (args.json, streams) {
-        (true, streams) => {
-            let mut json = to_json(&report);
-            json["streams"] = json!(streams.map(|found| found.streams.len()));
-            let cut = cut.map(|cut| cut.iter().map(cut_stream_to_json).collect::<Vec<_>>());
-            json["streams_cut"] = json!(cut);
-            json["machine"] = json!(machine.as_ref().map(MachineStats::to_json));
-            print(format_args!("{}\n", exact(json)))?;
+    if args.json {
+        let mut json = found.to_json();
+        if let Some(failure) = &other_count {
+            json["message"] = json!(failure.to_string());
         }
-        (false, None) => {
-            print(format_args!("{report}{}\n", Speed(&report)))?;
-            machine.iter().try_for_each(|it| print(format_args!("snapshot: {it}\n")))?;
-            cut.iter().flatten().try_for_each(print_cut)?;
-            if cut.is_some() {
-                print("any stream may also have lost its last records, or a truncation\n")?;
-            }
-        }
-        (false, Some(found)) => {
-            let (count, live, all) = (found.streams.len(), found.live_bytes, found.log_bytes);
-            print(format_args!(
-                "{report}{}\n{count} streams, all complete; {live} of {all} bytes \
-                 are live\n",
-                Speed(&report)
-            ))?;
-        }
+        print_json(json)?;
+    } else {
+        found.print()?;
     }
-    if let Some(damage) = &report.corruption {
+    if let Some(damage) = &found.report.corruption {
         hint_if_covered(damage, &args.dir, shard);
     }
-    report_other_shards(&dir, shard, "verify")?;
-    let is_sound = report.verdict != Verdict::Corrupt && machine.is_none_or(|it| it.is_whole);
-    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+    match other_count {
+        Some(failure) => Err(failure),
+        None => Ok(found.is_sound()),
+    }
+}
+
+/// What the check of one log has found.
+struct Findings {
+    report: Recovery,
+    /// The statistics of an intact log of streams.
+    streams: Option<StreamsStats>,
+    /// The streams with gaps in a damaged one.
+    cut: Option<Vec<CutStream>>,
+    machine: Option<MachineStats>,
+}
+
+impl Findings {
+    fn of(dir: &Path, shard: ShardId, rate: Option<u64>) -> Result<Findings, Failure> {
+        let (report, streams) = verify_log(dir, shard, rate)?;
+        let cut = streams_with_gaps(dir, shard, &report);
+        let has_machine = report.kind == Some(Kind::Machine) && report.verdict != Verdict::Corrupt;
+        let machine = (has_machine && rate.is_none()).then(|| MachineStats::of(dir, shard));
+        Ok(Findings { machine: machine.transpose()?, report, streams, cut })
+    }
+
+    fn is_sound(&self) -> bool {
+        let is_whole = self.machine.as_ref().is_none_or(|it| it.is_whole);
+        self.report.verdict != Verdict::Corrupt && is_whole
+    }
+
+    fn to_json(&self) -> serde_json::Value {
+        let Findings { report, streams, cut, machine } = self;
+        let mut json = to_json(report);
+        json["streams"] = json!(streams.as_ref().map(|found| found.streams.len()));
+        let cut = cut.as_ref().map(|cut| cut.iter().map(cut_stream_to_json).collect::<Vec<_>>());
+        json["streams_cut"] = json!(cut);
+        json["machine"] = json!(machine.as_ref().map(MachineStats::to_json));
+        json
+    }
+
+    fn print(&self) -> Result<(), Failure> {
+        let Findings { report, streams, cut, machine } = self;
+        print(format_args!("{report}{}\n", Speed(report)))?;
+        if let Some(found) = streams {
+            let (count, live, all) = (found.streams.len(), found.live_bytes, found.log_bytes);
+            print(format_args!("{count} streams, all complete; {live} of {all} bytes are live\n"))?;
+        }
+        if let Some(machine) = machine {
+            print(format_args!("snapshot: {machine}\n"))?;
+        }
+        if let Some(cut) = cut {
+            cut.iter().try_for_each(print_cut)?;
+            print("any stream may also have lost its last records, or a truncation\n")?;
+        }
+        Ok(())
+    }
 }
 
 /// Prints which records a stream is missing.
@@ -168,7 +265,7 @@ impl fmt::Display for Speed<'_> {
 /// Describes why the log could not be verified.
 fn refusal_to_json(dir: &Path, failure: &Failure) -> serde_json::Value {
     let verdict = match failure {
-        Failure::Log(Error::NotALog { .. }) => "not-a-log",
+        Failure::Log(Error::NotALog { .. }) | Failure::MissingShard(_) => "not-a-log",
         Failure::Log(Error::UnsupportedVersion { .. }) => "unsupported-version",
         Failure::Log(Error::Corrupt(_)) => "corrupt",
         _ => "unreadable",

@@ -1,17 +1,15 @@
 //! Resolves a path to a log directory, and finds the log's files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ringwal::cli_support::is_harmless;
+use ringwal::cli_support::left_out::list;
+use ringwal::cli_support::{ShardSet, is_harmless, no_log_in};
 use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{Error, Kind, Recovery};
-
-/// Maximum number of shards that a message lists.
-const SHARDS_SHOWN: usize = 8;
 
 /// Returns `dir`, or `dir/wal` for an event log. A directory that contains segments is always the
 /// log itself.
@@ -38,8 +36,11 @@ pub(crate) fn existing_or(dir: &Path) -> PathBuf {
 ///
 /// [`Error::NotALog`] if the directory has neither a segment nor a `state` file of the shard.
 pub(crate) fn require_log(dir: &Path, shard: ShardId) -> Result<(), Error> {
-    let not_a_log =
-        |reason: &str| Err(Error::NotALog { path: dir.to_path_buf(), reason: reason.to_owned() });
+    let not_a_log = |reason: &str| Err(no_log_in(dir, reason));
+    // With many shards, a listing for each of them would take long.
+    if state_path(dir, shard).is_file() {
+        return Ok(());
+    }
     let entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         Err(error) => match error.kind() {
@@ -56,21 +57,17 @@ pub(crate) fn require_log(dir: &Path, shard: ShardId) -> Result<(), Error> {
     if names.iter().any(|name| is_of(shard, name)) {
         return Ok(());
     }
-    let shards: BTreeSet<u16> = names.iter().filter_map(|name| shard_of(name)).collect();
-    let reason = match names.first() {
-        None => "the directory is empty".to_owned(),
-        Some(_) if !shards.is_empty() => {
-            let listed: Vec<_> = shards.iter().take(SHARDS_SHOWN).map(u16::to_string).collect();
-            let more = if shards.len() > SHARDS_SHOWN { " and more" } else { "" };
-            format!("it has no shard {shard}, but shard {}{more} (--shard)", listed.join(", "))
-        }
-        Some(first) => {
-            let foreign = |name: &&String| *name != "lock" && !is_harmless(name);
-            let found = names.iter().find(foreign).unwrap_or(first);
-            format!("it has no segments, but other files such as {found}")
-        }
-    };
-    not_a_log(&reason)
+    let shards = ShardSet::of(dir);
+    if !shards.has(shard)
+        && let Some(others) = list(shards.logs().iter().map(ShardId::to_string))
+    {
+        let reason = format!("it has no shard {shard}, but shard {others} (--shard)");
+        return Err(Error::NotALog { path: dir.to_path_buf(), reason });
+    }
+    let Some(first) = names.first() else { return not_a_log("the directory is empty") };
+    let foreign = |name: &&String| *name != "lock" && !is_harmless(name);
+    let found = names.iter().find(foreign).unwrap_or(first);
+    not_a_log(&format!("it has no segments, but other files such as {found}"))
 }
 
 /// Whether the open that made this report has created the log.
@@ -151,13 +148,6 @@ fn prefix(shard: ShardId) -> String {
     first.split_once("wal-").map_or_else(String::new, |(prefix, _)| prefix.to_owned())
 }
 
-/// The shard of a segment or a `state` file.
-pub(crate) fn shard_of(name: &str) -> Option<u16> {
-    let stated = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
-    let stated = stated.and_then(|(number, _)| number.parse().ok()).unwrap_or(0);
-    is_of(ShardId::new(stated), name).then_some(stated)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,7 +165,8 @@ mod tests {
             ("statement", None),
             ("s7-state", None),
         ] {
-            assert_eq!(shard_of(name), shard, "{name}");
+            let owner = [0, 7].into_iter().find(|number| is_of(ShardId::new(*number), name));
+            assert_eq!(owner, shard, "{name}");
         }
         assert!(is_of(ShardId::new(7), &seven) && !is_of(ShardId::SINGLE, &seven));
     }

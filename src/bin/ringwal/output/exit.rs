@@ -13,6 +13,7 @@ use std::io;
 use std::path::PathBuf;
 
 use ringwal::cli_support::has_made_change;
+use ringwal::replication::ShardId;
 use ringwal::{ConsumerError, Error, ReplicationError};
 
 use crate::output::advice::shard_option;
@@ -50,7 +51,9 @@ pub(crate) enum Failure {
     Loss(String),
     /// An error of the log, with a next step that only this command knows.
     Advised(String),
-    /// A child process failed and reported this.
+    /// A directory lacks one of its shards.
+    MissingShard(String),
+    /// A child process or one of several shards failed with this message.
     Passed { code: u8, is_evidence: bool, message: String },
 }
 
@@ -58,6 +61,12 @@ impl Failure {
     /// A writer has removed records that the command had yet to read.
     pub(crate) fn overtaken(error: &Error, advice: &str) -> Failure {
         Failure::Advised(format!("{error}; the writer has overtaken this command, so {advice}"))
+    }
+
+    /// The same failure, with a message that names the shard.
+    pub(crate) fn in_shard(self, shard: ShardId) -> Failure {
+        let message = format!("shard {shard}: {self}");
+        Failure::Passed { code: self.code(), is_evidence: self.is_evidence(), message }
     }
 
     /// Whether the failure indicates a damaged log, whose files should be kept for inspection.
@@ -97,9 +106,10 @@ impl fmt::Display for Failure {
             }
             Failure::Invariant(what) => write!(f, "an invariant failed: {what}"),
             Failure::Stopped(reason) => write!(f, "stopped by {reason}"),
-            Failure::Request(what) | Failure::Loss(what) | Failure::Advised(what) => {
-                f.write_str(what)
-            }
+            Failure::Request(what)
+            | Failure::Loss(what)
+            | Failure::Advised(what)
+            | Failure::MissingShard(what) => f.write_str(what),
             Failure::Passed { message, .. } => f.write_str(message),
         }
     }

@@ -1,20 +1,18 @@
-//! Reports what a log or a copy lacks: unacknowledged losses, and files that a copy leaves out.
+//! Reports what a log or a copy lacks: unacknowledged losses, and what a copy leaves out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ringwal::cli_support::{is_harmless, may_hold_state};
+use ringwal::cli_support::left_out::list;
+use ringwal::cli_support::{encryption_note, is_harmless, may_hold_state};
 use ringwal::replication::ShardId;
 use ringwal::{Log, Recovery};
 
-use crate::options::log_dir::{log_dir, shard_of};
+use crate::options::log_dir::log_dir;
 use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::stdio::say;
-
-/// The most files or shards that a message lists.
-const LISTED_MAX: usize = 8;
 
 /// Reports the unacknowledged losses, for commands that do not print the recovery report.
 pub(crate) fn report_losses(found: &Recovery) -> Result<(), Failure> {
@@ -54,7 +52,7 @@ pub(crate) enum CopyKind {
     Salvage,
 }
 
-/// Reports the other shards and the other files in `dir`, which a copy of `shard` leaves out.
+/// Reports the files in `dir` that a copy of `shard` leaves out.
 pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Result<(), Failure> {
     let log = log_dir(dir);
     let names = names_in(&log);
@@ -84,16 +82,13 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
     if own("lost-", ".seen").next().is_some() {
         say("left out: the bytes of acknowledged losses (*.seen)")?;
     }
-    report_other_shards(&log, shard, "copy")
+    Ok(())
 }
 
-/// Reports the shards in `dir` other than `shard`, and that the user must `verb` each of them.
-pub(crate) fn report_other_shards(dir: &Path, shard: ShardId, verb: &str) -> Result<(), Failure> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let shards = entries.filter_map(|entry| shard_of(entry.file_name().to_str()?));
-    let shards: BTreeSet<u16> = shards.filter(|of| *of != shard.get()).collect();
-    match list(shards.iter().map(u16::to_string)) {
-        Some(shards) => say(format_args!("left out: shard {shards}; {verb} each with --shard")),
+/// Reports it if `source` is encrypted and its `copy` is not.
+pub(crate) fn report_encryption(source: &Path, copy: &Path) -> Result<(), Failure> {
+    match encryption_note(source, copy) {
+        Some(note) => say(note),
         None => Ok(()),
     }
 }
@@ -135,11 +130,4 @@ pub(crate) fn report_files(dir: &Path, names: &BTreeSet<String>) -> Result<(), F
         Some(names) => say(format_args!("left out: other files in {}: {names}", dir.display())),
         None => Ok(()),
     }
-}
-
-/// Joins the first items with commas; `None` if there are none.
-fn list(items: impl ExactSizeIterator<Item = String>) -> Option<String> {
-    let more = items.len().saturating_sub(LISTED_MAX);
-    let listed = items.take(LISTED_MAX).reduce(|list, item| format!("{list}, {item}"))?;
-    Some(if more == 0 { listed } else { format!("{listed} and {more} more") })
 }

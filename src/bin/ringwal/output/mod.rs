@@ -13,6 +13,7 @@ pub(crate) mod progress;
 pub(crate) mod reading;
 pub(crate) mod records;
 pub(crate) mod relay;
+pub(crate) mod shards;
 pub(crate) mod shortage;
 pub(crate) mod stdio;
 pub(crate) mod usage;

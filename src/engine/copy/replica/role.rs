@@ -17,6 +17,7 @@ use crate::engine::manifest::summary::{RetentionPoint, covered_seq};
 use crate::engine::options::Builder;
 use crate::engine::recovery::{self, Skip};
 use crate::error::{Corruption, CorruptionKind, Error, ReplicationError, Result, Witness};
+use crate::filesystem::encryption::no_log_in;
 use crate::format::{EpochReason, History, State};
 use crate::io::{Access, StdStorage, Storage, ballast};
 use crate::kind::Kind;
@@ -58,8 +59,7 @@ impl Replica {
     ) -> Result<Replica> {
         let mut replica = Replica::new(builder, storage, is_on_disk);
         if !has_log(replica.options.shard, &recovery::list(&*replica.storage)?) {
-            let reason = "it has neither a segment nor a state file".to_owned();
-            return Err(Error::NotALog { path: replica.dir().to_path_buf(), reason });
+            return Err(no_log_in(replica.dir(), "it has neither a segment nor a state file"));
         }
         replica.lock()?;
         // Recover before the marker is created, so that a corrupt log does not become a replica.
@@ -259,13 +259,14 @@ impl Replica {
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs
         // disk space, so it goes first.
         self.change(|open, storage| history_file::require(storage, &mut open.state, epoch))?;
+        // From here on, the replica refuses its leader, even if a later step fails.
+        crate::changes::note_change();
         // Take over the cursors before the marker is renamed. After a crash in the other order, the
         // log could be opened without them, and would free the records that they hold.
         self.consumers().take_over_cursors()?;
         let former = promoted_name(self.shard());
         self.change(|_, storage| {
             storage.rename(&marker, &former)?;
-            crate::changes::note_change();
             storage.sync_dir()
         })?;
         ballast::refill(&*self.storage);

@@ -35,6 +35,7 @@ use crate::engine::read::tail::anchor::{Anchor, BatchMark};
 use crate::engine::recovery::live::{check_same_log, replaced};
 use crate::engine::recovery::{SegmentInfo, known, list, lost_state, older_state};
 use crate::error::{Error, Result};
+use crate::filesystem::encryption::no_log_in;
 use crate::format::State;
 use crate::io::{Access, Storage};
 use crate::segment::name::{count_truncated, segment_filename, segments_among, state_name};
@@ -384,5 +385,5 @@ pub(super) fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<S
     }
     let reason =
         "it has no `state` file, which records what is durable; open the log once to create it";
-    Err(Error::NotALog { path: storage.dir().to_path_buf(), reason: reason.to_owned() })
+    Err(no_log_in(storage.dir(), reason))
 }

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use ringwal::cli_support::parse::{SECOND, parse_bytes, parse_duration, parse_time};
+use ringwal::replication::ShardId;
 use ringwal_archive::DEFAULT_NAME;
 
 use crate::credentials::Source;
@@ -95,9 +96,9 @@ pub(crate) struct RunArgs {
     /// The consumer that keeps records in the log until they are archived.
     #[arg(long, default_value = DEFAULT_NAME)]
     pub(crate) name: String,
-    /// The shard, if the directory holds several logs.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) shard: u16,
+    /// The shard, if the directory holds several logs [default: 0].
+    #[arg(long, value_name = "N")]
+    pub(crate) shard: Option<u16>,
     /// The most bytes that the log keeps for the archiver.
     #[arg(long, value_name = "BYTES|none", default_value = "16GiB", value_parser = parse_lag)]
     pub(crate) lag_bytes_max: Limit<u64>,
@@ -111,6 +112,12 @@ pub(crate) struct RunArgs {
     /// Keep Prometheus metrics in this file. node_exporter reads it if its name ends in .prom.
     #[arg(long, value_name = "FILE")]
     pub(crate) metrics_file: Option<PathBuf>,
+}
+
+impl RunArgs {
+    pub(crate) fn shard(&self) -> ShardId {
+        self.shard.map_or(ShardId::SINGLE, ShardId::new)
+    }
 }
 
 #[derive(Debug, clap::Args)]

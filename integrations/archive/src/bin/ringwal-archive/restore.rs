@@ -111,6 +111,7 @@ pub(crate) async fn follow(
     if is_events && !dir.exists() {
         require_empty(&options.dir)?;
     }
+    store::name_other_shards(&dir, identity.shard);
     let mut standby = None;
     let mut shown = None;
     let mut pause = POLL;

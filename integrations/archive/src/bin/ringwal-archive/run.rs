@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use indicatif::{BinaryBytes, ProgressBar};
 use ringwal::ConsumerError::InUse;
-use ringwal::replication::ShardId;
+use ringwal::cli_support::encryption_note;
 use ringwal::{ConsumerOptions, Seq};
 use ringwal_archive::{Archive, Archiver, ArchiverStatus, Error};
 use serde_json::json;
@@ -96,7 +96,8 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
                 "the records after {} are written, but not known to be durable; flush the log and \
                  run again, or if its writer has crashed, first run \
                  `ringwal recover DIR --shard {}`",
-                status.archived_seq, run.shard
+                status.archived_seq,
+                run.shard()
             )))
         }
         _ => Ok(()),
@@ -105,7 +106,7 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
 
 /// `--once` on a replica uploads nothing, and succeeds only if it had nothing to upload.
 fn require_archived(run: &RunArgs, archived_seq: Seq) -> Result<(), Failure> {
-    let log = store::consumers(&run.dir, ShardId::new(run.shard))?;
+    let log = store::consumers(&run.dir, run.shard())?;
     match log.position(archived_seq.next().max(Seq::new(log.state()?.first_seq)))? {
         None => Ok(()),
         Some(_) => Err(Failure::failed(format!(
@@ -122,7 +123,11 @@ fn gave_up(why: impl std::fmt::Display) -> Failure {
 /// Starts the archiver. With `--once`, also returns the log's last written record.
 async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<Seq>), Failure> {
     let location = Location::parse(&run.url)?;
-    let consumers = store::consumers(&run.dir, ShardId::new(run.shard))?;
+    let log = store::log_dir(&run.dir)?;
+    if run.shard.is_none() {
+        store::name_other_shards(&log, run.shard());
+    }
+    let consumers = store::consumers(&run.dir, run.shard())?;
     // Check the path, but keep the metrics of an archiver that may be running.
     if let Some(path) = run.metrics_file.as_ref().filter(|path| !path.is_file()) {
         metrics::write(path, &run.url, &[("ringwal_archive_running", 0.0)])?;
@@ -141,6 +146,11 @@ async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<
         return Err(Failure::failed(format!("{error}; a second archive needs its own --name")));
     }
     let archiver = archiver?;
+    if let Location::Directory(dir) = &location
+        && let Some(note) = encryption_note(&log, dir)
+    {
+        output::say(&note);
+    }
     let ArchiverStatus { archived_seq, lag_records, .. } = archiver.status();
     let end = run.once.then(|| Seq::new(archived_seq.get().saturating_add(lag_records)));
     Ok((archive, archiver, end))

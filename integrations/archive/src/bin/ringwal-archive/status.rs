@@ -49,6 +49,7 @@ async fn inspect(
 ) -> Result<(Status, Option<Lag>, bool), Failure> {
     let status = store::open(&options.url, args)?.status().await?;
     let Some(dir) = &options.log else { return Ok((status, None, false)) };
+    store::name_other_shards(&store::log_dir(dir)?, status.identity.shard);
     let log = store::consumers(dir, status.identity.shard)?;
     let lag = status.lag_of(&log, &options.name)?;
     let is_waiting = log.is_replica()? && log.list()?.iter().all(|it| it.name != options.name);

@@ -6,6 +6,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ringwal::cli_support::ShardSet;
+use ringwal::cli_support::left_out::other_shards_note;
 use ringwal::replication::ShardId;
 use ringwal::{Consumers, Log};
 use ringwal_archive::Archive;
@@ -179,15 +181,27 @@ fn connector(cloud: Cloud) -> Result<Connect, Failure> {
     })
 }
 
-/// The consumers of the log in `dir`, or in `dir/wal` for an event log. Fails if there is no log.
-pub(crate) fn consumers(dir: &Path, shard: ShardId) -> Result<Consumers, Failure> {
+/// `dir`, or `dir/wal` for an event log.
+pub(crate) fn log_dir(dir: &Path) -> Result<PathBuf, Failure> {
     let entries = fs::read_dir(dir).map_err(|it| Failure::of_path("open the log", dir, &it))?;
     let is_log = entries.flatten().any(|it| it.path().extension().is_some_and(|end| end == "seg"));
     let inner = dir.join("wal");
-    let dir = if inner.is_dir() && !is_log { &inner } else { dir };
-    let consumers = Log::builder(dir).shard(shard).consumers();
+    Ok(if inner.is_dir() && !is_log { inner } else { dir.to_path_buf() })
+}
+
+/// The consumers of the log in [`log_dir`]. Fails if there is no log.
+pub(crate) fn consumers(dir: &Path, shard: ShardId) -> Result<Consumers, Failure> {
+    let consumers = Log::builder(log_dir(dir)?).shard(shard).consumers();
     consumers.list()?;
     Ok(consumers)
+}
+
+/// Names the shards of the directory `log` that a command without `--shard` leaves out.
+pub(crate) fn name_other_shards(log: &Path, shard: ShardId) {
+    let next_step = "each needs an archive of its own (run --shard)";
+    if let Some(note) = other_shards_note(&ShardSet::of(log), shard, next_step) {
+        output::say(&note);
+    }
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(crate) struct FollowArgs {
     pub(super) once: bool,
     /// Remove the replica's records after SEQ, which must end a batch, and exit.
     #[arg(long, value_name = "SEQ", conflicts_with_all = ["command", "once"])]
-    pub(super) rewind_to: Option<u64>,
+    pub(crate) rewind_to: Option<u64>,
     /// The longest time for one message, 1s to 24h. A bare number is in seconds.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
     pub(super) timeout: Duration,

@@ -32,7 +32,7 @@ use crate::commands::follow::retry::follow_with_retries;
 use crate::commands::follow::rewind::rewind;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
-use crate::output::stdio::{LAST_LINES_WAIT, say_in_background};
+use crate::output::stdio::LAST_LINES_WAIT;
 use crate::util::signal::{Stop, stop_on_signals};
 
 pub(crate) use args::FollowArgs;
@@ -44,7 +44,6 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
     if args.must_exist {
         require_log(&log_dir(&args.dir), ShardId::new(args.shard))?;
     }
-    say_in_background();
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
     let mut report = Report::new(args.json)?;

@@ -12,7 +12,7 @@ use ringwal::cli_support::parse::parse_bytes;
 use ringwal::datawal::{import, import_up_to_damage};
 
 use crate::output::exit::Failure;
-use crate::output::losses::report_other_files;
+use crate::output::losses::{report_encryption, report_other_files};
 use crate::output::new_dir;
 use crate::output::stdio::say;
 use crate::util::signal::clean_up_on_signals;
@@ -69,13 +69,15 @@ pub(crate) struct ImportArgs {
 pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
     if args.from == Source::Jsonl {
         new_dir::begin(&args.new_dir)?;
+        let file = Some(args.dir.as_path()).filter(|file| *file != Path::new("-"));
         say(jsonl::import(&jsonl::Options {
-            file: Some(args.dir.as_path()).filter(|file| *file != Path::new("-")),
+            file,
             new_dir: &args.new_dir,
             shard: args.shard,
             line_bytes_max: args.line_bytes_max,
             accepts_incomplete: args.up_to_damage,
         })?)?;
+        report_encryption(file.unwrap_or(Path::new("/dev/stdin")), &args.new_dir)?;
         return Ok(ExitCode::SUCCESS);
     }
     if args.shard.is_some() {
@@ -88,5 +90,6 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
     say(import(&args.dir, &args.new_dir)?)?;
     let is_own = |name: &str| name == ".lock" || name.ends_with(".dwal");
     report_other_files(&args.dir, |name| !is_own(name))?;
+    report_encryption(&args.dir, &args.new_dir)?;
     Ok(ExitCode::SUCCESS)
 }

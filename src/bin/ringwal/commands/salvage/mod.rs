@@ -4,10 +4,11 @@ mod effects;
 mod machine;
 mod report;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::ArgGroup;
+use ringwal::cli_support::ShardSet;
 use ringwal::replication::ShardId;
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{Kind, Log, Salvage};
@@ -19,7 +20,7 @@ use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
 use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
-use crate::output::losses::{CopyKind, report_left_out, report_losses};
+use crate::output::losses::{CopyKind, report_encryption, report_left_out, report_losses};
 use crate::output::new_dir;
 use crate::output::stdio::print;
 use crate::util::text::count;
@@ -108,9 +109,14 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let filled = if has_streams && args.fill_gaps { found.stream_gaps()? } else { Vec::new() };
     let cut = if has_streams { found.cut_streams_filling(&filled)? } else { Vec::new() };
     let machine = (kind == Some(Kind::Machine)).then(|| StateLeft::of(&found)).transpose()?;
-    let outcome =
-        Outcome { effects: Effects::of(&found, kind)?, found, kind, filled, cut, machine };
-    conclude(args, &outcome)
+    let effects = Effects::of(&found, kind)?;
+    let shard = is_one_of_several(&dir, shard).then_some(shard);
+    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine })
+}
+
+/// Whether the directory has another shard, or should have one.
+fn is_one_of_several(dir: &Path, shard: ShardId) -> bool {
+    ShardSet::of(dir).expected().iter().any(|other| *other != shard)
 }
 
 /// Writes the new log if it is wanted and acceptable, and reports.
@@ -138,6 +144,9 @@ fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> 
     }
     report_losses(&found.recovery)?;
     report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;
+    if let Some(target) = target {
+        report_encryption(&log_dir(&args.dir), target)?;
+    }
     if is_refused {
         let most = args.max_loss.unwrap_or_default();
         return Err(Failure::Loss(format!(

@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use ringwal::cli_support::time;
+use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamId};
 use ringwal::{CorruptionKind, Island, Kind, LostRecords, Salvage, Verdict};
 use serde_json::json;
@@ -18,6 +19,8 @@ use crate::util::text::{count, span};
 /// What the new log contains and what it lacks.
 pub(super) struct Outcome {
     pub(super) found: Salvage,
+    /// The shard, if its directory has others.
+    pub(super) shard: Option<ShardId>,
     pub(super) kind: Option<Kind>,
     /// The indexes of streams that get an empty record.
     pub(super) filled: Vec<(StreamId, Range<u64>)>,
@@ -105,39 +108,44 @@ impl fmt::Display for Report<'_> {
 }
 
 fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    let Outcome { found, cut, .. } = outcome;
+    let Outcome { found, shard, cut, .. } = outcome;
+    write!(f, "damage:  ")?;
+    if let Some(shard) = shard {
+        write!(f, "shard {shard}: ")?;
+    }
     let Some(damage) = &found.recovery.corruption else {
         return match found.recovery.verdict {
             _ if !cut.is_empty() => {
-                writeln!(f, "damage:  the files are intact, but streams lack records")
+                writeln!(f, "the files are intact, but streams lack records")
             }
             _ if outcome.machine.as_ref().is_some_and(|left| left.may_lack_commands) => {
-                writeln!(f, "damage:  the files are intact, but commands are missing")
+                writeln!(f, "the files are intact, but commands are missing")
             }
             Verdict::TornTail => {
-                writeln!(f, "damage:  none; an unfinished write at the end is left out")
+                writeln!(f, "none; an unfinished write at the end is left out")
             }
-            _ => writeln!(f, "damage:  none: {} opens as it is", dir.display()),
+            _ if shard.is_some() => writeln!(f, "none; the other shards are not checked"),
+            _ => writeln!(f, "none: {} opens as it is", dir.display()),
         };
     };
     let (path, first_seq) = (damage.path.display(), damage.first_seq);
     match damage.kind {
         _ if has_two_writers(&found.recovery) => writeln!(
             f,
-            "damage:  two writers have used the numbers from {first_seq} on\n         \
+            "two writers have used the numbers from {first_seq} on\n         \
              The first writer's records count as lost, and are in {path}"
         ),
-        CorruptionKind::StateUnreadable => writeln!(f, "damage:  {path} cannot be read"),
+        CorruptionKind::StateUnreadable => writeln!(f, "{path} cannot be read"),
         CorruptionKind::OlderState => writeln!(
             f,
-            "damage:  {path} is older than the segments; its checkpoint and vote may be outdated"
+            "{path} is older than the segments; its checkpoint and vote may be outdated"
         ),
         CorruptionKind::SegmentMissing => {
-            writeln!(f, "damage:  the segment with record {first_seq} is missing")
+            writeln!(f, "the segment with record {first_seq} is missing")
         }
         _ => writeln!(
             f,
-            "damage:  starts in the batch of record {first_seq}, at byte {} of {path}",
+            "starts in the batch of record {first_seq}, at byte {} of {path}",
             damage.offset
         ),
     }
@@ -234,7 +242,7 @@ pub(super) struct NextStep<'a> {
 impl fmt::Display for NextStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let NextStep { outcome, dir, target, command } = self;
-        let Outcome { found, cut, machine, .. } = outcome;
+        let Outcome { found, shard, cut, machine, .. } = outcome;
         let is_mended = !cut.is_empty() || outcome.discarded() > 0;
         let dir = dir.display();
         // Records move up to close a gap, so a replay would continue past it.
@@ -246,6 +254,12 @@ impl fmt::Display for NextStep<'_> {
             )?;
         }
         match target {
+            Some(target) if let Some(shard) = shard => writeln!(
+                f,
+                "next:    {} has only shard {shard}, so keep the service on {dir}.\n         \
+                 Use it as the copy in \"Replacing one shard\", under \"Shards\" in the manual.",
+                target.display()
+            ),
             Some(target) => writeln!(
                 f,
                 "next:    start the service on {}, and keep {dir} until you have checked the data",

@@ -22,9 +22,8 @@ use crate::options::range::parse_start;
 use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::print_records;
-use crate::output::stdio::{say, say_also, say_in_background};
+use crate::output::stdio::{say, say_also};
 use crate::output::whole_records::end_between_records;
-use crate::util::signal::without_signals;
 
 /// The number of records printed without `--from`.
 const LAST: u64 = 10;
@@ -79,7 +78,7 @@ pub(crate) struct TailArgs {
     consumer: Option<String>,
     /// Keep running, and print each new record once it is durable.
     #[arg(long, short)]
-    follow: bool,
+    pub(crate) follow: bool,
     /// Output format [default: chosen by the kind of log; raw for an unknown kind or with
     /// --framing]
     #[arg(long, value_enum)]
@@ -117,9 +116,6 @@ impl End {
 }
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
-    if args.follow {
-        without_signals(say_in_background);
-    }
     end_between_records(|| print_log(args))
 }
 

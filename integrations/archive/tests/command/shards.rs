@@ -1,0 +1,101 @@
+//! A directory with four shards, archived and restored as the manual says.
+
+use std::path::Path;
+use std::process::Command;
+
+use ringwal::Log;
+use ringwal::replication::ShardRouter;
+
+use crate::fixture::{Fixture, PROGRAM, Running};
+use crate::service::find_ringwal;
+
+const PAGE: &str = include_str!("../../../../docs/shards.md");
+
+/// Appends `record` to these shards, and returns the records of all.
+fn append(dir: &Path, shards: &[usize], record: &str) -> Vec<Vec<Vec<u8>>> {
+    let open = |shard, label| Log::builder(dir).shard(shard).label(label).open();
+    let logs = ShardRouter::new(4).unwrap().open(dir, open).unwrap();
+    for &shard in shards {
+        logs[shard].append(format!("{record} in {shard}")).unwrap();
+    }
+    logs.iter().map(support::contents).collect()
+}
+
+/// Runs a block of the page's section, with local stand-ins for its paths and its bucket.
+fn paste(it: &Fixture, ringwal: &Path, heading: &str, number: usize) {
+    let block = PAGE.split_once(heading).unwrap().1.split("```sh\n").nth(number + 1).unwrap();
+    let block = block.split_once("```").unwrap().0.replace("/srv/", "").replace("/backup/", "");
+    assert!(!block.contains(" /"), "{block} has a path outside the test's directory");
+    // `sync` would wait for the writes of every other test.
+    let local = block.replace("s3://backups/log", &it.url).replace(" &\n", " --once\n");
+    assert!(!local.contains("s3:"), "{local}");
+    let local = local.replace("ringwal-archive ", "\"$0\" ").replace("ringwal ", "\"$1\" ");
+    let mut shell = Command::new("sh");
+    shell.args(["-ec", &format!("sync() {{ :; }}; {local}"), PROGRAM]).arg(ringwal);
+    let output = shell.current_dir(it.path("")).output().unwrap();
+    assert!(output.status.success(), "{local}: {output:?}");
+}
+
+#[test]
+fn each_shard_is_archived_and_the_restored_ones_are_joined() {
+    const TEST: &str = "each_shard_is_archived_and_the_restored_ones_are_joined";
+    let Some(ringwal) = find_ringwal(TEST) else { return };
+    let it = Fixture::local();
+    let expected = append(&it.path("log"), &[0, 2, 3], "order");
+    paste(&it, &ringwal, "## Archiving", 0);
+    paste(&it, &ringwal, "## Archiving", 1);
+    paste(&it, &ringwal, "## Joining shards", 0);
+    assert_eq!(append(&it.path("log-monday"), &[], ""), expected);
+    for shard in 0..4 {
+        it.exits(0, &format!("fence URL-{shard}"));
+        it.exits(0, &format!("run log-monday URL-{shard} --shard {shard} --take-over --once"));
+    }
+}
+
+#[test]
+fn idle_shards_are_restored_to_a_time_as_the_manual_says() {
+    const TEST: &str = "idle_shards_are_restored_to_a_time_as_the_manual_says";
+    let Some(ringwal) = find_ringwal(TEST) else { return };
+    let it = Fixture::local();
+    let expected = append(&it.path("log"), &[0, 1], "order");
+    let time = jiff::Timestamp::now();
+    append(&it.path("log"), &[0, 2], "mistake");
+    paste(&it, &ringwal, "## Archiving", 0);
+
+    std::fs::create_dir(it.path("parts")).unwrap();
+    it.exits(0, &format!("restore URL-0 parts/0 --to-time {time}"));
+    for (shard, refusal, option) in [
+        (1, "has no batch as late as that time", ""),
+        (2, "does not reach back that far", " --to-seq 0"),
+        (3, "has no batch as late as that time", ""),
+    ] {
+        assert!(PAGE.contains(&format!("| `{refusal}` |")));
+        let restore = format!("restore URL-{shard} parts/{shard}");
+        it.refuses(2, &format!("{restore} --to-time {time}"), refusal);
+        it.exits(0, &format!("{restore}{option}"));
+    }
+    paste(&it, &ringwal, "## Joining shards", 0);
+    assert_eq!(append(&it.path("log-monday"), &[], ""), expected);
+}
+
+#[test]
+fn without_the_option_a_command_names_the_other_shards_once() {
+    let it = Fixture::local();
+    append(&it.path("log"), &[0, 1, 2, 3], "order");
+    let notes = |code, line: &str, shards: &str| {
+        it.exits(code, line).1.matches(&format!("left out: shard {shards}")).count()
+    };
+    assert_eq!(notes(0, "run log URL --once", "1, 2, 3; "), 1);
+    assert_eq!(notes(0, "run log URL --once --shard 0", ""), 0);
+    assert_eq!(notes(0, "run log URL-2 --once --shard 2", ""), 0);
+    // No archiver runs, so this check fails.
+    assert_eq!(notes(1, "status URL-2 --log log", "0, 1, 3; "), 1);
+
+    Running::start(&mut it.command("restore URL standby --follow")).wait_for("caught up");
+    let mut follow = it.command("restore URL-2 standby --follow");
+    follow.stderr(std::fs::File::create(it.path("said")).unwrap());
+    let mut follow = Running::start(&mut follow);
+    follow.wait_for("caught up");
+    let said = || std::fs::read_to_string(it.path("said")).unwrap();
+    support::poll_until(|| said().contains("left out: shard 0; "));
+}

@@ -1,0 +1,22 @@
+//! Words the lists of what a command leaves out.
+
+use crate::replication::shard_set::ShardSet;
+use crate::shard::ShardId;
+
+/// The most files or shards that a message lists.
+const LISTED_MAX: usize = 8;
+
+/// The message of a command that works on `shard` alone although the user has named none; `None` if
+/// there is no other shard.
+pub fn other_shards_note(shards: &ShardSet<'_>, shard: ShardId, next_step: &str) -> Option<String> {
+    let others: Vec<_> = shards.logs().iter().filter(|other| **other != shard).collect();
+    let others = list(others.iter().map(ToString::to_string))?;
+    Some(format!("left out: shard {others}; {next_step}"))
+}
+
+/// Joins the first items with commas; `None` if there are none.
+pub fn list(items: impl ExactSizeIterator<Item = String>) -> Option<String> {
+    let more = items.len().saturating_sub(LISTED_MAX);
+    let listed = items.take(LISTED_MAX).reduce(|list, item| format!("{list}, {item}"))?;
+    Some(if more == 0 { listed } else { format!("{listed} and {more} more") })
+}

@@ -1,0 +1,117 @@
+//! What a command that works on one shard says about the others.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use super::FOUR;
+use super::service::{Kind, Service};
+use crate::command::{assert_exit, new_dir, run, stderr};
+use crate::operator::{raw_log, stdout};
+
+const NOTE: &str = "left out: shard 1, 2, 3; ";
+
+/// Every command that has `--shard` for an existing directory, in an order in which each succeeds.
+const COMMANDS: [&str; 17] = [
+    "recover log",
+    "append log",
+    "dump log",
+    "tail log",
+    "verify log",
+    "stat log",
+    "inspect log --stats",
+    "salvage log --dry-run",
+    "export log",
+    "checkpoint log",
+    "consumers log",
+    "truncate log --before 1",
+    "backup log copy",
+    "history log",
+    "demote log",
+    "follow log --rewind-to 3",
+    "promote log",
+];
+
+fn command(root: &Path, line: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
+    command.args(line.split(' ')).current_dir(root).stdin(Stdio::null());
+    command
+}
+
+#[test]
+fn without_the_option_every_command_names_the_other_shards_once() {
+    for kind in [Kind::Raw, Kind::Events] {
+        for (option, notes) in [("", 1), (" --shard 0", 0), (" --shard 2", 0)] {
+            let (parent, dir) = new_dir();
+            Service { kind, count: 4 }.write(&dir, 1..=3);
+            for line in COMMANDS {
+                let done = command(parent.path(), &format!("{line}{option}")).output().unwrap();
+                assert_exit(
+                    &done,
+                    if (kind, line) == (Kind::Events, "append log") { 2 } else { 0 },
+                );
+                let said = stderr(&done);
+                assert_eq!(said.matches("left out: shard").count(), notes, "{line}: {said}");
+                assert_eq!(said.matches(NOTE).count(), notes, "{line}: {said}");
+                assert!(!stdout(&done).contains(NOTE), "{line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn without_shard_0_the_others_are_named_once_too() {
+    let (parent, dir) = new_dir();
+    FOUR.write(&dir, 1..=3);
+    FOUR.remove(&dir, 0, |_| true);
+    for (line, code) in [("stat log", 2), ("recover log --must-exist", 2), ("append log", 0)] {
+        let done = command(parent.path(), line).output().unwrap();
+        assert_exit(&done, code);
+        assert_eq!(stderr(&done).matches("shard 1, 2, 3").count(), 1, "{}", stderr(&done));
+    }
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_note_that_cannot_be_written_neither_fails_nor_blocks_a_command() {
+    use crate::daemons::{Running, stalled};
+
+    let (parent, dir) = new_dir();
+    FOUR.write(&dir, 1..=3);
+    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
+    assert_exit(&command(parent.path(), "verify log").stderr(full).output().unwrap(), 0);
+
+    let (blocked, _unread) = stalled();
+    let mut tail = command(parent.path(), "tail log --follow --consumer audit");
+    let mut tail = Running::start(tail.stdout(Stdio::null()).stderr(blocked));
+    let consumers = ringwal::Log::builder(&dir).consumers();
+    let committed = || Some(consumers.list().unwrap().first()?.committed?.seq().get());
+    tail.run_until(|| committed() == Some(3));
+}
+
+#[test]
+fn salvage_names_its_shard_and_does_not_send_the_service_to_it() {
+    let (parent, dir) = new_dir();
+    FOUR.write(&dir, 1..=3);
+    FOUR.damage(&dir, 2);
+    let intact = stdout(&run(&["salvage", "--dry-run"], &dir));
+    assert!(intact.starts_with("damage:  shard 0: none;") && !intact.contains("opens"), "{intact}");
+    for (shard, code) in [("0", 0), ("2", 1)] {
+        // The second salvage reads the first, whose label still counts the other shards.
+        let mut source = dir.clone();
+        for (round, code) in [code, 0].into_iter().enumerate() {
+            let saved = parent.path().join(format!("saved-{shard}-{round}"));
+            let done =
+                run(&["salvage", "--shard", shard, "--to", saved.to_str().unwrap()], &source);
+            assert_exit(&done, code);
+            let report = stdout(&done);
+            assert!(report.starts_with(&format!("damage:  shard {shard}: ")), "{report}");
+            assert!(!report.contains("start the service"), "{report}");
+            assert!(report.contains("\"Replacing one shard\""), "{report}");
+            source = saved;
+        }
+    }
+    let [plain, saved] = ["plain", "saved"].map(|name| parent.path().join(name));
+    raw_log(&plain, 1);
+    let report = stdout(&run(&["salvage", "--to", saved.to_str().unwrap()], &plain));
+    assert!(report.contains("start the service") && !report.contains("shard"), "{report}");
+}
