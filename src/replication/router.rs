@@ -141,16 +141,22 @@ fn first_shard(dir: &Path) -> Option<PathBuf> {
 /// files.
 fn stored_count(dir: &Path) -> Result<Option<(PathBuf, u16)>> {
     // Shard 0 loses its label with its `state`. Taking it for the only shard would hide the others.
-    let count_of_others = |path: &Path| ShardSet::of(path).count().map(|(_, count)| count);
     let Some(path) = first_shard(dir) else {
-        let mut dirs = [dir.to_path_buf(), dir.join(EVENTS_DIR)].into_iter();
-        return Ok(dirs.find_map(|path| count_of_others(&path).map(|count| (path, count))));
+        for path in [dir.to_path_buf(), dir.join(EVENTS_DIR)] {
+            // A new log has no directory yet, and an event log need not be able to list its base.
+            if let Ok(shards) = ShardSet::of(&path)
+                && let Some((_, count)) = shards.count()
+            {
+                return Ok(Some((path, count)));
+            }
+        }
+        return Ok(None);
     };
     let log = Log::builder(&path).consumers();
     let label = log.state()?.label;
     let count = if label != NO_LABEL {
         count_in(label)
-    } else if let Some(count) = count_of_others(&path) {
+    } else if let Some((_, count)) = ShardSet::of(&path)?.count() {
         Some(count)
     } else {
         is_used(&log)?.then_some(1)

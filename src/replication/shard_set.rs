@@ -4,10 +4,11 @@
 //! opens.
 
 use std::collections::BTreeSet;
-use std::fs;
 use std::path::Path;
 
-use crate::engine::Log;
+use crate::engine::{Log, recovery};
+use crate::error::Result;
+use crate::io::StdStorage;
 use crate::kind::LABEL_BYTES;
 use crate::segment::name::{has_log, history_name};
 use crate::shard::ShardId;
@@ -35,11 +36,14 @@ pub struct ShardSet<'a> {
 }
 
 impl ShardSet<'_> {
-    /// Lists `dir`. The set is empty if that fails, because opening a shard has the better error.
-    pub fn of(dir: &Path) -> ShardSet<'_> {
+    /// Lists `dir`.
+    ///
+    /// # Errors
+    ///
+    /// [`NotALog`](crate::Error::NotALog) if it is no directory; [`Io`](crate::Error::Io).
+    pub fn of(dir: &Path) -> Result<ShardSet<'_>> {
         let mut set = ShardSet { dir, logs: BTreeSet::new(), histories: BTreeSet::new() };
-        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-            let name = entry.file_name().to_string_lossy().into_owned();
+        for name in recovery::list(&StdStorage::new(dir))? {
             let shard = ShardId::of_file(&name);
             if set.has(shard) {
                 continue;
@@ -50,7 +54,7 @@ impl ShardSet<'_> {
                 set.logs.insert(shard);
             }
         }
-        set
+        Ok(set)
     }
 
     /// The shards that have a `state` file or a segment.

@@ -55,7 +55,8 @@ fn assert_encrypted(disk: &EncryptingDisk, targets: &[String]) {
         assert!(readable.iter().any(|it| it.starts_with(disk.root.join(target))), "{target}");
     }
     disk.lock();
-    assert_eq!(disk.files_with(SECRET), [Path::new(""); 0]);
+    let readable = disk.files_with(SECRET);
+    assert!(readable.is_empty(), "{readable:?}");
 }
 
 #[test]

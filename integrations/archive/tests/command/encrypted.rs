@@ -1,7 +1,5 @@
 //! Archives and restores in directories that fscrypt encrypts.
 
-use std::path::Path;
-
 use support::fscrypt::on_encrypting_disk;
 
 use crate::fixture::{Fixture, records};
@@ -23,7 +21,8 @@ fn a_restore_keeps_the_encryption_of_its_target_or_fails() {
         it.exits(0, &restore);
         assert_eq!(it.contents(target.to_str().unwrap()), records(1..=10));
         disk.lock();
-        assert_eq!(disk.files_with("record 7"), [Path::new(""); 0]);
+        let readable = disk.files_with("record 7");
+        assert!(readable.is_empty(), "{readable:?}");
     });
 }
 

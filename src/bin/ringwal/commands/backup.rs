@@ -51,11 +51,8 @@ pub(crate) struct BackupArgs {
 
 pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
-    // A path without any log is refused as it is without the flag.
-    if args.all_shards
-        && let Some(shards) = AllShards::of(&dir)
-    {
-        copy_all(args, &dir, &shards)?;
+    if args.all_shards {
+        copy_all(args, &dir)?;
     } else {
         copy_one(args, &dir, shard)?;
     }
@@ -76,7 +73,8 @@ fn copy_one(args: &BackupArgs, dir: &Path, shard: ShardId) -> Result<(), Failure
     say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)
 }
 
-fn copy_all(args: &BackupArgs, dir: &Path, shards: &AllShards<'_>) -> Result<(), Failure> {
+fn copy_all(args: &BackupArgs, dir: &Path) -> Result<(), Failure> {
+    let shards = AllShards::of(dir)?;
     new_dir::begin(&args.newdir)?;
     for &shard in &shards.expected {
         let checked = shards.require_present(shard).and_then(|()| shards.require_same_count(shard));

@@ -66,14 +66,17 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 
 pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
-    // A path without any log is refused as it is without the flag.
-    if args.all_shards
-        && let Some(shards) = AllShards::of(&dir)
-    {
-        return verify_all(args, &dir, &shards);
-    }
     let shard = ShardId::new(args.shard);
-    let is_sound = report(args, &dir, shard, Findings::of(&dir, shard, args.rate), None)?;
+    let found = if args.all_shards {
+        match AllShards::of(&dir) {
+            Ok(shards) => return verify_all(args, &dir, &shards),
+            // This is reported as it is without the flag.
+            Err(failure) => Err(failure),
+        }
+    } else {
+        Findings::of(&dir, shard, args.rate)
+    };
+    let is_sound = report(args, &dir, shard, found, None)?;
     Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
 }
 

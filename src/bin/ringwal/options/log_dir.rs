@@ -1,6 +1,6 @@
 //! Resolves a path to a log directory, and finds the log's files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -36,38 +36,40 @@ pub(crate) fn existing_or(dir: &Path) -> PathBuf {
 ///
 /// [`Error::NotALog`] if the directory has neither a segment nor a `state` file of the shard.
 pub(crate) fn require_log(dir: &Path, shard: ShardId) -> Result<(), Error> {
-    let not_a_log = |reason: &str| Err(no_log_in(dir, reason));
     // With many shards, a listing for each of them would take long.
     if state_path(dir, shard).is_file() {
         return Ok(());
     }
-    let entries = match fs::read_dir(dir) {
-        Ok(entries) => entries,
-        Err(error) => match error.kind() {
-            io::ErrorKind::NotFound => return not_a_log("there is no such directory"),
-            io::ErrorKind::NotADirectory => return not_a_log("it is not a directory"),
-            // The engine reports a directory that cannot be listed.
-            _ => return Ok(()),
-        },
+    let shards = match ShardSet::of(dir) {
+        Ok(shards) => shards,
+        Err(error @ Error::NotALog { .. }) => return Err(error),
+        // The engine reports a directory that cannot be listed.
+        Err(_) => return Ok(()),
     };
-    let mut names: Vec<String> = entries
-        .filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned()))
-        .collect();
-    names.sort_unstable();
-    if names.iter().any(|name| is_of(shard, name)) {
+    if names_in(dir).iter().any(|name| is_of(shard, name)) {
         return Ok(());
     }
-    let shards = ShardSet::of(dir);
-    if !shards.has(shard)
-        && let Some(others) = list(shards.logs().iter().map(ShardId::to_string))
-    {
-        let reason = format!("it has no shard {shard}, but shard {others} (--shard)");
-        return Err(Error::NotALog { path: dir.to_path_buf(), reason });
+    match list(shards.logs().iter().map(ShardId::to_string)) {
+        Some(others) if !shards.has(shard) => {
+            let reason = format!("it has no shard {shard}, but shard {others} (--shard)");
+            Err(Error::NotALog { path: dir.to_path_buf(), reason })
+        }
+        _ => Err(no_shard_in(dir)),
     }
-    let Some(first) = names.first() else { return not_a_log("the directory is empty") };
+}
+
+/// The error for a directory that has no log.
+pub(crate) fn no_shard_in(dir: &Path) -> Error {
+    let names = names_in(dir);
+    let Some(first) = names.first() else { return no_log_in(dir, "the directory is empty") };
     let foreign = |name: &&String| *name != "lock" && !is_harmless(name);
     let found = names.iter().find(foreign).unwrap_or(first);
-    not_a_log(&format!("it has no segments, but other files such as {found}"))
+    no_log_in(dir, &format!("it has no segments, but other files such as {found}"))
+}
+
+fn names_in(dir: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
 }
 
 /// Whether the open that made this report has created the log.

@@ -9,7 +9,7 @@ use ringwal::cli_support::ShardSet;
 use ringwal::cli_support::left_out::other_shards_note;
 use ringwal::replication::ShardId;
 
-use crate::options::log_dir::log_dir;
+use crate::options::log_dir::{log_dir, no_shard_in};
 use crate::output::exit::Failure;
 use crate::output::stdio::say_also;
 
@@ -35,7 +35,7 @@ pub(crate) fn name_other_shards(matches: &ArgMatches) {
     for argument in ["dir", "other"] {
         let Ok(Some(dir)) = command.try_get_one::<PathBuf>(argument) else { continue };
         let dir = log_dir(dir);
-        let shards = ShardSet::of(&dir);
+        let Ok(shards) = ShardSet::of(&dir) else { continue };
         // Otherwise the command is refused, and the error names them.
         if (may_create || shards.has(ShardId::SINGLE))
             && let Some(note) = other_shards_note(&shards, ShardId::SINGLE, next_step)
@@ -55,13 +55,13 @@ pub(crate) struct AllShards<'a> {
 }
 
 impl AllShards<'_> {
-    /// `None` if `dir` has no log.
-    pub(crate) fn of(dir: &Path) -> Option<AllShards<'_>> {
-        let found = ShardSet::of(dir);
+    /// Fails if `dir` has no log at all.
+    pub(crate) fn of(dir: &Path) -> Result<AllShards<'_>, Failure> {
+        let found = ShardSet::of(dir)?;
         if found.logs().is_empty() {
-            return None;
+            return Err(no_shard_in(dir).into());
         }
-        Some(AllShards { dir, count: found.count(), expected: found.expected(), found })
+        Ok(AllShards { dir, count: found.count(), expected: found.expected(), found })
     }
 
     /// Fails if the shard has vanished.

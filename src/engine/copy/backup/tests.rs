@@ -224,6 +224,7 @@ fn a_copy_that_reads_back_otherwise_is_refused() {
     let mut copier = Copier {
         source: &source,
         copy: &copy,
+        created: BTreeSet::new(),
         copied: BTreeMap::new(),
         suspicion: Suspicion::default(),
         history: History::default(),

@@ -199,7 +199,9 @@ pub(crate) fn consumers(dir: &Path, shard: ShardId) -> Result<Consumers, Failure
 /// Names the shards of the directory `log` that a command without `--shard` leaves out.
 pub(crate) fn name_other_shards(log: &Path, shard: ShardId) {
     let next_step = "each needs an archive of its own (run --shard)";
-    if let Some(note) = other_shards_note(&ShardSet::of(log), shard, next_step) {
+    if let Ok(shards) = ShardSet::of(log)
+        && let Some(note) = other_shards_note(&shards, shard, next_step)
+    {
         output::say(&note);
     }
 }

@@ -4,7 +4,7 @@ mod effects;
 mod machine;
 mod report;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgGroup;
@@ -110,13 +110,9 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let cut = if has_streams { found.cut_streams_filling(&filled)? } else { Vec::new() };
     let machine = (kind == Some(Kind::Machine)).then(|| StateLeft::of(&found)).transpose()?;
     let effects = Effects::of(&found, kind)?;
-    let shard = is_one_of_several(&dir, shard).then_some(shard);
+    let has_others = ShardSet::of(&dir)?.expected().iter().any(|other| *other != shard);
+    let shard = has_others.then_some(shard);
     conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine })
-}
-
-/// Whether the directory has another shard, or should have one.
-fn is_one_of_several(dir: &Path, shard: ShardId) -> bool {
-    ShardSet::of(dir).expected().iter().any(|other| *other != shard)
 }
 
 /// Writes the new log if it is wanted and acceptable, and reports.

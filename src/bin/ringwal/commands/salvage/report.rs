@@ -19,7 +19,7 @@ use crate::util::text::{count, span};
 /// What the new log contains and what it lacks.
 pub(super) struct Outcome {
     pub(super) found: Salvage,
-    /// The shard, if its directory has others.
+    /// The shard, if its directory has others or should have some.
     pub(super) shard: Option<ShardId>,
     pub(super) kind: Option<Kind>,
     /// The indexes of streams that get an empty record.
