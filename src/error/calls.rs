@@ -29,7 +29,7 @@ pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
         "; an earlier failed write can cause this, so mount the file system again or reboot; if \
          the error remains, check the disk, and restore or salvage the log"
     } else if lacks_key(source) {
-        "; the directory is encrypted and locked, so unlock it"
+        "; if the directory is encrypted, unlock it"
     } else {
         ""
     }

@@ -68,10 +68,10 @@ impl ShardRouter {
     ///
     /// [`ReplicationError::ShardCount`], before any shard is opened, if `dir` has another number of
     /// shards. That number is in the label of shard 0 or, if that has none, of the first shard that
-    /// has one. A log with records counts as one shard if none has a label. [`Error::OtherLabel`]
-    /// if `open` did not set the label. [`Error::NotALog`], before any shard is opened, if one is
-    /// missing although a later one exists or another has records. Otherwise the first error of
-    /// `open`.
+    /// has one. A log with records and no label counts as one shard. [`Error::OtherLabel`] if
+    /// `open` did not set the label. [`Error::NotALog`], before any shard is opened, if one is
+    /// missing although a later one exists or another has records, or if there are several and none
+    /// has a label. Otherwise the first error of `open`.
     pub fn open<T>(
         self,
         dir: impl AsRef<Path>,
@@ -79,7 +79,7 @@ impl ShardRouter {
     ) -> Result<Vec<T>> {
         let dir = dir.as_ref();
         let wanted = label_of(self.count);
-        if let Some((path, found)) = stored_count(dir)?
+        if let Some((path, found)) = self.stored_count(dir)?
             && found != self.count
         {
             return Err(ReplicationError::ShardCount { path, found, wanted: self.count }.into());
@@ -98,6 +98,45 @@ impl ShardRouter {
             shards.push(open(ShardId(shard), wanted)?);
         }
         Ok(shards)
+    }
+
+    /// The number of shards that `dir` was written with, if it is known, and the directory of their
+    /// files.
+    fn stored_count(self, dir: &Path) -> Result<Option<(PathBuf, u16)>> {
+        let Some(path) = first_shard(dir) else {
+            for path in [dir.to_path_buf(), dir.join(EVENTS_DIR)] {
+                // A new log has no directory yet, and an event log's base need not be readable.
+                if let Ok(shards) = ShardSet::of(&path)
+                    && let Some((_, count)) = shards.count()
+                {
+                    return Ok(Some((path, count)));
+                }
+            }
+            return Ok(None);
+        };
+        let log = Log::builder(&path).consumers();
+        let label = log.state()?.label;
+        if label != NO_LABEL {
+            return Ok(count_in(label).map(|count| (path, count)));
+        }
+        // Shard 0 loses its label with its `state`. The count 1 would hide the other shards.
+        let shards = ShardSet::of(&path)?;
+        if let Some((_, count)) = shards.count() {
+            return Ok(Some((path, count)));
+        }
+        if !is_used(&log)? {
+            return Ok(None);
+        }
+        // The others may be unrelated logs, so the count 1 is accepted here, but not advised.
+        if shards.logs().len() > 1 && self.count > 1 {
+            let count = self.count;
+            let reason = format!(
+                "none of its shards has a router's label; if a router has written them as {count} \
+                 shards, open shard 0 once with the label `of-{count:05}`"
+            );
+            return Err(Error::NotALog { path, reason });
+        }
+        Ok(Some((path, 1)))
     }
 
     /// Fails if a shard has vanished from `dir`.
@@ -135,33 +174,6 @@ impl ShardRouter {
 fn first_shard(dir: &Path) -> Option<PathBuf> {
     let mut dirs = [dir.to_path_buf(), dir.join(EVENTS_DIR)].into_iter();
     dirs.find(|dir| dir.join(state_name(ShardId::SINGLE)).exists())
-}
-
-/// The number of shards that `dir` was written with, if it is known, and the directory of their
-/// files.
-fn stored_count(dir: &Path) -> Result<Option<(PathBuf, u16)>> {
-    // Shard 0 loses its label with its `state`. Taking it for the only shard would hide the others.
-    let Some(path) = first_shard(dir) else {
-        for path in [dir.to_path_buf(), dir.join(EVENTS_DIR)] {
-            // A new log has no directory yet, and an event log need not be able to list its base.
-            if let Ok(shards) = ShardSet::of(&path)
-                && let Some((_, count)) = shards.count()
-            {
-                return Ok(Some((path, count)));
-            }
-        }
-        return Ok(None);
-    };
-    let log = Log::builder(&path).consumers();
-    let label = log.state()?.label;
-    let count = if label != NO_LABEL {
-        count_in(label)
-    } else if let Some((_, count)) = ShardSet::of(&path)?.count() {
-        Some(count)
-    } else {
-        is_used(&log)?.then_some(1)
-    };
-    Ok(count.map(|count| (path, count)))
 }
 
 /// Whether a log has records, or has had some.

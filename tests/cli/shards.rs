@@ -104,6 +104,7 @@ fn a_fault_in_any_shard_fails_the_whole_and_the_other_shards_are_still_checked()
     }
     let text = stdout(&verify_all(&healthy));
     assert!((0..4).all(|shard| text.contains(&format!("shard:    {shard}\nverdict:"))), "{text}");
+    assert!(text.ends_with("passed:   4 shards\n"), "{text}");
 }
 
 #[test]

@@ -91,6 +91,14 @@ fn the_other_shards_have_the_count_if_shard_0_has_none() {
 }
 
 #[test]
+fn a_single_shard_still_opens_beside_an_unrelated_one() {
+    let dir = tempfile::tempdir().unwrap();
+    [0, 7].into_iter().for_each(|shard| replace_without_label(dir.path(), shard, 1));
+    let open = |shard, label| Log::builder(dir.path()).shard(shard).label(label).open();
+    assert_eq!(ShardRouter::new(1).unwrap().open(dir.path(), open).unwrap().len(), 1);
+}
+
+#[test]
 fn only_create_if_missing_protects_the_shards_after_an_empty_one() {
     let dir = tempfile::tempdir().unwrap();
     let open = |creates| {

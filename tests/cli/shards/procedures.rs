@@ -168,7 +168,8 @@ fn shards_that_have_lost_their_state_are_salvaged_one_after_the_other() {
         }
         if lost.len() == 4 {
             let open = |shard, label| Log::builder(&dir).shard(shard).label(label).open();
-            ShardRouter::new(4).unwrap().open(&dir, open).unwrap_err();
+            let message = ShardRouter::new(4).unwrap().open(&dir, open).unwrap_err().to_string();
+            assert!(message.contains("open shard 0 once with the label `of-00004`"), "{message}");
             assert!(SHARDS.contains(r#"`.label(*b"of-00004")`"#));
             Log::builder(&dir).label(*b"of-00004").open().unwrap().close().unwrap();
         }
@@ -177,11 +178,22 @@ fn shards_that_have_lost_their_state_are_salvaged_one_after_the_other() {
 }
 
 #[test]
-fn the_steps_for_another_shard_do_not_overwrite_shard_0() {
-    let (root, dir) = new_dir();
-    FOUR.write(&dir, 1..=3);
-    FOUR.damage(&dir, 0);
-    assert_stops(&salvage_of(FOUR, 2).replace("shard=2", "shard=0"), root.path());
+fn the_steps_for_one_shard_move_nothing_after_a_mistake() {
+    let twelve = Service { kind: Kind::Raw, count: 12 };
+    let events = Service { kind: Kind::Events, count: 4 };
+    for (service, command) in [
+        (FOUR, salvage_of(FOUR, 2).replace("shard=2", "shard=0")),
+        (FOUR, salvage_of(FOUR, 0).replace("shard=0", "shard=2")),
+        // `printf` takes this for the octal number 8.
+        (twelve, salvage_of(FOUR, 2).replace("shard=2", "shard=00010")),
+        // These lack `/wal`.
+        (events, salvage_of(FOUR, 0)),
+        (events, salvage_of(FOUR, 2)),
+    ] {
+        let (root, dir) = new_dir();
+        service.write(&dir, 1..=1);
+        assert_stops(&command, root.path());
+    }
 }
 
 #[test]

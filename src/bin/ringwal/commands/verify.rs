@@ -107,10 +107,13 @@ fn verify_all(args: &VerifyArgs, dir: &Path, shards: &AllShards<'_>) -> Result<E
             code = FAILED;
         }
     }
+    let all = count(shards.expected.len() as u64, "shard");
     let Some(listed) = list(failed.iter().map(ShardId::to_string)) else {
+        if !args.json {
+            print(format_args!("passed:   {all}\n"))?;
+        }
         return Ok(ExitCode::SUCCESS);
     };
-    let all = count(shards.expected.len() as u64, "shard");
     say_also(format_args!("ringwal: {} of {all} failed: shard {listed}", failed.len()));
     Ok(ExitCode::from(code))
 }

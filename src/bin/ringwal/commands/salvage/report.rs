@@ -256,8 +256,8 @@ impl fmt::Display for NextStep<'_> {
         match target {
             Some(target) if let Some(shard) = shard => writeln!(
                 f,
-                "next:    {} has only shard {shard}, so keep the service on {dir}.\n         \
-                 Use it as the copy in \"Replacing one shard\", under \"Shards\" in the manual.",
+                "next:    {} has only shard {shard}, so it cannot replace all of {dir}.\n         \
+                 To install it, see \"Replacing one shard\", under \"Shards\" in the manual.",
                 target.display()
             ),
             Some(target) => writeln!(
