@@ -94,7 +94,8 @@ fn every_copy_keeps_the_encryption_of_its_target() {
 
 #[test]
 fn a_user_who_has_not_added_the_key_makes_an_encrypted_copy() {
-    on_encrypting_disk("a_user_who_has_not_added_the_key_makes_an_encrypted_copy", |disk| {
+    const TEST: &str = "a_user_who_has_not_added_the_key_makes_an_encrypted_copy";
+    on_encrypting_disk(TEST, |disk| {
         disk.encrypted_dir("source");
         write_sources();
         disk.encrypted_dir("copy");
@@ -108,9 +109,15 @@ fn a_user_who_has_not_added_the_key_makes_an_encrypted_copy() {
             &Command::new("cp").args([env!("CARGO_BIN_EXE_ringwal"), ".."]).output().unwrap(),
             0,
         );
-        let mut backup = Command::new("../ringwal");
-        backup.args(["backup", "source/log", "copy"]).uid(NOBODY).gid(NOBODY);
-        assert_exit(&backup.output().unwrap(), 0);
+        let as_nobody = || {
+            let mut command = Command::new(disk.root.join("../ringwal"));
+            command.uid(NOBODY).gid(NOBODY);
+            command
+        };
+        if !crate::container::can_run(TEST, as_nobody().arg("--version")) {
+            return;
+        }
+        assert_exit(&as_nobody().args(["backup", "source/log", "copy"]).output().unwrap(), 0);
         assert_encrypted(disk, &["copy".to_owned()]);
     });
 }

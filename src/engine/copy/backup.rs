@@ -138,6 +138,7 @@ impl Log {
     /// On Unix, the copy is no more accessible than the log, or than `target` if that exists. A
     /// copy that root makes belongs to the owner of `target`, or to the log's owner if `target` is
     /// missing or root's. Other shards and other files in the log's directory are not copied.
+    /// On Linux, the copy keeps the [encryption](crate::manual::backup#encryption) of `target`.
     ///
     /// The copy has the same identity as the log, so append to only one of them.
     /// [`manual::backup`](crate::manual::backup) describes other backup methods.
@@ -232,7 +233,7 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
     Ok(BackupReport { elapsed: start.elapsed(), ..report })
 }
 
-/// Copies a log into a directory that exists: on a simulated disk, or beside other shards.
+/// Copies a log into a directory that exists: on a simulated disk, or one with other shards.
 #[cfg(any(test, feature = "internals"))]
 pub(crate) fn copy_on(
     storage: Arc<dyn Storage>,

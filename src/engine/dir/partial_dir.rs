@@ -175,9 +175,9 @@ fn create_private(dir: &Path) -> io::Result<()> {
 /// Gives the empty directory `partial` the encryption of `target`, if it lacks that. Otherwise the
 /// copy would replace an encrypted directory with a plain one, and be readable without the key.
 ///
-/// Only the user who has added a key may set its policy, but any new directory inherits the policy
-/// of its parent, and keeps it when it is moved. It leaves the target at once, because a kill must
-/// not leave anything there.
+/// Setting the policy fails unless this user has added the key. But a new directory inherits the
+/// policy of its parent, and keeps it when it is moved. It is moved at once, because a target with
+/// the leftover of a killed attempt would be refused as not empty.
 fn inherit_encryption(partial: &Path, target: &Path) -> io::Result<()> {
     // The kernel allows no other policy in an encrypted parent than the parent's own.
     if is_encrypted(target) != Some(true) || is_encrypted(parent_of(target)) == Some(true) {

@@ -178,6 +178,23 @@ fn shards_that_have_lost_their_state_are_salvaged_one_after_the_other() {
 }
 
 #[test]
+fn shard_0_is_replaced_once_the_files_are_in_a_subdirectory() {
+    let (root, volume) = new_dir();
+    FOUR.write(&volume, 1..=3);
+    FOUR.damage(&volume, 0);
+    assert!(SHARDS.contains("move all files\n  into a [subdirectory]"));
+    let dir = volume.join("log");
+    let names = support::files(&volume);
+    fs::create_dir(&dir).unwrap();
+    names.iter().for_each(|name| fs::rename(volume.join(name), dir.join(name)).unwrap());
+    assert_eq!(paste(&salvage_of(FOUR, 0), &volume), 0);
+    let mut expected = FOUR.holding(1..=3);
+    expected[0].remove(1);
+    assert_eq!(FOUR.read(&dir), expected);
+    assert_eq!(support::files(root.path()), ["log"]);
+}
+
+#[test]
 fn the_steps_for_one_shard_move_nothing_after_a_mistake() {
     let twelve = Service { kind: Kind::Raw, count: 12 };
     let events = Service { kind: Kind::Events, count: 4 };

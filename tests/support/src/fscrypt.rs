@@ -16,7 +16,7 @@ const REMOVE_KEY: u32 = 0xC040_6618;
 const BY_IDENTIFIER: u32 = 2;
 const KEY: [u8; 64] = [7; 64];
 
-/// An ext4 that supports encryption, and has the key at first.
+/// An ext4 that supports encryption, and has the key until it is locked.
 pub struct EncryptingDisk {
     pub root: PathBuf,
     key_id: [u8; 16],

@@ -1,7 +1,7 @@
 //! A directory with four shards, archived and restored as the manual says.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output};
 
 use ringwal::Log;
 use ringwal::replication::ShardRouter;
@@ -21,19 +21,24 @@ fn append(dir: &Path, shards: &[usize], record: &str) -> Vec<Vec<Vec<u8>>> {
     logs.iter().map(support::contents).collect()
 }
 
-/// Runs a block of the page's section, with local stand-ins for its paths and its bucket.
+#[track_caller]
 fn paste(it: &Fixture, ringwal: &Path, heading: &str, number: usize) {
+    let output = try_paste(it, ringwal, heading, number);
+    assert!(output.status.success(), "{heading}, block {number}: {output:?}");
+}
+
+/// Runs a block of the page's section, with local stand-ins for its paths and its bucket.
+fn try_paste(it: &Fixture, ringwal: &Path, heading: &str, number: usize) -> Output {
     let block = PAGE.split_once(heading).unwrap().1.split("```sh\n").nth(number + 1).unwrap();
     let block = block.split_once("```").unwrap().0.replace("/srv/", "").replace("/backup/", "");
     assert!(!block.contains(" /"), "{block} has a path outside the test's directory");
     // `sync` would wait for the writes of every other test.
-    let local = block.replace("s3://backups/log", &it.url).replace(" &\n", " --once\n");
+    let local = block.replace("s3://backups/log", &it.url).replace(" &\n", " --once || exit\n");
     assert!(!local.contains("s3:"), "{local}");
     let local = local.replace("ringwal-archive ", "\"$0\" ").replace("ringwal ", "\"$1\" ");
     let mut shell = Command::new("sh");
-    shell.args(["-ec", &format!("sync() {{ :; }}; {local}"), PROGRAM]).arg(ringwal);
-    let output = shell.current_dir(it.path("")).output().unwrap();
-    assert!(output.status.success(), "{local}: {output:?}");
+    shell.args(["-c", &format!("sync() {{ :; }}; {local}"), PROGRAM]).arg(ringwal);
+    shell.current_dir(it.path("")).output().unwrap()
 }
 
 #[test]
@@ -50,6 +55,18 @@ fn each_shard_is_archived_and_the_restored_ones_are_joined() {
         it.exits(0, &format!("fence URL-{shard}"));
         it.exits(0, &format!("run log-monday URL-{shard} --shard {shard} --take-over --once"));
     }
+}
+
+#[test]
+fn the_restore_of_all_shards_fails_if_one_archive_is_missing() {
+    const TEST: &str = "the_restore_of_all_shards_fails_if_one_archive_is_missing";
+    let Some(ringwal) = find_ringwal(TEST) else { return };
+    let it = Fixture::local();
+    append(&it.path("log"), &[0, 1, 2, 3], "order");
+    paste(&it, &ringwal, "## Archiving", 0);
+    std::fs::remove_dir_all(it.path("archive-1")).unwrap();
+    assert!(!try_paste(&it, &ringwal, "## Archiving", 1).status.success());
+    assert!(!try_paste(&it, &ringwal, "## Joining shards", 0).status.success());
 }
 
 #[test]

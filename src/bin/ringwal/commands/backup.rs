@@ -30,7 +30,8 @@ use. The copy is written to NEWDIR.PROCESS-NUMBER.partial, synced, verified and 
 process is killed, the next backup to NEWDIR removes that directory.
 
 The copy is no more accessible than the log, or than NEWDIR if that exists. When root runs the
-command, the copy belongs to the owner of NEWDIR or, if that is missing or root's, of the log.
+command, the copy belongs to the owner of NEWDIR or, if that is missing or root's, of the log. On
+Linux, it keeps the fscrypt encryption of NEWDIR, but does not take that of the log.
 
 Other files in DIR are not copied, nor are other shards without --all-shards; the command lists
 them. A damaged log is not copied (exit code 1): use `ringwal salvage`. The manual's page on backups
