@@ -3,14 +3,14 @@
 #
 #   scripts/releases/run.sh golden           writes the golden directories that tests/releases lacks
 #   scripts/releases/run.sh check [PART...]  runs these parts, or all of them:
-#       1 to 17   kills that release while it appends, then upgrades, extends and verifies its log
+#       1 to 18   kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
 #       mixed-N   runs release N, from 3 on, together with the current commands: followers,
 #                 consumers, writers and the archive; from 4 on also a switchover and packs, and
 #                 from 5 on state machines
 #       mixed     does so for each of these releases
 #       dense     runs the commands of release 7 on a log with dense segments, and goes back to it
-#       back      opens every kind of log that the current code wrote with release 17, also after kills
+#       back      opens every kind of log that the current code wrote with release 18, also after kills
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
 # third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
@@ -25,7 +25,7 @@ work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 commits=(
     [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
     [8]=3868c365 [9]=55dace2a [10]=b85afd1e [11]=449a45f8 [12]=6d99a2a4 [13]=1bd334d6
-    [14]=38d1dfc6 [15]=9aacc339 [16]=5ad0e967 [17]=7bc2bcd1
+    [14]=38d1dfc6 [15]=9aacc339 [16]=5ad0e967 [17]=7bc2bcd1 [18]=a2eff57e
 )
 export CARGO_PROFILE_DEV_DEBUG=0
 
@@ -416,20 +416,20 @@ dense() {
 # The versions alternate on each kind of log, so that each opens what the other closed or left open.
 back_to_kinds() {
     local count=0 end version
-    FEATURES="datawal uring" program kinds "$(source_of 17)" kinds-r17
+    FEATURES="datawal uring" program kinds "$(source_of 18)" kinds-r18
     FEATURES="datawal uring" program kinds . kinds
     for end in exit close exit; do
-        for version in kinds kinds-r17; do
+        for version in kinds kinds-r18; do
             "$work/$version" "$scratch/kinds" "$count" $((count + 100)) "$end"
             count=$((count + 100))
         done
     done
-    echo "back: release 17 and this one continue each other's logs of every kind"
+    echo "back: release 18 and this one continue each other's logs of every kind"
 }
 
-# back_after_kill ARGUMENT...: release 17 continues a log whose writer was killed in recycled files.
+# back_after_kill ARGUMENT...: release 18 continues a log whose writer was killed in recycled files.
 back_after_kill() {
-    local old=$work/ringwal-r17 log=$scratch/back first
+    local old=$work/ringwal-r18 log=$scratch/back first
     rm -rf "$log" "$log-copy" "$scratch/acked"
     hold "$RINGWAL" "$log" --threads 4 --retain-bytes 1MiB --beyond-checkpoint "$@"
     sleep "1.$((RANDOM % 10))"
@@ -447,14 +447,14 @@ back_after_kill() {
 
 back() {
     local backend durability
-    build 17 ringwal
+    build 18 ringwal
     back_to_kinds
     for backend in auto std; do
         for durability in synced written; do
             back_after_kill --backend "$backend" --durability "$durability"
         done
     done
-    echo "back: release 17 continues killed logs and promotes their replicas"
+    echo "back: release 18 continues killed logs and promotes their replicas"
 }
 
 scratch=$(mktemp -d) writer=""
@@ -468,7 +468,7 @@ case ${1:-} in
         shift
         [ $# -gt 0 ] || set -- "${!commits[@]}" mixed dense back
         for part in "$@"; do
-            [[ $part =~ ^([1-9]|1[0-7]|back|dense|mixed|mixed-[3-9]|mixed-1[0-7])$ ]] || fail "there is no part '$part'"
+            [[ $part =~ ^([1-9]|1[0-8]|back|dense|mixed|mixed-[3-9]|mixed-1[0-8])$ ]] || fail "there is no part '$part'"
         done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
@@ -476,7 +476,7 @@ case ${1:-} in
         fi
         for part in "$@"; do
             case $part in
-                mixed) for release in 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17; do mixed "$release"; done ;;
+                mixed) for release in 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18; do mixed "$release"; done ;;
                 dense | back) "$part" ;;
                 mixed-*) mixed "${part#mixed-}" ;;
                 *) check "$part" ;;
