@@ -6,6 +6,10 @@ use crate::shard::ShardId;
 /// The most files or shards that a message lists.
 const LISTED_MAX: usize = 8;
 
+/// What to do with a new log, whose retention would free records that no consumer has had yet.
+pub const CREATE_CONSUMERS: &str = "create each with its limits (`ringwal consumers NEWDIR --set \
+    NAME`) before the service, an archiver or a follower starts";
+
 /// The message of a command that works on `shard` alone although the user has named none; `None` if
 /// there is no other shard.
 pub fn other_shards_note(shards: &ShardSet<'_>, shard: ShardId, next_step: &str) -> Option<String> {

@@ -15,10 +15,11 @@ pub mod printer;
 #[cfg(feature = "cli-support")]
 pub mod time;
 
-// These need no feature: they have no dependencies, and the archive's library uses `is_harmless`.
+// These need no feature: they have no dependencies, and the archive's library uses some.
 pub use crate::changes::{has_made_change, note_change};
 pub use crate::engine::consumer::directory::may_hold_state;
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
+pub use crate::format::history::lineage::Lineage;
 pub use crate::replication::shard_set::ShardSet;
 pub use crate::segment::name::is_harmless;

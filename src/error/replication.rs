@@ -59,7 +59,8 @@ pub enum ReplicationError {
         /// The last record that the copy and the log both have. The log's side may not know it.
         last_common: Option<Seq>,
     },
-    /// The leader serves another log or shard than the one that the replica copies.
+    /// The leader serves another log or shard than the one that the replica copies. A
+    /// [salvaged](crate::manual::recovery#after-a-salvage) log counts as another.
     OtherLog,
     /// The peer uses another version of the protocol.
     Version {
@@ -163,8 +164,9 @@ impl fmt::Display for ReplicationError {
             ),
             ReplicationError::OtherLog => f.write_str(
                 "the leader serves another log than the one that this replica copies; check the \
-                 leader's directory and the shard; to copy that other log, follow into an empty \
-                 directory",
+                 leader's directory and the shard, and whether one of the two was salvaged; to \
+                 copy that other log, follow into an empty directory, and keep this replica, which \
+                 may have records that the leader has lost",
             ),
             ReplicationError::Version { found, supported } => write!(
                 f,

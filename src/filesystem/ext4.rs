@@ -24,7 +24,7 @@ pub(super) fn warnings(mount: &str, kernel: Option<[u32; 3]>) -> Vec<String> {
             "ext4 has `nobarrier` as a stored default, so {UNSYNCED_EFFECT}; mount it with \
              `barrier`, or unmount it and run `tune2fs -o ^nobarrier /dev/{device}`; if `tune2fs \
              -l` lists it on the line `Mount options`, not `Default mount options`, remove it \
-             with `-E mount_opts=` instead"
+             with `-E mount_opts=` instead, which clears that whole line"
         ));
     }
     if lacks_journal(&options) && !kernel.is_some_and(syncs_without_journal) {
@@ -45,7 +45,8 @@ pub(super) fn warnings(mount: &str, kernel: Option<[u32; 3]>) -> Vec<String> {
         warnings.push(format!(
             "ext4 has the option `journal_async_commit` here, {EFFECT}; unmount it cleanly, and \
              mount it without that option; if `tune2fs -l` lists it on the line `Mount options`, \
-             remove it before that mount with `tune2fs -E mount_opts= /dev/{device}`"
+             remove it before that mount with `tune2fs -E mount_opts= /dev/{device}`, which clears \
+             that whole line"
         ));
     }
     warnings

@@ -19,6 +19,7 @@
 //! 3. A cut adds an epoch and removes none. Only the oldest are dropped, when there are too many.
 
 mod compare;
+pub(crate) mod lineage;
 mod log_time;
 
 pub use compare::Comparison;
@@ -105,6 +106,8 @@ pub(crate) struct EpochLink {
 ///   `history.replaced`.
 /// - A [`Position`](crate::Position) alone has no epochs. [`tail_after`](crate::Log::tail_after)
 ///   finds the last common record after a cut, but reports 0 after a restore.
+/// - A comparison is wrong between a [salvaged](crate::manual::recovery#after-a-salvage) log and a
+///   copy of the old one. Followers and archivers refuse that by the log's id.
 /// - A virtual machine that is cloned with its memory has the same epoch as its original, so only
 ///   their last records distinguish the two.
 ///

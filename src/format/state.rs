@@ -11,7 +11,7 @@
 //!   5    1  bit 0 clean, bit 1 cutting, bit 3 checkpoint is set, bit 4 adopted
 //!   6    2  shard
 //!   8    8  generation
-//!  16   16  log id
+//!  16   16  log id: 8 random bytes, the tag; 8 more, or the mark `salvaged`
 //!  32    8  first live sequence number
 //!  40    8  last sequence number known to be durable
 //!  48    8  the segments that begin before this record have format 1; zeros in version 2

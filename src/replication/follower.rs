@@ -28,7 +28,7 @@ use crate::engine::read::position::Position;
 #[cfg(doc)]
 use crate::error::ConsumerError;
 use crate::error::{Error, ReplicationError, Result};
-use crate::format::History;
+use crate::format::{History, Lineage};
 use crate::replication::follower::link::Link;
 use crate::replication::follower::phase::{Event, Next, Phase};
 use crate::replication::follower::retention::Retention;
@@ -213,8 +213,12 @@ impl Follower {
         }
         let replica = &mut self.replica;
         replica.expect_history();
-        let is_foreign = Session::is_foreign(replica, leader, origin)?;
+        let theirs = Lineage::new(leader.id, origin);
+        // A new replica takes the leader's id.
+        let own = if written.is_some() { replica.consumers().lineage()? } else { theirs };
+        let is_foreign = !own.is_related_to(theirs);
         let is_other_log = leader.shard != replica.shard()
+            || own.excludes(theirs)
             || is_foreign && !written.is_some_and(|it| it.is_identified());
         let new_name = if is_known { None } else { Some(self.name.as_str()) };
         let mut session = Session {

@@ -21,6 +21,8 @@ mod permissions;
 pub(crate) mod procedures;
 mod records;
 mod salvaging;
+#[cfg(unix)]
+mod spools;
 mod statistics;
 
 use std::fs;

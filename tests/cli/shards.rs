@@ -1,5 +1,7 @@
 //! Directories with several shards: `--all-shards`, the notes of other commands, and the manual.
 
+#[cfg(unix)]
+mod copies;
 mod notes;
 #[cfg(unix)]
 mod procedures;

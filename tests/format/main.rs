@@ -14,4 +14,5 @@ mod history;
 mod machine;
 mod releases;
 mod replica;
+mod salvage;
 mod spool_limit;

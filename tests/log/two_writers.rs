@@ -99,6 +99,25 @@ fn salvage_lists_each_displaced_record_once_if_the_first_writer_has_rotated() {
 }
 
 #[test]
+fn a_salvage_that_mixes_the_two_writers_has_the_mark_although_it_renumbers_nothing() {
+    let first = |log: &Log| {
+        append(log, &["a2", "a3"]);
+        log.rotate().unwrap();
+        append(log, &["a4"]);
+    };
+    let dir = with_two_writers(first, |log| append(log, &["b2", "b3"]));
+    let has_mark = |found: &Salvage| {
+        let new = tempdir().unwrap();
+        found.write_to(&new).unwrap();
+        Log::builder(&new).consumers().identity().unwrap().id.ends_with(b"salvaged")
+    };
+    let found = Log::builder(&dir).salvage().unwrap();
+    assert_eq!(saved(&found), ["both", "b2", "b3", "a4"]);
+    assert!(has_mark(&found));
+    assert!(!has_mark(&found.up_to_first_loss()));
+}
+
+#[test]
 fn displaced_records_are_saved_or_refused_wherever_they_lie_in_their_block() {
     let unit = support::cached_unit_bytes() as usize;
     let layouts: [&[usize]; 5] = [&[9], &[9, 9, 9], &[unit], &[9, unit], &[9, unit, 9]];

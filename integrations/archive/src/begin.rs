@@ -9,7 +9,8 @@
 //!
 //! The newest begin entry has the log's history, so [`Consumers::compare`] says how the log relates
 //! to the archive. The first row that matches applies. Rows that fail start a timeline instead if
-//! the archiver takes over.
+//! the archiver takes over. Not even that admits another shard or kind, or a log that a salvage
+//! [excludes](Lineage::excludes).
 //!
 //! | row | the archiver finds | it does |
 //! |---|---|---|
@@ -25,6 +26,7 @@
 use std::time::SystemTime;
 
 use bytes::Bytes;
+use ringwal::cli_support::Lineage;
 use ringwal::replication::{Comparison, EpochReason, Feed, History, RetentionPoint};
 use ringwal::{ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 
@@ -95,13 +97,6 @@ pub(crate) fn is_same_log(
     has_same_id
         || newest_shared(own, archived).is_some()
             && refusal_of_copy(own, archived, last_seq).is_none()
-}
-
-/// Whether `log` and the log with `id` and the history `theirs` descend from one origin. A restore
-/// has a new id and keeps its origin, and a replica keeps the id with which it began.
-pub(crate) fn is_related(log: &Consumers, id: [u8; 16], theirs: &History) -> Result<bool> {
-    let mut own = log.history()?.origin().into_iter().chain([log.identity()?.id]);
-    Ok(own.any(|own| own == id || Some(own) == theirs.origin()))
 }
 
 /// Whether the timeline of `head` can become whole. Without a retention point, it must have all of
@@ -176,7 +171,12 @@ impl Source {
         let is_same_log = is_same_log(head.identity.id == identity.id, &own, &archived, last_seq);
         let is_owner = is_same_log && !head.is_fence();
         let kinds = head.identity.kind.zip(identity.kind);
-        if head.identity.shard != identity.shard || kinds.is_some_and(|(old, new)| old != new) {
+        let lineage = Lineage::new(identity.id, own.origin());
+        let theirs = Lineage::new(head.identity.id, archived.origin());
+        if head.identity.shard != identity.shard
+            || kinds.is_some_and(|(old, new)| old != new)
+            || lineage.excludes(theirs)
+        {
             return Err(Error::OtherLog { is_related: false });
         } else if !is_owner && !take_over {
             // The archive is fenced, or belongs to another log (A2).
@@ -215,7 +215,7 @@ impl Source {
             Err(error) if is_break(&error) => self.consumers.compare(&archived, head.last)?,
             Err(error) => return Err(error.into()),
         };
-        let is_related = is_related(&self.consumers, head.identity.id, &archived)?;
+        let is_related = lineage.is_related_to(theirs);
         let lists_writer =
             |it: &History| it.epochs().first().is_some_and(|first| first.after < last_seq);
         let has_other_writer = lists_writer(&own) && lists_writer(&archived);

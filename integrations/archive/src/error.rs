@@ -36,6 +36,7 @@ pub enum Error {
     /// An entry is missing or damaged.
     Damaged { entry: u64, problem: &'static str },
     /// The archive belongs to another log. With `is_related`, a take-over may be possible.
+    /// A salvaged log counts as another, and cannot take over.
     OtherLog { is_related: bool },
     /// The archive was fenced, or another archiver has taken it over.
     Fenced,
@@ -140,8 +141,10 @@ impl fmt::Display for Error {
                  --take-over if this log was restored from the archive",
             ),
             Error::OtherLog { is_related: false } => f.write_str(
-                "the archive and the log have no record in common; check the URL and the \
-                 directory, or use a new prefix",
+                "the archive and the directory have different logs; check the URL and the \
+                 directory; a salvage also makes another log, although the two have records in \
+                 common; to archive the log, use a new prefix, and to follow the archive, an empty \
+                 directory; keep the old archive or replica, which may have the lost records",
             ),
             Error::Fenced => f.write_str(
                 "the archive was fenced or taken over, so this log is no longer archived; stop \
@@ -228,7 +231,7 @@ fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Resu
     }
 }
 
-fn record_or_unknown(seq: Option<Seq>) -> String {
+pub(crate) fn record_or_unknown(seq: Option<Seq>) -> String {
     match seq {
         Some(seq) => format!("record {seq}"),
         None => "an unknown point".to_owned(),

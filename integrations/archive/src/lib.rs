@@ -17,6 +17,7 @@ mod clock;
 mod dating;
 mod descriptors;
 mod destination;
+mod divergence;
 mod download;
 mod entry;
 mod error;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use ringwal::cli_support::Lineage;
 use ringwal::replication::{Batches, Comparison, Epoch, EpochReason, Replica};
 use ringwal::{Position, ReplicationError, Seq};
 use tokio::time::Instant;
 
-use crate::begin::is_related;
 use crate::entry::{self, Header};
 use crate::error::{Error, Result, require_process};
 use crate::history::History;
@@ -65,7 +65,8 @@ impl Standby {
     ///
     /// [`Error::Log`] with [`ReplicationError::Diverged`], [`ReplicationError::Gap`],
     /// [`ReplicationError::Superseded`] or [`ReplicationError::LateStart`] if the archive cannot
-    /// continue the replica. Otherwise as [`Restore::plan`](crate::Restore::plan).
+    /// continue the replica. [`Error::OtherLog`] if it has another log, as after a salvage.
+    /// Otherwise as [`Restore::plan`](crate::Restore::plan).
     pub async fn catch_up(&mut self) -> Result<Seq> {
         // Before the first request, which would use the parent's connections.
         require_process(self.process_id)?;
@@ -158,7 +159,12 @@ impl Standby {
         let own = log.history()?;
         let id = entries.end.identity.id;
         let is_same_log = log.identity()?.id == id;
-        let is_related = is_related(&log, id, &archived)?;
+        let lineage = log.lineage()?;
+        let archived_lineage = Lineage::new(id, archived.origin());
+        if lineage.excludes(archived_lineage) {
+            return Err(Error::OtherLog { is_related: false });
+        }
+        let is_related = lineage.is_related_to(archived_lineage);
         let is_empty = log.state()?.first_seq > seq.get();
         let oldest = self.archive.first_readable(entries.spans[0].entries.clone()).await?.after;
         let theirs = match seq {

@@ -3,11 +3,13 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use ringwal::cli_support::Lineage;
 use ringwal::replication::{Comparison, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
-use crate::begin::{is_related, is_same_log, refusal_of_copy};
+use crate::begin::{is_same_log, refusal_of_copy};
 use crate::clock::skew;
+use crate::divergence::Pair;
 use crate::download::Dated;
 use crate::entry::{Begun, Header, Reason};
 use crate::error::{Error, Result};
@@ -128,7 +130,8 @@ impl Archive {
 
 impl Status {
     /// Compares the archive with the log of `consumers`, whose archiver is the consumer `name`.
-    /// A replica that leaves the archive to its leader may be behind it or ahead. The call blocks.
+    /// A replica that leaves the archive to its leader may be behind it or ahead, but must not
+    /// have other records under the same numbers. The call blocks.
     ///
     /// # Errors
     ///
@@ -146,11 +149,16 @@ impl Status {
         let history = consumers.history()?;
         let Begun { history: archived, is_by_leader } = &self.begun;
         let id = self.identity.id;
+        let lineage = consumers.lineage()?;
+        let theirs = Lineage::new(id, archived.origin());
         let is_waiting =
-            is_bystander(consumers, name, *is_by_leader)? && is_related(consumers, id, archived)?;
+            is_bystander(consumers, name, *is_by_leader)? && lineage.is_related_to(theirs);
         let copy_refusal = refusal_of_copy(&history, archived, seq);
         let problem = match consumers.compare(archived, self.last)? {
-            _ if is_waiting => None,
+            _ if is_waiting => Pair::read(consumers, archived, self.last)?.divergence(self.last)?,
+            _ if lineage.excludes(theirs) => {
+                Some(Error::OtherLog { is_related: false }.to_string())
+            }
             _ if !is_same_log(consumers.identity()?.id == id, &history, archived, seq) => {
                 Some(Error::OtherLog { is_related: true }.to_string())
             }

@@ -7,10 +7,11 @@
 //! 3. A waiting archiver has no consumer. The leader's holds the records, and a promotion hands it
 //!    over.
 
+use ringwal::cli_support::Lineage;
 use ringwal::replication::EpochReason;
 use ringwal::{ConsumerError, Consumers};
 
-use crate::begin::{Source, is_related};
+use crate::begin::Source;
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::store::Archive;
@@ -58,8 +59,9 @@ impl Source {
     ) -> Result<bool> {
         let log = &self.consumers;
         let begun = archive.begun(head).await?;
+        let theirs = Lineage::new(head.identity.id, begun.history.origin());
         // The archive of an unrelated log is a mistake, which must not stay hidden until a failover.
-        Ok(is_related(log, head.identity.id, &begun.history)?
+        Ok(log.lineage()?.is_related_to(theirs)
             && (is_displaced || is_bystander(log, &self.name, begun.is_by_leader)?))
     }
 

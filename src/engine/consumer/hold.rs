@@ -72,6 +72,29 @@ pub(super) fn released(
     Ok(released)
 }
 
+/// The consumers for which a truncation would keep records up to `last`, each with the record after
+/// which it needs all others.
+#[cfg(feature = "internals")]
+pub(super) fn holders(consumed: &ConsumedLog, last: Seq) -> Result<Vec<(String, Seq)>> {
+    let all = [Span { first_seq: Seq::FIRST, last_seq: last, bytes: 0 }];
+    let mut holders = Vec::new();
+    for named in consumed.dir.read_all()? {
+        let released = released_by(std::slice::from_ref(&named), consumed, &all, Intent::Estimate);
+        // Damage can hide whether a consumer is over its limits. A truncation then fails too.
+        if released.is_ok_and(|it| it.held_by.is_none()) {
+            continue;
+        }
+        let (name, cursor) = named;
+        let kept = match (cursor, consumed.view(TailFrom::First)) {
+            (Ok(cursor), Ok(view)) => view.last_released(&cursor),
+            (Ok(cursor), Err(_)) => Seq::new(cursor.seq),
+            (Err(_), _) => Seq::NONE,
+        };
+        holders.push((name, kept));
+    }
+    Ok(holders)
+}
+
 impl ConsumedLog {
     /// The consumer that held a segment at the last truncation, if its cursor can be read.
     pub(super) fn last_holder(&self) -> Option<(String, Cursor)> {

@@ -357,6 +357,12 @@ impl Consumers {
         hold::released(&self.0, oldest, intent)
     }
 
+    /// The consumers that hold records up to `last`, each with the last record that it releases.
+    #[cfg(feature = "internals")]
+    pub(crate) fn holders(&self, last: Seq) -> Result<Vec<(String, Seq)>> {
+        hold::holders(&self.0, last)
+    }
+
     /// Fails if a consumer needs a record before `seq`.
     pub(crate) fn require_released(&self, seq: Seq, intent: Intent) -> Result<()> {
         let all = Span { first_seq: Seq::FIRST, last_seq: seq.prev(), bytes: 0 };

@@ -264,6 +264,11 @@ impl Rebuild {
         self.source = Some((source.id, history));
     }
 
+    /// Gives the new log's id the mark of a salvage. The written batches stay valid.
+    pub(crate) fn mark_salvaged(&mut self) {
+        format::history::lineage::mark(&mut self.state.log_id);
+    }
+
     /// Sets the checkpoint without checking it.
     pub(crate) fn set_checkpoint(&mut self, checkpoint: Option<format::Checkpoint>) {
         self.state.checkpoint = checkpoint;

@@ -22,6 +22,9 @@ pub enum RecoveryPolicy {
     /// Damage at the very end of the log, with nothing valid after it, is cut off and reported in
     /// [`Recovery::tolerated`]. The removed bytes are saved in the log's directory
     /// ([`Recovery::losses`]). Damage anywhere else is an error.
+    ///
+    /// Use it only for a raw log or an event log. The newest batch of a key-value store or of
+    /// streams can have [its oldest data](crate::manual::recovery#recovery-policies).
     TolerateTail,
 }
 

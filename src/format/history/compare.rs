@@ -11,7 +11,8 @@
 //! | M6 | cannot be read in the log | agree up to it | `Prefix` |
 //!
 //! The first row that matches applies. M2 to M4 and M6 need no record, so they still work after
-//! the log has freed the place where the two parted.
+//! the log has freed the place where the two parted. M1 does not hold across a salvage, so a caller
+//! with another log's copy first asks [`Lineage::excludes`](super::lineage::Lineage::excludes).
 
 use super::{EPOCHS_MAX, Epoch, EpochLink, EpochReason, History};
 use crate::seq::Seq;

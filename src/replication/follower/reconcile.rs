@@ -4,8 +4,6 @@
 use std::time::Duration;
 
 use crate::engine::consumer::feed::Update;
-use crate::engine::copy::replica::Replica;
-use crate::engine::manifest::summary::LogIdentity;
 use crate::error::{ReplicationError, Result};
 use crate::format::{Comparison, History};
 use crate::replication::follower::{Session, unexpected};
@@ -14,21 +12,6 @@ use crate::replication::protocol::{Reply, Request, Standing};
 use crate::seq::Seq;
 
 impl Session<'_> {
-    /// Whether neither the ids nor the origins of the two histories relate the replica to its
-    /// leader. A log that was restored from an archive has a new id, and keeps its origin.
-    pub(super) fn is_foreign(
-        replica: &Replica,
-        leader: LogIdentity,
-        origin: Option<[u8; 16]>,
-    ) -> Result<bool> {
-        let Some(own) = replica.identity() else { return Ok(false) };
-        if own.id == leader.id {
-            return Ok(false);
-        }
-        let mut own = replica.consumers().history()?.origin().into_iter().chain([own.id]);
-        Ok(!own.any(|id| id == leader.id || Some(id) == origin))
-    }
-
     fn own_history(&self) -> Result<History> {
         if self.written.is_none() {
             return Ok(History::default());

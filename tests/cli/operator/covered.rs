@@ -58,6 +58,53 @@ fn a_salvage_loses_nothing_to_damage_that_the_checkpoint_covers() {
     }
 }
 
+/// Creates a log whose records 6 to 10 are missing, with consumers and their next records.
+fn consumed_log(dir: &Path, consumers: &[(&str, &str)]) {
+    damaged_log(dir, (1, 5), &[]);
+    for (name, next) in consumers {
+        assert_exit(&run(&["consumers", "--set", name, "--from", next], dir), 0);
+    }
+    std::fs::remove_file(dir.join("wal-00000000000000000006.seg")).unwrap();
+}
+
+#[test]
+fn covered_records_are_lost_exactly_where_a_truncation_would_keep_them_for_a_consumer() {
+    for (next, lost, lost_up_to_damage) in [("1", 5, 10), ("8", 3, 3), ("10", 1, 1), ("12", 0, 0)] {
+        let (parent, dir) = new_dir();
+        consumed_log(&dir, &[("billing", next), ("audit", "21")]);
+        let is_lost = lost > 0;
+        assert_exit(&run(&["truncate", "--before", "11"], &dir), i32::from(is_lost));
+        for (options, lost) in [(&[][..], lost), (&["--up-to-damage"], lost_up_to_damage)] {
+            let done = run(&[&["salvage", "--dry-run", "--json"], options].concat(), &dir);
+            assert_exit(&done, i32::from(is_lost));
+            let report = json(&done);
+            assert_eq!(report["records_lost"], lost, "{report}");
+            assert_eq!(report["lost"][0]["first_seq"].as_u64(), is_lost.then(|| 11 - lost));
+            assert_eq!(stderr(&done).contains("needs them: billing\n"), is_lost);
+        }
+
+        let new = parent.path().join("new");
+        let strict = ["salvage", "--max-loss", "0", "--to", new.to_str().unwrap()];
+        let done = run(&strict, &dir);
+        assert_eq!(stdout(&done).contains("needs them: billing\n"), is_lost, "{}", stdout(&done));
+        assert_eq!(new.exists(), !is_lost);
+        if is_lost {
+            assert_exit(&run(&["consumers", "--remove", "billing"], &dir), 0);
+            assert_exit(&run(&strict, &dir), 0);
+        }
+    }
+}
+
+#[test]
+fn a_damaged_consumer_needs_covered_records_and_one_over_its_limit_does_not() {
+    let (_parent, dir) = new_dir();
+    consumed_log(&dir, &[("billing", "1"), ("audit", "21"), ("idle", "1")]);
+    assert_exit(&run(&["consumers", "--set", "idle", "--lag-bytes-max", "1"], &dir), 0);
+    std::fs::write(dir.join("consumer-audit.cursor"), "garbage").unwrap();
+    let report = stdout(&run(&["salvage", "--dry-run"], &dir));
+    assert!(report.contains("needs them: audit, billing\n"), "{report}");
+}
+
 #[test]
 fn a_salvage_up_to_the_damage_keeps_the_checkpoint_at_its_record() {
     // In the last case the batch of 17 to 20 is atomic.

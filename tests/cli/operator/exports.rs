@@ -44,6 +44,28 @@ fn a_range_of_a_store_is_exported_with_a_warning() {
 }
 
 #[test]
+fn any_part_of_a_store_of_streams_or_of_a_state_machine_is_imported_with_that_warning() {
+    type Make = fn(&Path, u64);
+    let machine: Make = |dir, _| super::machines::machine_log(dir);
+    let kinds: [(Make, bool); 4] =
+        [(raw_log, false), (store, true), (streams, true), (machine, true)];
+    for (make, warns) in kinds {
+        let (_parent, dir) = new_dir();
+        make(&dir, 3);
+        let export = stdout(&run(&["export"], &dir));
+        let lines: Vec<_> = export.split_inclusive('\n').collect();
+        let without_end = lines[..lines.len() - 1].concat();
+        let without_start = [&lines[..1], &lines[2..]].concat().concat();
+        let torn = export[..export.len() - 2].to_owned();
+        for input in [&without_end, &without_start, &torn, &export] {
+            let (_parent, new) = new_dir();
+            let said = stderr(&import(&new, &["--up-to-damage"], input));
+            assert_eq!(said.contains("may lack keys"), warns && *input != export, "{said}");
+        }
+    }
+}
+
+#[test]
 fn verify_and_recover_name_the_shards_that_they_do_not_check() {
     let (_parent, dir) = new_dir();
     raw_log(&dir, 3);

@@ -245,3 +245,22 @@ fn a_log_that_has_lost_its_kind_with_its_state_file_does_not_become_a_raw_log() 
     assert_exit(&run(&["recover", "--recovery", "tolerate-tail"], &dir), 0);
     assert_exit(&run(&["append", "--generate", "1"], &dir), 0);
 }
+
+#[test]
+fn a_salvage_that_discards_commands_has_the_mark_although_it_renumbers_nothing() {
+    let (_parent, dir) = new_dir();
+    machine_log(&dir);
+    // As a salvage by the library of an earlier release leaves it, the log lacks a command.
+    let gapped = dir.with_extension("gapped");
+    let records: Vec<_> = Log::builder(&dir).kind(None).read_only().unwrap().flatten().collect();
+    let builder = Log::builder(&gapped).kind(Some(ringwal::Kind::Machine));
+    let mut rebuild = builder.rebuild(records[0].seq()).unwrap();
+    for record in records.iter().filter(|record| record.seq().get() != 10) {
+        rebuild.push(record.time_nanos(), [record.data()]).unwrap();
+    }
+    rebuild.finish().unwrap();
+
+    let (done, new) = salvage(&gapped);
+    assert!(stdout(&done).contains("with the same numbers"), "{}", stdout(&done));
+    assert!(Log::builder(&new).consumers().identity().unwrap().id.ends_with(b"salvaged"));
+}

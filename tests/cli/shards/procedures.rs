@@ -23,7 +23,7 @@ const LAYOUTS: [Service; 4] = [
 ];
 
 /// The commands that replace a shard with its salvage, adapted as the page says.
-fn salvage_of(service: Service, shard: u16) -> String {
+pub(super) fn salvage_of(service: Service, shard: u16) -> String {
     let blocks = commands(SHARDS, "## Replacing one shard");
     let block = blocks[usize::from(shard == 0)].replace("shard=2", &format!("shard={shard}"));
     assert!(SHARDS.contains("write `/srv/log/wal` for `/srv/log` in every line"));

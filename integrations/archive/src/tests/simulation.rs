@@ -20,6 +20,10 @@
 //!    unless it is a replica that refuses promotion as incomplete.
 //! 10. The archiver of a replica displaces no writer's. After a planned switchover, the archive
 //!     continues without an operator, and a restore has the new leader's checkpoint.
+//! 11. No copy continues from a salvage, nor a salvage from a copy of the old log, unless the
+//!     salvage is a prefix of that log. Then a copy that is behind its end continues.
+//! 12. A replica is reported as diverged from the archive only if each has records that the other
+//!     lacks, and always if no cut has removed those of either.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
 //! prints its steps.
@@ -34,6 +38,7 @@
 // archiving  archivers, with a concurrent pruner and packer
 // standby    the replica that follows the archive
 // restoring  restores, and what the archive promises about them
+// salvaging  salvages, and the copies of the old log
 // switching  planned switchovers, with the same units on both machines
 
 /// Prints a step of a history that is replayed.
@@ -51,6 +56,7 @@ mod consuming;
 mod following;
 mod machine;
 mod restoring;
+mod salvaging;
 mod snapshots;
 mod standby;
 mod switching;
@@ -78,7 +84,7 @@ const STEPS: u64 = 60;
 const STANDBY: usize = 3;
 
 /// What must happen in a default run, so that no invariant holds only because nothing tests it.
-const EXPECTED: [Event; 15] = [
+const EXPECTED: [Event; 20] = [
     Event::Confirmed,
     Event::ConfirmedLater,
     Event::Promoted,
@@ -94,6 +100,11 @@ const EXPECTED: [Event; 15] = [
     Event::ArchivedAfterWaiting,
     Event::ConsumedOnBoth,
     Event::SwitchedAfterRestore,
+    Event::SalvagedLeader,
+    Event::SalvagedReplica,
+    Event::FollowedSalvage,
+    Event::StartedAnew,
+    Event::DivergedFromArchive,
 ];
 
 /// An outcome that a run counts and prints.
@@ -130,6 +141,14 @@ enum Event {
     ConsumedOnBoth,
     /// The archive followed a switchover between two logs with different ids.
     SwitchedAfterRestore,
+    SalvagedLeader,
+    SalvagedReplica,
+    /// A copy of the old log continued from a salvage that is a prefix of it.
+    FollowedSalvage,
+    /// The history continued from a salvage that the old copies had refused.
+    StartedAnew,
+    /// The status reported that a replica has other records than the archive.
+    DivergedFromArchive,
 }
 
 type Counts = BTreeMap<Event, u64>;
@@ -147,6 +166,8 @@ struct Faults {
     limits: bool,
     /// Logs are damaged, copied, and replaced by older copies.
     losses: bool,
+    /// With `losses`, logs and replicas are also salvaged.
+    salvages: bool,
     /// Replicas are promoted, and the archive is fenced.
     failovers: bool,
     /// The file of a log's history is damaged.
@@ -198,6 +219,7 @@ impl World {
             cuts: rng.percent(80),
             limits: rng.percent(35),
             losses: rng.percent(50),
+            salvages: rng.percent(50),
             failovers: rng.percent(50),
             forgets: rng.percent(10),
             chains: rng.percent(30),
@@ -218,7 +240,7 @@ impl World {
             leader: 0,
             images: Vec::new(),
             applications: Applications::default(),
-            archiving: Archiving::new(!seed, rng.pick(&[0, 0, 3, 10]), rng.pick(&[2, 4, 1024])),
+            archiving: Archiving::random(&mut rng),
             time: Time::default(),
             counts: Counts::new(),
             rng,
@@ -257,7 +279,7 @@ impl World {
             let at = if self.rng.percent(70) { writer } else { other };
             self.disturb_clock(at);
         }
-        match self.rng.below(108) {
+        match self.rng.below(111) {
             0..32 => self.write(writer),
             32..46 if !self.machines[other].is_writer() => {
                 let source = if faults.chains { self.some_source(other) } else { writer };
@@ -282,7 +304,12 @@ impl World {
             81..100 => self.run_archiver(writer),
             100..104 => self.run_archiver(other),
             104..108 => self.consume_on_replica(other),
+            108 if faults.losses && faults.salvages => self.salvage(writer),
+            109.. if faults.losses && faults.salvages => self.salvage(other),
             _ => self.write(writer),
+        }
+        if self.rng.percent(20) {
+            self.compare_with_archive(other);
         }
     }
 

@@ -21,6 +21,7 @@ mod procedures;
 mod replicas;
 mod replies;
 mod s3;
+mod salvaged;
 mod server;
 #[cfg(unix)]
 mod service;

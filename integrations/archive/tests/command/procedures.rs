@@ -4,20 +4,25 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::fixture::Running;
-use crate::service::{Service, find_ringwal, of_each_kind};
+use ringwal::Retention;
+
+use crate::fixture::{Fixture, Running, records};
+use crate::service::{find_ringwal, of_each_kind};
 use crate::signals::terminate;
 
 /// The lines of the shell blocks under a heading.
 fn script(heading: &str) -> String {
-    let readme = include_str!("../../README.md");
-    let rest = readme.split_once(&format!("\n## {heading}\n")).unwrap().1;
+    script_of(include_str!("../../README.md"), heading)
+}
+
+fn script_of(page: &str, heading: &str) -> String {
+    let rest = page.split_once(&format!("\n## {heading}\n")).unwrap().1;
     let blocks = rest.split("\n## ").next().unwrap().split("```sh\n").skip(1);
     blocks.map(|block| block.split_once("```").unwrap().0).collect()
 }
 
 /// Runs a script without a shell, and returns the processes that it leaves in the background.
-fn run(it: &Service, ringwal: &Path, script: &str, service: impl Fn()) -> Vec<Running> {
+fn run(it: &Fixture, ringwal: &Path, script: &str, service: impl Fn()) -> Vec<Running> {
     let mut background = Vec::new();
     let mut host = "db1";
     for line in script.lines() {
@@ -31,7 +36,8 @@ fn run(it: &Service, ringwal: &Path, script: &str, service: impl Fn()) -> Vec<Ru
             .replace("-o BatchMode=yes ", "")
             .replace("ssh db1 ringwal ship /srv/", "ringwal ship db1-")
             .replace("/srv/", &format!("{host}-"))
-            .replace("s3://backups/orders", "URL");
+            .replace("s3://backups/orders", "URL")
+            .replace("s3://backups/log", "URL");
         assert!(!local.contains('/') && !local.contains("ssh"), "no stand-in for {line}");
         let in_background = line.ends_with('&');
         match local.split_once(' ').unwrap() {
@@ -107,4 +113,54 @@ fn a_pair_is_restored_to_a_time_and_can_fail_over_afterwards() {
         it.wait_until_archived("db2-orders");
         assert_eq!(it.restored("URL"), [1, 2, 3]);
     }
+}
+
+#[test]
+fn the_sink_of_a_full_spool_gets_every_record_after_the_loss_of_its_machine() {
+    const TEST: &str = "the_sink_of_a_full_spool_gets_every_record_after_the_loss_of_its_machine";
+    let Some(ringwal) = find_ringwal(TEST) else { return };
+    let it = Fixture::local();
+    let retention = Retention::new().bytes(1 << 20).beyond_checkpoint(true).refuse_when_full(true);
+    let spool = |name| it.log(name).retention(retention).open().unwrap();
+    let lost = spool("lost");
+    drop(lost.consumer("billing").unwrap());
+    let stored = (0..100).take_while(|_| lost.append([7; 20_000]).is_ok()).count();
+    assert!((5..100).contains(&stored), "{stored} records fill the spool");
+    lost.close().unwrap();
+    it.json("run lost URL --once");
+
+    let service = || {
+        let log = spool("db1-orders");
+        log.apply_retention().unwrap();
+        let sink = log.consumer("billing").unwrap();
+        log.close().unwrap();
+        assert_eq!(sink.map(Result::unwrap).count(), stored);
+    };
+    run(&it, &ringwal, &script("After the loss of a machine"), service);
+    let said = it.exits(0, "restore URL other").1;
+    assert!(said.contains("before the service, an archiver or a follower starts"), "{said}");
+}
+
+#[test]
+fn the_standby_and_the_archive_of_a_salvaged_log_start_anew() {
+    const TEST: &str = "the_standby_and_the_archive_of_a_salvaged_log_start_anew";
+    let Some(ringwal) = find_ringwal(TEST) else { return };
+    let it = Fixture::local();
+    it.append("db1-log", 1..=3);
+    it.json("run db1-log URL --once");
+    it.follow("db1-log", "db2-log");
+    it.damage("db1-log", "record 2");
+    it.salvage("db1-log");
+
+    let page = include_str!("../../../../docs/recovery.md");
+    run(&it, &ringwal, &script_of(page, "After a salvage"), || ());
+    it.json("restore URL-2 new");
+    it.json("restore URL old");
+    for name in ["db2-log", "new"] {
+        assert_eq!(it.contents(name), [records(1..=1), records(3..=3)].concat());
+    }
+    for name in ["db2-log.old", "old"] {
+        assert_eq!(it.contents(name), records(1..=3));
+    }
+    it.json("status URL-2 --log db2-log");
 }

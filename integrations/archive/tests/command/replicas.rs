@@ -87,6 +87,77 @@ fn a_replica_that_is_ahead_of_the_archive_or_of_another_log_reports_no_success()
     it.refuses(2, "run db3 URL", "another log");
 }
 
+/// Checks that both commands report the replica `name`, and that its archiver waits all the same.
+#[track_caller]
+fn assert_has_diverged(it: &Fixture, name: &str, after: &str) {
+    let report = format!("diverged from the archive, which has other records after {after};");
+    let said = it.exits(1, &format!("run {name} URL --once")).1;
+    assert!(said.contains(&report), "{said}");
+    let shown = it.exits(1, &format!("status URL --log {name}")).0;
+    assert!(shown.contains(&report), "{shown}");
+
+    let mut waiting = Running::start(&mut it.command(&format!("run {name} URL --json")));
+    waiting.wait_for("waiting to archive");
+}
+
+#[test]
+fn a_demoted_leader_whose_records_the_archive_has_replaced_is_reported_until_it_is_rewound() {
+    // It is shorter than the archive, as long, or longer.
+    for (last, keeps_history) in [11, 13, 15].into_iter().flat_map(|it| [(it, true), (it, false)]) {
+        let it = Fixture::archived();
+        it.follow("log", "db2");
+        it.append("log", 11..=last);
+        it.promote("db2");
+        it.append("db2", 21..=23);
+        it.json("run db2 URL --once");
+        drop(it.log("log").demote().unwrap());
+        if !keeps_history {
+            fs::remove_file(it.path("log/history")).unwrap();
+        }
+        assert_has_diverged(
+            &it,
+            "log",
+            if keeps_history { "record 10" } else { "an unknown point" },
+        );
+
+        it.log("log").replica().unwrap().rewind(Seq::new(10)).unwrap();
+        it.json("run log URL --once");
+        it.json("status URL --log log");
+    }
+}
+
+#[test]
+fn a_restored_log_that_is_demoted_has_diverged_once_it_has_records_of_its_own() {
+    let it = Fixture::archived();
+    for name in ["unused", "used"] {
+        it.json(&format!("restore URL {name} --to-seq 5"));
+    }
+    it.append("used", 26..=27);
+    for name in ["unused", "used"] {
+        drop(it.log(name).demote().unwrap());
+    }
+    it.json("run unused URL --once");
+    it.json("status URL --log unused");
+    assert_has_diverged(&it, "used", "record 5");
+}
+
+#[test]
+fn a_cut_that_only_the_replica_or_only_the_archive_has_repeated_is_no_divergence() {
+    for archive_is_first in [false, true] {
+        let it = Fixture::archived();
+        it.follow("log", "db2");
+        it.log("log").open().unwrap().truncate_after(Seq::new(7)).unwrap();
+        it.append("log", 28..=30);
+        if archive_is_first {
+            it.json("run log URL --once");
+        } else {
+            it.follow("log", "db2");
+        }
+        it.json("run db2 URL --once");
+        it.json("status URL --log db2");
+    }
+}
+
 #[test]
 fn two_archivers_that_keep_running_follow_every_switchover() {
     let it = Fixture::archived();

@@ -58,8 +58,8 @@ fn each_shard_is_archived_and_the_restored_ones_are_joined() {
 }
 
 #[test]
-fn the_restore_of_all_shards_fails_if_one_archive_is_missing() {
-    const TEST: &str = "the_restore_of_all_shards_fails_if_one_archive_is_missing";
+fn the_restore_of_all_shards_fails_without_one_archive_and_can_be_repeated() {
+    const TEST: &str = "the_restore_of_all_shards_fails_without_one_archive_and_can_be_repeated";
     let Some(ringwal) = find_ringwal(TEST) else { return };
     let it = Fixture::local();
     append(&it.path("log"), &[0, 1, 2, 3], "order");
@@ -67,6 +67,15 @@ fn the_restore_of_all_shards_fails_if_one_archive_is_missing() {
     std::fs::remove_dir_all(it.path("archive-1")).unwrap();
     assert!(!try_paste(&it, &ringwal, "## Archiving", 1).status.success());
     assert!(!try_paste(&it, &ringwal, "## Joining shards", 0).status.success());
+
+    // What the first attempt has restored is now out of date.
+    let expected = append(&it.path("log"), &[0], "later");
+    paste(&it, &ringwal, "## Archiving", 0);
+    paste(&it, &ringwal, "## Archiving", 1);
+    std::fs::remove_dir(it.path("log-monday")).unwrap();
+    paste(&it, &ringwal, "## Joining shards", 0);
+    assert_eq!(append(&it.path("log-monday"), &[], ""), expected);
+    assert!(!try_paste(&it, &ringwal, "## Archiving", 1).status.success());
 }
 
 #[test]
@@ -96,7 +105,7 @@ fn idle_shards_are_restored_to_a_time_as_the_manual_says() {
 }
 
 #[test]
-fn without_the_option_a_command_names_the_other_shards_once() {
+fn only_run_without_the_option_names_the_other_shards() {
     let it = Fixture::local();
     append(&it.path("log"), &[0, 1, 2, 3], "order");
     let notes = |code, line: &str, shards: &str| {
@@ -106,13 +115,14 @@ fn without_the_option_a_command_names_the_other_shards_once() {
     assert_eq!(notes(0, "run log URL --once --shard 0", ""), 0);
     assert_eq!(notes(0, "run log URL-2 --once --shard 2", ""), 0);
     // No archiver runs, so this check fails.
-    assert_eq!(notes(1, "status URL-2 --log log", "0, 1, 3; "), 1);
+    assert_eq!(notes(1, "status URL-2 --log log", ""), 0);
 
     Running::start(&mut it.command("restore URL standby --follow")).wait_for("caught up");
     let mut follow = it.command("restore URL-2 standby --follow");
     follow.stderr(std::fs::File::create(it.path("said")).unwrap());
     let mut follow = Running::start(&mut follow);
     follow.wait_for("caught up");
-    let said = || std::fs::read_to_string(it.path("said")).unwrap();
-    support::poll_until(|| said().contains("left out: shard 0; "));
+    crate::signals::terminate(&mut follow);
+    assert!(follow.child.wait().unwrap().success());
+    assert!(!std::fs::read_to_string(it.path("said")).unwrap().contains("left out"));
 }

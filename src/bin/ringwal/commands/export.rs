@@ -16,15 +16,15 @@ use ringwal::format::newest;
 use ringwal::replication::ShardId;
 use serde_json::json;
 
-use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log, state_path};
+use crate::options::log_dir::{log_dir, require_log, state_path};
 use crate::options::old_kind::old_kind;
 use crate::options::range::RangeArgs;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, exact, kind_name};
-use crate::output::losses::{CopyKind, report_encryption, report_left_out};
+use crate::output::losses::{CopyKind, report_encryption, report_left_out, warn_of_part};
 use crate::output::reading::Reading;
-use crate::output::stdio::{print, say};
+use crate::output::stdio::print;
 use crate::output::view::View;
 
 const FORMAT_VERSION: u64 = 2;
@@ -72,8 +72,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let mut found = log.recovery().clone();
     found.kind = kind;
     let header = header(&found, &dir, shard)?;
-    if !args.range.is_whole() && found.kind.is_some_and(knows_what_it_needs) {
-        say("warning:  a part of this kind of log may lack keys or streams, or fail to open")?;
+    if !args.range.is_whole() {
+        warn_of_part(found.kind)?;
     }
     // Each line stays open until it is known whether it is the last one.
     let (mut unprinted, mut records) = (header.trim_end_matches('}'), 0);

@@ -77,7 +77,9 @@ pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
         return Ok(ExitCode::SUCCESS);
     };
     let other = Side::read(other_dir, shard)?;
-    let (seq, other_seq, common) = (log.last.seq(), other.last.seq(), last_common(&log, &other)?);
+    let (seq, other_seq) = (log.last.seq(), other.last.seq());
+    let is_excluded = log.consumers.lineage()?.excludes(other.consumers.lineage()?);
+    let common = if is_excluded { None } else { last_common(&log, &other)? };
     let (name, other_name) = (args.dir.display(), other_dir.display());
     let (relation, verdict) = match common {
         Some(common) if common == seq && common == other_seq => {
@@ -90,6 +92,14 @@ pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
         Some(common) => {
             ("diverged", format!("{name} and {other_name} differ after record {common}"))
         }
+        None if is_excluded => (
+            "unknown",
+            format!(
+                "{name} and {other_name} are different logs, because one of them comes from a \
+                 salvage; keep the older one, which may have the lost records; a standby must \
+                 start anew in an empty directory, and an archive under a new prefix"
+            ),
+        ),
         None => ("unknown", format!("{name} and {other_name} share no epoch and no record")),
     };
     let mut text = verdict + "\n";

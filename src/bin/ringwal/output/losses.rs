@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ringwal::cli_support::left_out::list;
+use ringwal::cli_support::left_out::{CREATE_CONSUMERS, list};
 use ringwal::cli_support::{encryption_note, is_harmless, may_hold_state};
 use ringwal::replication::ShardId;
-use ringwal::{Log, Recovery};
+use ringwal::{Kind, Log, Recovery};
 
-use crate::options::log_dir::log_dir;
+use crate::options::log_dir::{knows_what_it_needs, log_dir};
 use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::stdio::say;
@@ -71,16 +71,22 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
         report_files(dir, names)?;
     }
     if own("consumer-", ".cursor").next().is_some() {
-        say(match copy {
-            CopyKind::Salvage => {
-                "left out: the consumers; create each at its new sequence number with `ringwal \
-                 consumers DIR --set NAME --from SEQ`"
-            }
-            _ => "left out: the consumers; to keep their positions, copy *consumer-*.cursor",
-        })?;
+        let positions = match copy {
+            CopyKind::Salvage => "add `--from SEQ` with the new number of its next record",
+            _ => "to keep their positions and limits instead, copy *consumer-*.cursor with `cp -p`",
+        };
+        say(format_args!("left out: the consumers; {CREATE_CONSUMERS}; {positions}"))?;
     }
     if own("lost-", ".seen").next().is_some() {
         say("left out: the bytes of acknowledged losses (*.seen)")?;
+    }
+    Ok(())
+}
+
+/// Warns of a part of a log, unless a log of that kind works without its other records.
+pub(crate) fn warn_of_part(kind: Option<Kind>) -> Result<(), Failure> {
+    if kind.is_some_and(knows_what_it_needs) {
+        say("warning:  a part of this kind of log may lack keys or streams, or fail to open")?;
     }
     Ok(())
 }

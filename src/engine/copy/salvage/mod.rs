@@ -11,10 +11,14 @@
 //! 5. Sequence numbers have no gaps, so the records before a gap move up to close it, even if the
 //!    gap is at the end. No record gets a lower number, and no number that is known to be used is
 //!    reused. A consumer that resumes from a saved number may see records twice, but misses none.
+//! 6. The new log's id has the mark, unless that log is provably a prefix of the old one
+//!    ([`Lineage`](crate::format::Lineage)).
 //!
 //! Threading: one thread. It reads a snapshot, so a writer may be active.
 
 mod bad_sectors;
+#[cfg(feature = "internals")]
+mod needed;
 mod plan;
 mod read;
 mod report;
@@ -83,7 +87,8 @@ pub struct Salvage {
     /// is lost for one of them, and may be in an island for the other.
     pub lost: Vec<LostRecords>,
     /// The records up to the last checkpoint that the new log will not have, ascending. They are
-    /// not a loss, because the checkpoint says that they are safe elsewhere.
+    /// not a loss, because the checkpoint says that they are safe elsewhere. A consumer may still
+    /// need them, which only the command `ringwal salvage` checks.
     pub covered: Vec<LostRecords>,
     /// The sequence number of the first append to the new log.
     pub next_seq: Seq,

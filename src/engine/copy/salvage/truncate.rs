@@ -34,6 +34,8 @@ impl Builder {
     /// the segment that contains `seq` is damaged before `seq`, it is rewritten to start there.
     /// [`Salvage::freed_before`] returns the same result without changing anything.
     ///
+    /// The call does not check the kind of log, so it would delete the live keys of a store.
+    ///
     /// # Errors
     ///
     /// [`Error::Corrupt`] if other records or the `state` file are damaged, [`Error::OutOfRange`],

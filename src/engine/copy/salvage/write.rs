@@ -6,12 +6,13 @@ use std::path::Path;
 use crate::engine::copy::backup::BackupReport;
 use crate::engine::copy::rebuild::Rebuild;
 use crate::engine::copy::salvage::Salvage;
+use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::options::{Builder, LogOptions};
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
-use crate::format::Checkpoint;
+use crate::format::{Checkpoint, Lineage};
 #[cfg(any(test, feature = "sim"))]
 use crate::io::Storage;
 use crate::kind::NO_LABEL;
@@ -71,6 +72,9 @@ impl Salvage {
     /// Records before a gap get higher numbers ([`Island::new_first_seq`](crate::Island)), even if
     /// the gap is at the end. The others keep theirs. The checkpoint moves with its record.
     ///
+    /// The new log has no consumers, and the old log's replicas and archives
+    /// [must start anew](crate::manual::recovery#after-a-salvage).
+    ///
     /// # Errors
     ///
     /// [`Error::NotEmpty`], [`Error::NoSpace`], [`Error::Io`]; [`Error::Corrupt`] if a record has
@@ -113,13 +117,34 @@ impl Salvage {
         LogOptions { identity, ..self.options.clone() }
     }
 
+    /// Whether the new log is provably a prefix of the old one, which a copy may continue.
+    fn is_prefix(&self) -> Result<bool> {
+        let Some(state) = &self.state else { return Ok(false) };
+        // Without the mark, the copies from before an earlier salvage would accept the new log.
+        let origin = history_file::load(&*self.storage, state)?.origin();
+        if Lineage::new(state.log_id, origin).has_mark() {
+            return Ok(false);
+        }
+        // The records of two writers can alternate without a gap.
+        let mixes_writers = self.displaced.iter().any(|it| *it.start() < self.next_seq.get());
+        let is_renumbered = self.islands.iter().any(|it| it.new_first_seq != it.first_seq);
+        Ok(self.first_seq().get() == state.first_seq && !is_renumbered && !mixes_writers)
+    }
+
     fn fill(&self, mut new: Rebuild, replace: &Replace<'_>) -> Result<Rebuild> {
+        let mut is_prefix = self.is_prefix()?;
         for run in &self.runs {
             self.scan(run, &mut |header, records| {
-                let records =
-                    records.map(|it| replace(it.bytes).map_or(it.bytes.into(), Cow::Owned));
+                let records = records.map(|record| {
+                    let replacement = replace(record.bytes);
+                    is_prefix &= replacement.is_none();
+                    replacement.map_or(record.bytes.into(), Cow::Owned)
+                });
                 new.push(header.time_nanos, records).map(drop)
             })?;
+        }
+        if !is_prefix {
+            new.mark_salvaged();
         }
         if let Some(state) = &self.state {
             let moved = state.checkpoint.clone().zip(self.new_checkpoint_seq());

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::cli_support::{is_harmless, time};
 use ringwal::{Kind, Log, Seq};
 use ringwal_archive::{Error, Target};
@@ -79,7 +80,7 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         one_line(options.dir.display()),
     );
     if !options.dry_run {
-        output::say("the restored log has no consumers; each starts anew when it is opened");
+        output::say(&format!("the restored log has no consumers; {CREATE_CONSUMERS}"));
     }
     output::report(args.json, json, &text)
 }
@@ -111,7 +112,6 @@ pub(crate) async fn follow(
     if is_events && !dir.exists() {
         require_empty(&options.dir)?;
     }
-    store::name_other_shards(&dir, identity.shard);
     let mut standby = None;
     let mut shown = None;
     let mut pause = POLL;

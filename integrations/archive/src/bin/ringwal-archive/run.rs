@@ -70,7 +70,7 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
     let status = signals.cancel(closing).await?;
     reporter.update(&status);
     if is_done && status.is_waiting {
-        require_archived(run, status.archived_seq)?;
+        signals.cancel(require_archived(&archive, run, status.archived_seq)).await?;
     } else if is_done && let Err(failure) = signals.cancel(archive.pack()).await {
         output::say(&format!("the next run continues packing: {}", failure.message));
     }
@@ -105,8 +105,15 @@ pub(crate) async fn run(args: &Args, run: &RunArgs, signals: &mut Signals) -> Re
 }
 
 /// `--once` on a replica uploads nothing, and succeeds only if it had nothing to upload.
-fn require_archived(run: &RunArgs, archived_seq: Seq) -> Result<(), Failure> {
+async fn require_archived(
+    archive: &Archive,
+    run: &RunArgs,
+    archived_seq: Seq,
+) -> Result<(), Failure> {
     let log = store::consumers(&run.dir, run.shard())?;
+    if let Some(divergence) = archive.divergence_of(&log).await? {
+        return Err(Failure::failed(divergence));
+    }
     match log.position(archived_seq.next().max(Seq::new(log.state()?.first_seq)))? {
         None => Ok(()),
         Some(_) => Err(Failure::failed(format!(

@@ -47,11 +47,14 @@ async fn inspect(
     args: &Args,
     options: &StatusArgs,
 ) -> Result<(Status, Option<Lag>, bool), Failure> {
-    let status = store::open(&options.url, args)?.status().await?;
+    let archive = store::open(&options.url, args)?;
+    let status = archive.status().await?;
     let Some(dir) = &options.log else { return Ok((status, None, false)) };
-    store::name_other_shards(&store::log_dir(dir)?, status.identity.shard);
     let log = store::consumers(dir, status.identity.shard)?;
-    let lag = status.lag_of(&log, &options.name)?;
+    let mut lag = status.lag_of(&log, &options.name)?;
+    if lag.problem.is_none() && log.is_replica()? {
+        lag.problem = archive.divergence_of(&log).await?;
+    }
     let is_waiting = log.is_replica()? && log.list()?.iter().all(|it| it.name != options.name);
     Ok((status, Some(lag), !is_waiting))
 }

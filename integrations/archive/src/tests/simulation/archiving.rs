@@ -47,10 +47,10 @@ pub(super) struct Archiving {
 }
 
 impl Archiving {
-    pub(super) fn new(seed: u64, fault_percent: u64, pack_entries: u64) -> Archiving {
-        let store = Faulty::new(seed);
-        store.state().fault_percent = fault_percent;
-        store.state().pack_entries = pack_entries;
+    pub(super) fn random(rng: &mut Rng) -> Archiving {
+        let store = Faulty::new(rng.next_u64());
+        store.state().fault_percent = rng.pick(&[0, 0, 3, 10]);
+        store.state().pack_entries = rng.pick(&[2, 4, 1024]);
         // The store's clock catches up as time passes, and never keeps a prune from deleting.
         store.state().ahead_secs = -1000 * HOUR_SECS;
         let (may_know, accepted, begun, by_writers) = Default::default();

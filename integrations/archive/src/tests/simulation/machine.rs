@@ -331,7 +331,9 @@ impl World {
         }
         if last >= machine.first {
             let found = service.open.consumers().position(Seq::new(last)).unwrap();
-            assert_eq!(found, self.tree[tip].position, "1: a log ends on another path");
+            // The open of a state machine may have added a snapshot.
+            let recovered = self.tree[self.tree.at(tip, last)].position;
+            assert_eq!(found, recovered, "1: a log ends on another path");
         }
     }
 

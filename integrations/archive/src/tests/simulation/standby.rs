@@ -38,6 +38,28 @@ impl World {
         }
     }
 
+    /// Checks what the status says about machine `at`, if that is a replica.
+    pub(super) fn compare_with_archive(&mut self, at: usize) {
+        let end = self.archiving.store.state().entries.values().next_back().map(|it| it.0.last);
+        let Some(end) = end.and_then(|it| self.tree.find(it)) else { return };
+        let Machine { tip, first, .. } = self.machines[at];
+        let Some(replica) = self.machines[at].replica() else { return };
+        if self.tree[tip].seq < first {
+            return;
+        }
+        let archive = self.archiving.store.direct();
+        let report = now(archive.divergence_of(&replica.consumers())).unwrap();
+        let only_one_has = [self.tree.lacking(tip, 1, end), self.tree.lacking(end, 1, tip)];
+        if report.is_some() {
+            assert!(only_one_has.iter().all(|ids| !ids.is_empty()), "12: a false alarm");
+            assert!(self.faults.may_fork(), "12: a cut is reported as a divergence");
+            self.count(Event::DivergedFromArchive);
+        } else if !self.faults.forgets {
+            let is_explained = |ids: &Vec<Id>| ids.iter().all(|&id| self.tree[id].is_cut);
+            assert!(only_one_has.iter().any(is_explained), "12: a divergence goes unreported");
+        }
+    }
+
     /// The promotions that the history of a begin entry has.
     fn promotions_in(&self, begin: u64) -> Knowledge {
         let unknown = || Knowledge { maybe: self.archiving.may_know.clone(), ..Default::default() };

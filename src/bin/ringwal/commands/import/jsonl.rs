@@ -12,6 +12,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::replication::ShardId;
 use ringwal::streams::StreamsStats;
 use ringwal::wal::{WalConfig, WalHandle};
@@ -19,6 +20,7 @@ use ringwal::{BackupReport, Error, Kind, Log, Rebuild, Seq};
 
 use crate::commands::import::line::{Content, Header, Line, Record, parse};
 use crate::output::exit::Failure;
+use crate::output::losses::warn_of_part;
 use crate::output::machine::MachineStats;
 use crate::output::stdio::{say, stdin};
 use crate::util::text::count;
@@ -45,6 +47,8 @@ struct Importer<'a> {
     header: Header,
     /// That header announced an end mark, which has not come yet.
     is_export_open: bool,
+    /// An export has ended without its end mark, or with another count of records.
+    is_part: bool,
     /// The number of records since the last header or end mark, or since the start of the input.
     records: u64,
     /// Starts with the first record, which sets its first sequence number.
@@ -123,6 +127,7 @@ impl<'a> Importer<'a> {
             options,
             header: Header::default(),
             is_export_open: false,
+            is_part: false,
             records: 0,
             log: None,
             batch: Vec::new(),
@@ -169,6 +174,7 @@ impl<'a> Importer<'a> {
     fn add(&mut self, line: Line) -> Result<(), Failure> {
         match line.content {
             Content::Header(header) => {
+                self.is_part |= self.is_export_open;
                 (self.is_export_open, self.records) = (header.marks_end, 0);
                 self.header = header;
             }
@@ -177,7 +183,8 @@ impl<'a> Importer<'a> {
                 self.add_record(record)?;
             }
         }
-        if line.ends.is_some() {
+        if let Some(stated) = line.ends {
+            self.is_part |= stated != self.records;
             (self.is_export_open, self.records) = (false, 0);
         }
         Ok(())
@@ -244,8 +251,12 @@ impl<'a> Importer<'a> {
         };
         let (header, shard, next) =
             (&self.header, self.shard_of(&self.header), log.next_seq().get());
-        if let Some(end) = header.next_seq.filter(|end| *end > next) {
+        let missing_end = header.next_seq.filter(|end| *end > next);
+        if let Some(end) = missing_end {
             say(format_args!("missing:  records {next} to {} of the exported log", end - 1))?;
+        }
+        if self.is_part || self.is_export_open || missing_end.is_some() {
+            warn_of_part(header.kind)?;
         }
         match &header.checkpoint {
             Some((seq, ..)) if *seq >= next => {
@@ -279,6 +290,9 @@ impl<'a> Importer<'a> {
                  part of a state machine's log; import all of it",
                 dir.display()
             )));
+        }
+        if header.next_seq.is_some() {
+            say(format_args!("left out: any consumers of the exported log; {CREATE_CONSUMERS}"))?;
         }
         Ok(made)
     }

@@ -22,7 +22,7 @@ use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::losses::{CopyKind, report_encryption, report_left_out, report_losses};
 use crate::output::new_dir;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say};
 use crate::util::text::count;
 
 /// At least one of these options is required.
@@ -41,7 +41,11 @@ lost records, restore that instead.
 
 Sequence numbers have no gaps, so records before a gap get higher numbers, which the report lists.
 No number is reused: a consumer that resumes from a saved number may see some records twice, but
-misses none. Damaged records that the last checkpoint covers do not count as lost.
+misses none. Damaged records that the last checkpoint covers count as lost only if a consumer still
+needs them.
+
+The new log has no consumers. Each standby must start anew in an empty directory, and each archive
+under a new prefix. Keep the old ones, which may have the lost records.
 
 The exit code is 0 if nothing is lost. Otherwise it is 1, even if the new log was written.")]
 pub(crate) struct SalvageArgs {
@@ -103,7 +107,8 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
             dir.display()
         )));
     }
-    let found = if args.up_to_damage { found.up_to_first_loss() } else { found };
+    let mut found = if args.up_to_damage { found.up_to_first_loss() } else { found };
+    let needed_by = found.count_needed_as_lost()?;
     // Streams may have gaps even if nothing is lost now, if the log is an unmended salvage.
     let has_streams = kind == Some(Kind::Streams);
     let filled = if has_streams && args.fill_gaps { found.stream_gaps()? } else { Vec::new() };
@@ -112,7 +117,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let effects = Effects::of(&found, kind)?;
     let has_others = ShardSet::of(&dir)?.expected().iter().any(|other| *other != shard);
     let shard = has_others.then_some(shard);
-    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine })
+    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine, needed_by })
 }
 
 /// Writes the new log if it is wanted and acceptable, and reports.
@@ -137,6 +142,11 @@ fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> 
         false => {
             print(NextStep { outcome, dir: &args.dir, target, command: to_write(args, lost) })?
         }
+    }
+    if args.json
+        && let Some(note) = outcome.needed_note()
+    {
+        say(format_args!("lost:     {note}"))?;
     }
     report_losses(&found.recovery)?;
     report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;

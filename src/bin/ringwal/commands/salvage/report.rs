@@ -4,6 +4,7 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
+use ringwal::cli_support::left_out::list;
 use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamId};
@@ -27,6 +28,8 @@ pub(super) struct Outcome {
     pub(super) cut: Vec<CutStream>,
     pub(super) effects: Effects,
     pub(super) machine: Option<StateLeft>,
+    /// The consumers that need lost records which the checkpoint covers.
+    pub(super) needed_by: Vec<String>,
 }
 
 impl Outcome {
@@ -37,6 +40,14 @@ impl Outcome {
 
     pub(super) fn records_lost(&self) -> u64 {
         self.found.records_lost().saturating_add(self.after_gaps() + self.discarded())
+    }
+
+    /// Says why records that the checkpoint covers count as lost, if any do.
+    pub(super) fn needed_note(&self) -> Option<String> {
+        let names = list(self.needed_by.iter().cloned())?;
+        Some(format!(
+            "records that the checkpoint covers count too, because a consumer needs them: {names}"
+        ))
     }
 
     /// The number of intact commands that a state machine loses because they follow a gap.
@@ -92,6 +103,9 @@ impl fmt::Display for Report<'_> {
         }
         writeln!(f, "lost:    {}", count(outcome.records_lost(), "record"))?;
         fmt_ranges(&found.lost, f)?;
+        if let Some(note) = outcome.needed_note() {
+            writeln!(f, "needed:  {note}")?;
+        }
         outcome.effects.fmt(f)?;
         fmt_streams(outcome, f)?;
         outcome.machine.iter().try_for_each(|left| left.fmt(f))?;
@@ -253,6 +267,14 @@ impl fmt::Display for NextStep<'_> {
                 "replay:  if the service needs every record in order, salvage with --up-to-damage"
             )?;
         }
+        if target.is_some() {
+            writeln!(
+                f,
+                "copies:  start each standby anew in an empty directory, and each archive under a \
+                 new prefix.\n         Keep the old ones, which may have records that the new log \
+                 lacks."
+            )?;
+        }
         match target {
             Some(target) if let Some(shard) = shard => writeln!(
                 f,
@@ -262,7 +284,8 @@ impl fmt::Display for NextStep<'_> {
             ),
             Some(target) => writeln!(
                 f,
-                "next:    start the service on {}, and keep {dir} until you have checked the data",
+                "next:    create any consumers, and then start the service on {}.\n         \
+                 Keep {dir} until you have checked the data.",
                 target.display()
             ),
             None if machine.as_ref().is_some_and(StateLeft::is_gone) => Ok(()),
