@@ -3,11 +3,19 @@
 //! Either may lag the other, or may have yet to repeat a cut. They have diverged only if each has
 //! records that the other lacks, and no cut explains that.
 
-use ringwal::replication::{Comparison, History};
+use ringwal::replication::{Comparison, Epoch, EpochReason, History};
 use ringwal::{Consumers, Position, Seq};
 
 use crate::error::{Result, record_or_unknown};
 use crate::store::Archive;
+
+/// Whether the archive continues with an epoch that a replica with the history `own` lacks.
+pub(crate) fn has_other_epoch(archived: &History, own: &History) -> bool {
+    let is_lacked = |it: &&Epoch| own.epochs().iter().all(|epoch| epoch.id != it.id);
+    let mut lacked = archived.epochs().iter().rev().take_while(is_lacked);
+    // A log replaces the epoch of an open that wrote nothing, so such an epoch proves no fork.
+    lacked.any(|it| it.reason != EpochReason::Open)
+}
 
 /// A replica and an archive, as they were at one moment each.
 pub(crate) struct Pair<'a> {
@@ -39,10 +47,16 @@ impl<'a> Pair<'a> {
     /// the histories share no epoch.
     pub(crate) fn divergence(&self, sample: Position) -> Result<Option<String>> {
         let reverse = self.own.compare(self.own_seq, self.archived, self.end.seq(), None);
+        let archive_keeps_others = match reverse {
+            Comparison::Diverged(_) => true,
+            // An archive that follows another leader will never repeat the replica's cut.
+            Comparison::Cut(_) => has_other_epoch(self.archived, &self.own),
+            Comparison::Prefix | Comparison::Unknown => false,
+        };
         let has_records = self.replica.state()?.first_seq <= self.own_seq.get();
-        let last_common = match (self.comparison(), reverse) {
-            (Comparison::Diverged(common), Comparison::Diverged(_)) if has_records => Some(common),
-            (Comparison::Unknown, _) if self.has_other_record(sample)? => None,
+        let last_common = match self.comparison() {
+            Comparison::Diverged(common) if has_records && archive_keeps_others => Some(common),
+            Comparison::Unknown if self.has_other_record(sample)? => None,
             _ => return Ok(None),
         };
         Ok(Some(format!(

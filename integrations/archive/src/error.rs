@@ -142,9 +142,10 @@ impl fmt::Display for Error {
             ),
             Error::OtherLog { is_related: false } => f.write_str(
                 "the archive and the directory have different logs; check the URL and the \
-                 directory; a salvage also makes another log, although the two have records in \
-                 common; to archive the log, use a new prefix, and to follow the archive, an empty \
-                 directory; keep the old archive or replica, which may have the lost records",
+                 directory; a salvaged log counts as another, even if it has records in common \
+                 with the old one; to archive the log, use a new prefix; to follow the archive, \
+                 use an empty directory; keep the old archive or replica, which may have the lost \
+                 records",
             ),
             Error::Fenced => f.write_str(
                 "the archive was fenced or taken over, so this log is no longer archived; stop \

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use ringwal::cli_support::Lineage;
-use ringwal::replication::{Batches, Comparison, Epoch, EpochReason, Replica};
+use ringwal::replication::{Batches, Comparison, Replica};
 use ringwal::{Position, ReplicationError, Seq};
 use tokio::time::Instant;
 
+use crate::divergence::has_other_epoch;
 use crate::entry::{self, Header};
 use crate::error::{Error, Result, require_process};
 use crate::history::History;
@@ -190,11 +191,8 @@ impl Standby {
             next_seq: seq.next(),
             first_seq: oldest.seq().next(),
         };
-        // If the archive continues with an epoch that the replica lacks, waiting is useless. But a
-        // log replaces the epoch of an open that wrote nothing, so such an epoch proves no fork.
-        let is_lacked = |it: &&Epoch| own.epochs().iter().all(|epoch| epoch.id != it.id);
-        let mut lacked = archived.epochs().iter().rev().take_while(is_lacked);
-        let has_other_epoch = lacked.any(|it| it.reason != EpochReason::Open);
+        // If the archive continues with an epoch that the replica lacks, waiting is useless.
+        let has_other_epoch = has_other_epoch(&archived, &own);
         let is_forked = has_other_epoch
             && archived.compare(seq, &own, seq, None) == Comparison::Diverged(end.seq());
         let lacks_cut = matches!(own.compare(seq, &archived, end.seq(), None), Comparison::Cut(_));

@@ -127,6 +127,18 @@ fn a_demoted_leader_whose_records_the_archive_has_replaced_is_reported_until_it_
 }
 
 #[test]
+fn a_cut_of_the_old_leader_after_a_failover_is_a_divergence() {
+    let it = Fixture::archived();
+    it.follow("log", "db2");
+    it.promote("db2");
+    it.json("run db2 URL --once");
+    it.log("log").open().unwrap().truncate_after(Seq::new(7)).unwrap();
+    it.append("log", 28..=29);
+    drop(it.log("log").demote().unwrap());
+    assert_has_diverged(&it, "log", "record 7");
+}
+
+#[test]
 fn a_restored_log_that_is_demoted_has_diverged_once_it_has_records_of_its_own() {
     let it = Fixture::archived();
     for name in ["unused", "used"] {
