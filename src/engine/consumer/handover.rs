@@ -26,7 +26,7 @@ use crate::seq::Seq;
 pub(crate) type Cursors = BTreeMap<String, Option<Cursor>>;
 
 impl Consumers {
-    fn of_leader(&self) -> CursorDir {
+    pub(super) fn of_leader(&self) -> CursorDir {
         CursorDir { kind: ConsumerFile::Leader, ..self.0.dir.clone() }
     }
 

@@ -358,9 +358,15 @@ impl Consumers {
     }
 
     /// The consumers that hold records up to `last`, each with the last record that it releases.
+    /// On a replica, those of its leader count too.
     #[cfg(feature = "internals")]
     pub(crate) fn holders(&self, last: Seq) -> Result<Vec<(String, Seq)>> {
-        hold::holders(&self.0, last)
+        let mut holders = hold::holders(&self.0, last)?;
+        if self.is_replica()? {
+            let of_leader = ConsumedLog { dir: self.of_leader(), ..self.0.clone() };
+            holders.extend(hold::holders(&of_leader, last)?);
+        }
+        Ok(holders)
     }
 
     /// Fails if a consumer needs a record before `seq`.

@@ -82,6 +82,7 @@ fn covered_records_are_lost_exactly_where_a_truncation_would_keep_them_for_a_con
             assert_eq!(report["lost"][0]["first_seq"].as_u64(), is_lost.then(|| 11 - lost));
             assert_eq!(stderr(&done).contains("needs them: billing\n"), is_lost);
         }
+        assert_eq!(json(&run(&["inspect", "--damage", "--json"], &dir))["records_lost"], lost);
 
         let new = parent.path().join("new");
         let strict = ["salvage", "--max-loss", "0", "--to", new.to_str().unwrap()];
@@ -93,6 +94,23 @@ fn covered_records_are_lost_exactly_where_a_truncation_would_keep_them_for_a_con
             assert_exit(&run(&strict, &dir), 0);
         }
     }
+}
+
+#[test]
+fn on_a_replica_the_consumers_of_its_leader_need_covered_records_too() {
+    let (parent, dir) = new_dir();
+    let replica = parent.path().join("replica");
+    damaged_log(&dir, (1, 5), &[]);
+    assert_exit(&run(&["consumers", "--set", "billing", "--from", "3"], &dir), 0);
+    let mut follow = crate::command::ringwal(&["follow", "--name", "db2", "--once"], &replica);
+    follow.args(["--", env!("CARGO_BIN_EXE_ringwal"), "ship"]).arg(&dir);
+    assert_exit(&follow.output().unwrap(), 0);
+    flip_bit_in(&replica, b"record 07", 0);
+
+    let done = run(&["salvage", "--dry-run"], &replica);
+    assert_exit(&done, 1);
+    assert!(stdout(&done).contains("needs them: billing\n"), "{}", stdout(&done));
+    assert!(stderr(&done).contains("left out: the consumers"), "{}", stderr(&done));
 }
 
 #[test]

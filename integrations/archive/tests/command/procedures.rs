@@ -6,17 +6,14 @@ use std::process::Command;
 
 use ringwal::Retention;
 
-use crate::fixture::{Fixture, Running, records};
+use crate::fixture::{Fixture, Running};
 use crate::service::{find_ringwal, of_each_kind};
 use crate::signals::terminate;
 
 /// The lines of the shell blocks under a heading.
 fn script(heading: &str) -> String {
-    script_of(include_str!("../../README.md"), heading)
-}
-
-fn script_of(page: &str, heading: &str) -> String {
-    let rest = page.split_once(&format!("\n## {heading}\n")).unwrap().1;
+    let readme = include_str!("../../README.md");
+    let rest = readme.split_once(&format!("\n## {heading}\n")).unwrap().1;
     let blocks = rest.split("\n## ").next().unwrap().split("```sh\n").skip(1);
     blocks.map(|block| block.split_once("```").unwrap().0).collect()
 }
@@ -36,8 +33,7 @@ fn run(it: &Fixture, ringwal: &Path, script: &str, service: impl Fn()) -> Vec<Ru
             .replace("-o BatchMode=yes ", "")
             .replace("ssh db1 ringwal ship /srv/", "ringwal ship db1-")
             .replace("/srv/", &format!("{host}-"))
-            .replace("s3://backups/orders", "URL")
-            .replace("s3://backups/log", "URL");
+            .replace("s3://backups/orders", "URL");
         assert!(!local.contains('/') && !local.contains("ssh"), "no stand-in for {line}");
         let in_background = line.ends_with('&');
         match local.split_once(' ').unwrap() {
@@ -139,28 +135,4 @@ fn the_sink_of_a_full_spool_gets_every_record_after_the_loss_of_its_machine() {
     run(&it, &ringwal, &script("After the loss of a machine"), service);
     let said = it.exits(0, "restore URL other").1;
     assert!(said.contains("before the service, an archiver or a follower starts"), "{said}");
-}
-
-#[test]
-fn the_standby_and_the_archive_of_a_salvaged_log_start_anew() {
-    const TEST: &str = "the_standby_and_the_archive_of_a_salvaged_log_start_anew";
-    let Some(ringwal) = find_ringwal(TEST) else { return };
-    let it = Fixture::local();
-    it.append("db1-log", 1..=3);
-    it.json("run db1-log URL --once");
-    it.follow("db1-log", "db2-log");
-    it.damage("db1-log", "record 2");
-    it.salvage("db1-log");
-
-    let page = include_str!("../../../../docs/recovery.md");
-    run(&it, &ringwal, &script_of(page, "After a salvage"), || ());
-    it.json("restore URL-2 new");
-    it.json("restore URL old");
-    for name in ["db2-log", "new"] {
-        assert_eq!(it.contents(name), [records(1..=1), records(3..=3)].concat());
-    }
-    for name in ["db2-log.old", "old"] {
-        assert_eq!(it.contents(name), records(1..=3));
-    }
-    it.json("status URL-2 --log db2-log");
 }

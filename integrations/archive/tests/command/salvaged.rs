@@ -8,13 +8,13 @@ const ADVICE: [&str; 4] = ["salvage", "new prefix", "empty directory", "keep the
 
 impl Fixture {
     /// Replaces a log with its salvage.
-    pub fn salvage(&self, name: &str) {
+    fn salvage(&self, name: &str) {
         self.log(name).salvage().unwrap().write_to(self.path("saved")).unwrap();
         fs::remove_dir_all(self.path(name)).unwrap();
         fs::rename(self.path("saved"), self.path(name)).unwrap();
     }
 
-    pub fn damage(&self, name: &str, record: &str) {
+    fn damage(&self, name: &str, record: &str) {
         support::releases::edit(&support::segments(&self.path(name))[0], |bytes| {
             let at = bytes.windows(record.len()).position(|it| it == record.as_bytes());
             bytes[at.unwrap()] ^= 1;
@@ -102,4 +102,52 @@ fn a_salvage_without_a_loss_takes_over_and_the_standby_continues() {
     it.json("run log URL --once --take-over");
     it.follow_archive("URL", "standby");
     assert_eq!(it.contents("standby"), records(1..=12));
+}
+
+/// Runs a block of "After a salvage" on `host`, whose log is `HOST-log`.
+#[cfg(unix)]
+fn paste(it: &Fixture, ringwal: &std::path::Path, host: &str, number: usize) -> bool {
+    let page = include_str!("../../../../docs/recovery.md");
+    let section = page.split_once("\n## After a salvage\n").unwrap().1;
+    let block = section.split("```sh\n").nth(number + 1).unwrap().split_once("```").unwrap().0;
+    let local = block
+        .replace("ssh db1 ringwal ship /srv/", "ringwal ship db1-")
+        .replace("/srv/", &format!("{host}-"))
+        .replace("s3://backups/log", &it.url)
+        .replace("ringwal-archive ", "\"$0\" ")
+        .replace("ringwal ", "\"$1\" ");
+    assert!(!local.contains(" /") && !local.contains("ssh ") && !local.contains("s3:"), "{local}");
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-c", &local, crate::fixture::PROGRAM]).arg(ringwal);
+    shell.current_dir(it.path("")).output().unwrap().status.success()
+}
+
+#[cfg(unix)]
+#[test]
+fn the_manuals_steps_start_the_copies_anew_before_retention_frees_a_record() {
+    const TEST: &str = "the_manuals_steps_start_the_copies_anew_before_retention_frees_a_record";
+    let Some(ringwal) = crate::service::find_ringwal(TEST) else { return };
+    let it = Fixture::local();
+    it.append("db1-log", 1..=3);
+    it.json("run db1-log URL --once");
+    it.follow("db1-log", "db2-log");
+    it.damage("db1-log", "record 2");
+    it.salvage("db1-log");
+
+    assert!(paste(&it, &ringwal, "db1", 0));
+    assert!(!paste(&it, &ringwal, "db1", 1), "the leader is the wrong machine");
+    assert!(paste(&it, &ringwal, "db2", 1));
+    assert!(!paste(&it, &ringwal, "db2", 1), "the old replica is in the way");
+    let retention = ringwal::Retention::new().age(Default::default()).beyond_checkpoint(true);
+    let service = it.log("db1-log").retention(retention).open().unwrap();
+    assert_eq!(service.apply_retention().unwrap().first_seq.get(), 4);
+
+    it.json("restore URL-new new");
+    it.json("restore URL old");
+    for name in ["db2-log", "new"] {
+        assert_eq!(it.contents(name), [records(1..=1), records(3..=3)].concat());
+    }
+    for name in ["db2-log.old", "old"] {
+        assert_eq!(it.contents(name), records(1..=3));
+    }
 }

@@ -70,10 +70,15 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
     for (dir, names) in &others {
         report_files(dir, names)?;
     }
-    if own("consumer-", ".cursor").next().is_some() {
+    // The salvage of a replica takes its leader's place.
+    let has_leaders = copy == CopyKind::Salvage && own("consumer-", ".leader").next().is_some();
+    if has_leaders || own("consumer-", ".cursor").next().is_some() {
         let positions = match copy {
             CopyKind::Salvage => "add `--from SEQ` with the new number of its next record",
-            _ => "to keep their positions and limits instead, copy *consumer-*.cursor with `cp -p`",
+            _ => {
+                "or, unless the old log was salvaged, keep their positions and limits with `cp -p` \
+                 of *consumer-*.cursor"
+            }
         };
         say(format_args!("left out: the consumers; {CREATE_CONSUMERS}; {positions}"))?;
     }

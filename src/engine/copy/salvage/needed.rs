@@ -1,5 +1,6 @@
 //! Missing records that the checkpoint covers, but that a consumer still needs.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::engine::consumer::registry::Consumers;
@@ -32,6 +33,7 @@ impl Salvage {
             }
         }
         self.lost = merged(lost).iter().map(|range| LostRecords::of(range, &self.runs)).collect();
-        Ok(holders.into_iter().map(|(name, _)| name).collect())
+        let names: BTreeSet<String> = holders.into_iter().map(|(name, _)| name).collect();
+        Ok(Vec::from_iter(names))
     }
 }

@@ -284,8 +284,8 @@ impl fmt::Display for NextStep<'_> {
             ),
             Some(target) => writeln!(
                 f,
-                "next:    create any consumers, and then start the service on {}.\n         \
-                 Keep {dir} until you have checked the data.",
+                "next:    create any consumers, start any copies, and only then start the service \
+                 on {}.\n         Keep {dir} until you have checked the data.",
                 target.display()
             ),
             None if machine.as_ref().is_some_and(StateLeft::is_gone) => Ok(()),
