@@ -122,7 +122,7 @@ fn only_run_without_the_option_names_the_other_shards() {
     follow.stderr(std::fs::File::create(it.path("said")).unwrap());
     let mut follow = Running::start(&mut follow);
     follow.wait_for("caught up");
-    crate::signals::terminate(&mut follow);
+    crate::signals::terminate(&follow);
     assert!(follow.child.wait().unwrap().success());
     assert!(!std::fs::read_to_string(it.path("said")).unwrap().contains("left out"));
 }
