@@ -74,7 +74,6 @@ pub(super) fn released(
 
 /// The consumers for which a truncation would keep records up to `last`, each with the record after
 /// which it needs all others.
-#[cfg(feature = "internals")]
 pub(super) fn holders(consumed: &ConsumedLog, last: Seq) -> Result<Vec<(String, Seq)>> {
     let all = [Span { first_seq: Seq::FIRST, last_seq: last, bytes: 0 }];
     let mut holders = Vec::new();

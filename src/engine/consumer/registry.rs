@@ -359,7 +359,6 @@ impl Consumers {
 
     /// The consumers that hold records up to `last`, each with the last record that it releases.
     /// On a replica, those of its leader count too.
-    #[cfg(feature = "internals")]
     pub(crate) fn holders(&self, last: Seq) -> Result<Vec<(String, Seq)>> {
         let mut holders = hold::holders(&self.0, last)?;
         if self.is_replica()? {

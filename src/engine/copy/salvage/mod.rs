@@ -17,7 +17,6 @@
 //! Threading: one thread. It reads a snapshot, so a writer may be active.
 
 mod bad_sectors;
-#[cfg(feature = "internals")]
 mod needed;
 mod plan;
 mod read;
@@ -30,7 +29,9 @@ mod write;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::salvage::bad_sectors::FailingDisk;
+use crate::engine::copy::salvage::needed::{Judged, Missing, split};
 use crate::engine::copy::salvage::plan::{Bounds, DamagedBatch, Plan, Run, displaced, merged};
 use crate::engine::copy::salvage::survey::{Found, Survey, first_batch, first_header};
 use crate::engine::manifest::identity::{Identity, Mode};
@@ -83,13 +84,15 @@ pub struct Salvage {
     /// The ranges of records that can be saved, ascending.
     pub islands: Vec<Island>,
     /// The records that are known to be lost, ascending. All are after the last checkpoint, unless
-    /// [two writers](crate::manual::recovery#two-writers) have used the same numbers. Such a number
-    /// is lost for one of them, and may be in an island for the other.
+    /// a consumer needs them, or [two writers](crate::manual::recovery#two-writers) have used the
+    /// same numbers. Such a number is lost for one of them, and may be in an island for the other.
     pub lost: Vec<LostRecords>,
-    /// The records up to the last checkpoint that the new log will not have, ascending. They are
-    /// not a loss, because the checkpoint says that they are safe elsewhere. A consumer may still
-    /// need them, which only the command `ringwal salvage` checks.
+    /// The other records that the new log will not have, ascending. They are not a loss, because
+    /// the checkpoint says that they are safe elsewhere, and no consumer needs them.
     pub covered: Vec<LostRecords>,
+    /// The consumers that need lost records which the checkpoint covers, in the order of their
+    /// names.
+    pub needed_by: Vec<String>,
     /// The sequence number of the first append to the new log.
     pub next_seq: Seq,
     /// Whether the `state` file is lost or belongs to another log. If so, the checkpoint, vote,
@@ -108,6 +111,7 @@ pub struct Salvage {
     cuts: CutHistory,
     origin: Origin,
     runs: Vec<Run>,
+    missing: Missing,
     /// The damaged batches whose intact records were rescued, ascending.
     damaged: Vec<Arc<DamagedBatch>>,
     /// The records whose numbers a second writer has used too.
@@ -189,6 +193,8 @@ impl Salvage {
             islands: Vec::new(),
             lost: Vec::new(),
             covered: Vec::new(),
+            needed_by: Vec::new(),
+            missing: Missing::default(),
             damaged: Vec::new(),
             displaced: Vec::new(),
             next_seq: Seq::NONE,
@@ -214,27 +220,29 @@ impl Salvage {
     /// Do not use this for key-value logs and streams, whose compaction copies old records to the
     /// end of the log.
     pub fn up_to_first_loss(mut self) -> Salvage {
-        if let Some(lost) = self.lost.first() {
+        // Damage that only a consumer needs is a loss, but the program's state is complete.
+        let Missing { covered, uncovered, .. } = &mut self.missing;
+        if let Some(lost) = uncovered.first() {
             // Only displaced records can precede covered ones.
-            self.covered.retain(|covered| covered.last_seq < lost.first_seq);
+            covered.retain(|covered| covered.end() < lost.start());
         }
-        if let Some(last) = self.covered.last().map(|covered| covered.last_seq) {
-            let first = self.runs.first().map_or(last.get(), |run| run.first_seq);
-            let first = first.min(self.covered[0].first_seq.get());
-            self.runs.retain(|run| run.first_seq > last.get());
-            self.covered = vec![LostRecords::of(&(first..=last.get()), &self.runs)];
+        if let Some(last) = covered.last().map(|covered| *covered.end()) {
+            let first = self.runs.first().map_or(last, |run| run.first_seq);
+            *covered = vec![first.min(*covered[0].start())..=last];
+            self.runs.retain(|run| run.first_seq > last);
         }
-        if let Some(first) = self.lost.first().map(|lost| lost.first_seq.get()) {
+        if let Some(first) = uncovered.first().map(|lost| *lost.start()) {
+            let last = self.next_seq.prev().get();
+            let last = uncovered.iter().fold(last, |last, lost| last.max(*lost.end()));
             let end = self.atomic_end(first);
-            let last = self.next_seq.prev();
-            let last = self.lost.iter().fold(last, |last, lost| last.max(lost.last_seq));
             self.runs.retain(|run| run.first_seq < end);
             self.runs.iter_mut().for_each(|run| run.last_seq = run.last_seq.min(end - 1));
-            self.lost = vec![LostRecords::of(&(end..=last.get()), &self.runs)];
+            self.missing.uncovered = vec![end..=last];
             // If no record and no checkpoint depends on the numbers, none is reused.
             let is_empty = self.runs.is_empty() && self.checkpoint_seq() == Seq::NONE;
-            self.next_seq = if is_empty { last.next() } else { Seq::new(end) };
+            self.next_seq = if is_empty { Seq::new(last).next() } else { Seq::new(end) };
         }
+        self.report_missing();
         self.islands = islands(self.storage.dir(), &self.runs, self.next_seq);
         self
     }
@@ -277,16 +285,20 @@ impl Salvage {
         let checkpoint = self.checkpoint_seq().get();
         // A checkpoint may be the other writer's, so it covers no displaced record.
         let mut lost = self.displaced.clone();
-        for (first, last) in plan.lost.into_iter().map(RangeInclusive::into_inner) {
-            if first <= checkpoint {
-                self.covered.push(LostRecords::of(&(first..=last.min(checkpoint)), &self.runs));
-            }
-            if last > checkpoint {
-                lost.push(first.max(checkpoint + 1)..=last);
-            }
-        }
-        self.lost = merged(lost).iter().map(|range| LostRecords::of(range, &self.runs)).collect();
+        split(plan.lost, checkpoint, &mut self.missing.covered, &mut lost);
+        self.missing.uncovered = merged(lost);
+        let consumers = Consumers::of_files(Arc::clone(&self.storage), self.options.shard);
+        self.missing.find_holders(&consumers)?;
+        self.report_missing();
         Ok(())
+    }
+
+    fn report_missing(&mut self) {
+        let Judged { covered, lost, needed_by } = self.missing.judge();
+        let report = |range| LostRecords::of(range, &self.runs);
+        self.covered = covered.iter().map(report).collect();
+        self.lost = lost.iter().map(report).collect();
+        self.needed_by = needed_by;
     }
 
     fn plan(&mut self, damage: &Corruption) -> Result<Plan> {

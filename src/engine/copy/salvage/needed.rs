@@ -1,39 +1,65 @@
-//! Missing records that the checkpoint covers, but that a consumer still needs.
+//! Which missing records are a loss: all but the covered ones that no consumer needs.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::ops::RangeInclusive;
 
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::salvage::plan::merged;
-use crate::engine::copy::salvage::{LostRecords, Salvage};
 use crate::error::Result;
+use crate::seq::Seq;
 
-impl Salvage {
-    /// Moves the records that a truncation would keep for a consumer from `covered` to `lost`, and
-    /// returns the names of those consumers. Call it after `up_to_first_loss`, which would
-    /// otherwise end the new log before them. Unstable.
-    #[doc(hidden)]
-    pub fn count_needed_as_lost(&mut self) -> Result<Vec<String>> {
-        let Some(last) = self.covered.last().map(|it| it.last_seq) else { return Ok(Vec::new()) };
-        let consumers = Consumers::of_files(Arc::clone(&self.storage), self.options.shard);
-        let mut holders = consumers.holders(last)?;
-        holders.retain(|(_, kept)| *kept < last);
-        let released = holders.iter().fold(last, |seq, (_, kept)| seq.min(*kept)).get();
+/// The records that the new log will lack. Both lists ascend.
+#[derive(Debug, Default)]
+pub(super) struct Missing {
+    /// Those that the checkpoint covers.
+    pub(super) covered: Vec<RangeInclusive<u64>>,
+    pub(super) uncovered: Vec<RangeInclusive<u64>>,
+    /// The consumers for which a truncation would keep covered records, each with the last record
+    /// that it has released.
+    holders: Vec<(String, Seq)>,
+}
 
-        let mut lost: Vec<_> =
-            self.lost.iter().map(|it| it.first_seq.get()..=it.last_seq.get()).collect();
-        for range in std::mem::take(&mut self.covered) {
-            let first = range.first_seq.get();
-            let last = range.last_seq.get();
-            if first <= released {
-                self.covered.push(LostRecords::of(&(first..=last.min(released)), &self.runs));
-            }
-            if last > released {
-                lost.push(first.max(released + 1)..=last);
-            }
+/// The missing records, as a salvage reports them.
+pub(super) struct Judged {
+    pub(super) covered: Vec<RangeInclusive<u64>>,
+    pub(super) lost: Vec<RangeInclusive<u64>>,
+    pub(super) needed_by: Vec<String>,
+}
+
+impl Missing {
+    pub(super) fn find_holders(&mut self, consumers: &Consumers) -> Result<()> {
+        if let Some(last) = self.covered.last() {
+            self.holders = consumers.holders(Seq::new(*last.end()))?;
         }
-        self.lost = merged(lost).iter().map(|range| LostRecords::of(range, &self.runs)).collect();
-        let names: BTreeSet<String> = holders.into_iter().map(|(name, _)| name).collect();
-        Ok(Vec::from_iter(names))
+        Ok(())
+    }
+
+    pub(super) fn judge(&self) -> Judged {
+        let last = self.covered.last().map_or(0, |range| *range.end());
+        let holders = self.holders.iter().filter(|(_, released)| released.get() < last);
+        let released = holders.clone().fold(last, |seq, (_, released)| seq.min(released.get()));
+        let names: BTreeSet<_> = holders.map(|(name, _)| name.clone()).collect();
+
+        let mut covered = Vec::new();
+        let mut lost = self.uncovered.clone();
+        split(self.covered.clone(), released, &mut covered, &mut lost);
+        Judged { covered, lost: merged(lost), needed_by: Vec::from_iter(names) }
+    }
+}
+
+/// Adds the parts of `ranges` up to `seq` to `up_to`, and the rest to `after`.
+pub(super) fn split(
+    ranges: Vec<RangeInclusive<u64>>,
+    seq: u64,
+    up_to: &mut Vec<RangeInclusive<u64>>,
+    after: &mut Vec<RangeInclusive<u64>>,
+) {
+    for (first, last) in ranges.into_iter().map(RangeInclusive::into_inner) {
+        if first <= seq {
+            up_to.push(first..=last.min(seq));
+        }
+        if last > seq {
+            after.push(first.max(seq + 1)..=last);
+        }
     }
 }

@@ -33,8 +33,7 @@ const SHOWN_BYTES: usize = 128;
 const PLACES_SHOWN: usize = 20;
 
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
-    let mut found = Log::builder(dir).shard(shard).salvage()?;
-    found.count_needed_as_lost()?;
+    let found = Log::builder(dir).shard(shard).salvage()?;
     let state = read_state(dir, shard);
     let files = segment_files(dir, shard);
     let finder = SiteFinder { found: &found, files: &files, shard, state: state.as_ref() };

@@ -107,8 +107,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
             dir.display()
         )));
     }
-    let mut found = if args.up_to_damage { found.up_to_first_loss() } else { found };
-    let needed_by = found.count_needed_as_lost()?;
+    let found = if args.up_to_damage { found.up_to_first_loss() } else { found };
     // Streams may have gaps even if nothing is lost now, if the log is an unmended salvage.
     let has_streams = kind == Some(Kind::Streams);
     let filled = if has_streams && args.fill_gaps { found.stream_gaps()? } else { Vec::new() };
@@ -117,7 +116,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let effects = Effects::of(&found, kind)?;
     let has_others = ShardSet::of(&dir)?.expected().iter().any(|other| *other != shard);
     let shard = has_others.then_some(shard);
-    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine, needed_by })
+    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine })
 }
 
 /// Writes the new log if it is wanted and acceptable, and reports.

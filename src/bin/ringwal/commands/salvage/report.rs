@@ -28,8 +28,6 @@ pub(super) struct Outcome {
     pub(super) cut: Vec<CutStream>,
     pub(super) effects: Effects,
     pub(super) machine: Option<StateLeft>,
-    /// The consumers that need lost records which the checkpoint covers.
-    pub(super) needed_by: Vec<String>,
 }
 
 impl Outcome {
@@ -44,7 +42,7 @@ impl Outcome {
 
     /// Says why records that the checkpoint covers count as lost, if any do.
     pub(super) fn needed_note(&self) -> Option<String> {
-        let names = list(self.needed_by.iter().cloned())?;
+        let names = list(self.found.needed_by.iter().cloned())?;
         Some(format!(
             "records that the checkpoint covers count too, because a consumer needs them: {names}"
         ))
