@@ -1,12 +1,14 @@
 //! The history of tail truncations (*cuts*), stored in [`State`](super::State). Recovery uses it to
 //! ignore the records and segments that a cut removed.
 
+use std::sync::Arc;
+
 use super::u64_at;
 
-/// The maximum number of cuts in a `state` file.
+/// The maximum number of cuts in a `state` file. The file `state.cuts` has any older ones.
 pub const CUTS_MAX: usize = 48;
 
-const CUT_BYTES: usize = 16;
+pub(super) const CUT_BYTES: usize = 16;
 
 pub(super) const CUTS_BYTES: usize = CUTS_MAX * CUT_BYTES;
 
@@ -23,6 +25,31 @@ pub struct Cut {
     pub count: u64,
 }
 
+impl Cut {
+    pub(super) fn encode(&self, bytes: &mut [u8]) {
+        bytes[..8].copy_from_slice(&self.seq.to_le_bytes());
+        bytes[8..].copy_from_slice(&self.count.to_le_bytes());
+    }
+
+    /// Decodes a list of cuts; `None` if they are out of range or order.
+    pub(super) fn decode_all(bytes: &[u8]) -> Option<Vec<Cut>> {
+        let read = |at: &[u8]| Cut { seq: u64_at(at, 0), count: u64_at(at, 8) };
+        let cuts: Vec<_> = bytes.chunks_exact(CUT_BYTES).map(read).collect();
+        let is_valid =
+            cuts.is_sorted_by(Cut::precedes) && cuts.first().is_none_or(|cut| cut.count > 0);
+        is_valid.then_some(cuts)
+    }
+
+    fn precedes(&self, other: &Cut) -> bool {
+        self.seq < other.seq && self.count < other.count
+    }
+
+    /// The byte by which `state` names the newest cut that it has no space for. It is never 0.
+    fn link(&self) -> u8 {
+        (self.count % 255) as u8 + 1
+    }
+}
+
 /// The tail truncations (*cuts*) that still affect live segments.
 ///
 /// A cut inside a batch or a block leaves removed records in the file. The cut must therefore be
@@ -33,12 +60,14 @@ pub struct Cut {
 /// 1. Sequence numbers and counts both ascend, because a cut removes all later cuts. So the last
 ///    cut is the newest.
 /// 2. Of the cuts before the first live record, only the last one is kept.
-/// 3. At most [`CUTS_MAX`] are kept, and the lowest is dropped first. The records that it left
-///    in the file then reappear if the next segment is lost, unless other evidence proves that
-///    loss.
+/// 3. A slot of `state` has only the newest [`CUTS_MAX`] cuts, and so has the result of
+///    [`State::decode`](super::State::decode).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CutHistory {
-    cuts: Vec<Cut>,
+    /// Shared, because every scan of a segment takes a copy, and each segment can have a cut.
+    cuts: Arc<Vec<Cut>>,
+    /// The [link](Cut::link) of the cut before `cuts` while that one is not loaded, or 0.
+    unloaded: u8,
     /// See [`v1_before`](Self::v1_before). It is part of this history because a cut lowers it.
     v1_before: u64,
     /// The remaining fields are not about cuts; use them through the methods of `State`.
@@ -85,30 +114,34 @@ impl CutHistory {
     /// Records a cut of everything after `seq`.
     pub fn add(&mut self, seq: u64) {
         let count = self.count().saturating_add(1);
-        self.cuts.retain(|cut| cut.seq < seq);
-        if self.cuts.len() >= CUTS_MAX {
-            self.cuts.remove(0);
-        }
-        self.cuts.push(Cut { seq, count });
+        let kept = self.before(seq).len();
+        let cuts = Arc::make_mut(&mut self.cuts);
+        cuts.truncate(kept);
+        cuts.push(Cut { seq, count });
         self.v1_before = self.v1_before.min(seq.saturating_add(1));
     }
 
     /// Forgets cuts that do not matter when the first live record is `first_seq`.
     pub fn forget_before(&mut self, first_seq: u64) {
-        let before = self.cuts.partition_point(|cut| cut.seq < first_seq);
-        self.cuts.drain(..before.saturating_sub(1));
+        let unneeded = self.before(first_seq).len().saturating_sub(1);
+        Arc::make_mut(&mut self.cuts).drain(..unneeded);
+    }
+
+    /// The cuts whose last kept record is before `seq`.
+    fn before(&self, seq: u64) -> &[Cut] {
+        &self.cuts[..self.cuts.partition_point(|cut| cut.seq < seq)]
     }
 
     /// The last valid record of the segment that begins with `segment`, if that segment was cut. A
     /// segment created after a cut begins after the last record that the cut kept.
     pub fn end_of(&self, segment: u64) -> Option<u64> {
-        self.cuts.iter().map(|cut| cut.seq).find(|&seq| seq >= segment)
+        self.cuts.get(self.before(segment).len()).map(|cut| cut.seq)
     }
 
     /// The lowest cut point among the cuts after the first `count`, given that the records before
     /// `freed` have been freed since. Returns 0 if the lowest cut may have been dropped.
     pub fn lowest_since(&self, count: u64, freed: u64) -> Option<u64> {
-        let since = self.cuts.iter().find(|cut| cut.count > count)?;
+        let since = self.cuts.get(self.cuts.partition_point(|cut| cut.count <= count))?;
         let is_first = since.count == count + 1;
         // Older cuts are forgotten first.
         let has_older = since != &self.cuts[0];
@@ -120,7 +153,7 @@ impl CutHistory {
     /// was created before a cut that removed it. A stand-alone batch has no salt and is always
     /// valid.
     pub fn allow(&self, segment: u64, salt: u64) -> bool {
-        let Some(cut) = self.cuts.iter().rfind(|cut| cut.seq < segment) else { return true };
+        let Some(cut) = self.before(segment).last() else { return true };
         let span = self.count() - cut.count;
         // After 2^16 further cuts the low bits have wrapped, and any value may be right.
         salt == 0
@@ -134,14 +167,14 @@ impl CutHistory {
             return None;
         }
         // A later cut before the segment would have removed it, so it was created after this one.
-        self.cuts.iter().rfind(|cut| cut.seq < segment).map(|cut| cut.count as u16)
+        self.before(segment).last().map(|cut| cut.count as u16)
     }
 
     /// Whether a segment whose salt has this cut count was created after a cut that the history
     /// lacks, or after the end of the newest cut although that `is_pending`.
     pub(crate) fn lacks(&self, segment: u64, count: u16, is_pending: bool) -> bool {
         let finished = self.count() - u64::from(is_pending);
-        let before = self.cuts.iter().rfind(|cut| cut.seq < segment && cut.count <= finished);
+        let before = self.before(segment).iter().rfind(|cut| cut.count <= finished);
         let span = finished - before.map_or(0, |cut| cut.count);
         // The count wraps around. If the segment cannot be that far behind, it is either ahead or
         // a removed one of the same name, and the shorter distance decides.
@@ -157,7 +190,54 @@ impl CutHistory {
     }
 
     pub(crate) fn forget_all(&mut self) {
-        self.cuts.clear();
+        self.cuts = Arc::default();
+    }
+
+    /// The cuts for which a slot of `state` has no space.
+    pub(crate) fn older(&self) -> &[Cut] {
+        &self.cuts[..self.cuts.len().saturating_sub(CUTS_MAX)]
+    }
+
+    /// Whether `state` has named older cuts that are not loaded yet.
+    pub(crate) fn lacks_older(&self) -> bool {
+        self.unloaded != 0
+    }
+
+    /// Completes a decoded history from `known`, a list of the same log's cuts at another time. If
+    /// that lacks the cut which `state` names, it may have cuts that a later one has undone, and
+    /// those would hide live records. The history then stays without its older cuts.
+    pub(crate) fn load_older(&mut self, known: impl Iterator<Item = Cut>) {
+        let link = std::mem::take(&mut self.unloaded);
+        let Some(lowest) = self.cuts.first().filter(|_| link != 0) else { return };
+        let mut cuts: Vec<_> = known.take_while(|cut| cut.precedes(lowest)).collect();
+        if cuts.last().is_some_and(|cut| cut.link() == link) {
+            cuts.extend(self.iter());
+            self.cuts = Arc::new(cuts);
+        }
+    }
+
+    /// Restores forgotten cuts from the first record and the cut count of each segment of an
+    /// undamaged log, ascending. If two neighbours differ in their counts, a cut lies between them.
+    pub(crate) fn recall(&mut self, segments: &[(u64, Option<u16>)]) {
+        let Some(&lowest) = self.cuts.first() else { return };
+        let mut cuts = Vec::new();
+        let mut later = lowest;
+        let before = segments.partition_point(|(first_seq, _)| *first_seq <= lowest.seq);
+        for pair in segments[..before].windows(2).rev() {
+            let [(_, Some(previous)), (first_seq, Some(count))] = *pair else { break };
+            if count == previous {
+                continue;
+            }
+            let behind = u64::from((later.count as u16).wrapping_sub(count));
+            if behind == 0 || behind >= later.count {
+                break;
+            }
+            later = Cut { seq: first_seq - 1, count: later.count - behind };
+            cuts.push(later);
+        }
+        cuts.reverse();
+        cuts.extend(self.iter());
+        self.cuts = Arc::new(cuts);
     }
 
     /// The salt of a new segment, after `count` cuts.
@@ -171,24 +251,24 @@ impl CutHistory {
         (salt & !(CUT_COUNT_MODULUS - 1)) | (count % CUT_COUNT_MODULUS)
     }
 
-    /// Encodes the cuts into zeroed bytes. Returns their number.
+    /// Encodes the newest cuts into zeroed bytes. Returns their number.
     pub(super) fn encode(&self, bytes: &mut [u8]) -> u8 {
-        for (cut, at) in self.cuts.iter().zip(bytes.chunks_exact_mut(CUT_BYTES)) {
-            at[..8].copy_from_slice(&cut.seq.to_le_bytes());
-            at[8..].copy_from_slice(&cut.count.to_le_bytes());
+        let newest = &self.cuts[self.older().len()..];
+        for (cut, at) in newest.iter().zip(bytes.chunks_exact_mut(CUT_BYTES)) {
+            cut.encode(at);
         }
-        self.cuts.len() as u8
+        newest.len() as u8
+    }
+
+    /// The byte that names the newest cut which [`encode`](Self::encode) leaves out, or 0.
+    pub(super) fn link(&self) -> u8 {
+        self.older().last().map_or(self.unloaded, Cut::link)
     }
 
     /// Decodes `len` cuts; `None` if they are out of range or order.
-    pub(super) fn decode(bytes: &[u8], len: u8) -> Option<CutHistory> {
-        let read = |at: &[u8]| Cut { seq: u64_at(at, 0), count: u64_at(at, 8) };
-        let len = usize::from(len);
-        let cuts: Vec<_> = bytes.chunks_exact(CUT_BYTES).take(len).map(read).collect();
-        let ascend = |pair: &[Cut]| pair[0].seq < pair[1].seq && pair[0].count < pair[1].count;
-        let holds = cuts.len() == len && cuts.windows(2).all(ascend);
-        let is_valid = holds && cuts.first().is_none_or(|cut| cut.count > 0);
-        is_valid.then_some(CutHistory { cuts, ..CutHistory::default() })
+    pub(super) fn decode(bytes: &[u8], len: u8, link: u8) -> Option<CutHistory> {
+        let cuts = Cut::decode_all(bytes.get(..usize::from(len) * CUT_BYTES)?)?;
+        Some(CutHistory { cuts: Arc::new(cuts), unloaded: link, ..CutHistory::default() })
     }
 }
 
@@ -200,10 +280,19 @@ mod tests {
 
     use super::*;
 
+    /// The history that a slot of `state` holds.
+    fn in_slot(cuts: &CutHistory) -> CutHistory {
+        let mut bytes = [0; CUTS_BYTES];
+        let len = cuts.encode(&mut bytes);
+        CutHistory::decode(&bytes, len, cuts.link()).unwrap()
+    }
+
     #[test]
-    fn of_more_cuts_than_fit_the_lowest_is_forgotten_and_the_count_goes_on() {
+    fn a_slot_has_the_highest_cuts_and_the_count_goes_on() {
         let mut cuts = CutHistory::default();
         (1..=CUTS_MAX as u64 + 2).for_each(|n| cuts.add(10 * n));
+        assert_eq!(cuts.end_of(1), Some(10));
+        let mut cuts = in_slot(&cuts);
         assert_eq!(cuts.iter().count(), CUTS_MAX);
         assert_eq!((cuts.count(), cuts.end_of(1)), (CUTS_MAX as u64 + 2, Some(30)));
         let lowest = |cuts: &CutHistory, count| cuts.lowest_since(count, 1).unwrap();
@@ -214,6 +303,26 @@ mod tests {
         cuts.add(50);
         (0..=CUTS_MAX).for_each(|_| cuts.add(1000));
         assert_eq!(lowest(&cuts, 1), 1000);
+    }
+
+    #[test]
+    fn older_cuts_are_loaded_only_from_a_list_that_has_the_newest_of_them() {
+        let mut cuts = CutHistory::default();
+        (1..=60).for_each(|n| cuts.add(10 * n));
+        let outdated = cuts.clone();
+        let loaded = |cuts: &CutHistory, from: &CutHistory| {
+            let mut loaded = in_slot(cuts);
+            loaded.load_older(from.older().iter().copied());
+            loaded
+        };
+        cuts.add(545);
+        assert_eq!(loaded(&cuts, &outdated), cuts);
+        // This undoes the cuts from 20 on, which the outdated list still has.
+        cuts.add(15);
+        (100..100 + CUTS_MAX as u64).for_each(|n| cuts.add(10 * n));
+        assert_eq!(loaded(&cuts, &outdated).end_of(16), Some(1000));
+        assert!(!loaded(&cuts, &outdated).lacks_older());
+        assert_eq!(loaded(&cuts, &cuts), cuts);
     }
 
     #[test]
@@ -248,7 +357,7 @@ mod tests {
         ) {
             let mut cuts = CutHistory::default();
             if counted > 0 {
-                cuts.cuts = vec![Cut { seq: 0, count: counted }];
+                cuts.cuts = Arc::new(vec![Cut { seq: 0, count: counted }]);
             }
             // First record, last record, salt, where it was cut.
             let mut live: Vec<(u64, u64, u64, Option<u64>)> = Vec::new();
@@ -268,17 +377,23 @@ mod tests {
                         (cut.1, cut.3) = (seq, Some(seq));
                     }
                 }
-                let lost = cuts.iter().count() == CUTS_MAX;
                 for &(first, last, salt, end) in &live {
                     prop_assert!(cuts.allow(first, salt));
                     prop_assert!(!cuts.lacks(first, salt as u16, false));
                     prop_assert!(cuts.lacks(first, (cuts.count() + 1) as u16, false));
-                    prop_assert!(lost || end.is_none() || cuts.end_of(first) == end);
+                    prop_assert!(end.is_none() || cuts.end_of(first) == end);
                     prop_assert!(cuts.end_of(first).is_none_or(|end| end >= last));
                 }
-                for &(first, salt) in gone.iter().filter(|_| !lost) {
+                for &(first, salt) in &gone {
                     let again = live.iter().any(|it| it.0 == first);
                     prop_assert!(!again || !cuts.allow(first, salt));
+                }
+                let counts: Vec<_> = live.iter().map(|it| (it.0, Some(it.2 as u16))).collect();
+                let mut recalled = cuts.clone();
+                recalled.forget_before(u64::MAX);
+                recalled.recall(&counts);
+                for &(first, ..) in &live {
+                    prop_assert_eq!(recalled.end_of(first), cuts.end_of(first));
                 }
             }
         }

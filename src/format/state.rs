@@ -21,7 +21,7 @@
 //!  76    1  kind of log: 0 unknown, 1 raw, 2 events, 3 key-value, 4 streams
 //!  77    1  number of remembered cuts
 //!  78    1  vote: bytes
-//!  79    1  zero
+//!  79    1  0, or 1 + the count modulo 255 of the newest cut that only `state.cuts` has
 //!  80    8  label: the user's bytes; zeros mean none
 //!  88   16  digest: first 16 bytes of BLAKE3 over the rest of the slot
 //! 104    n  checkpoint: payload; zeros up to 3176
@@ -224,6 +224,7 @@ impl State {
         slot[VOTE_LEN_AT] = self.vote.len() as u8;
         slot[VOTE_AT..VOTE_AT + self.vote.len()].copy_from_slice(&self.vote);
         slot[CUTS_LEN_AT] = self.cuts.encode(&mut slot[CUTS_AT..]);
+        slot[CUTS_LINK_AT] = self.cuts.link();
         let words = [self.cuts.epoch, self.cuts.whole_from.first_seq, self.cuts.whole_from.seq];
         slot[EPOCH_AT..CUTS_AT].copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
         slot[KIND_AT] = self.kind.map_or(0, Kind::to_byte);
@@ -295,7 +296,8 @@ fn decode_cuts(slot: &[u8; SLOT_BYTES]) -> Option<CutHistory> {
         cuts.set_v1_before(u64::MAX);
         return Some(cuts);
     }
-    let mut cuts = CutHistory::decode(&slot[CUTS_AT..VOTE_AT], slot[CUTS_LEN_AT])?;
+    let mut cuts =
+        CutHistory::decode(&slot[CUTS_AT..VOTE_AT], slot[CUTS_LEN_AT], slot[CUTS_LINK_AT])?;
     cuts.epoch = u64_at(slot, EPOCH_AT);
     cuts.whole_from.first_seq = u64_at(slot, EPOCH_AT + 8);
     cuts.whole_from.seq = u64_at(slot, EPOCH_AT + 16);
@@ -438,6 +440,7 @@ const V1_BEFORE_AT: usize = 48;
 const KIND_AT: usize = 76;
 const CUTS_LEN_AT: usize = 77;
 const VOTE_LEN_AT: usize = 78;
+const CUTS_LINK_AT: usize = 79;
 const LABEL_AT: usize = 80;
 const DIGEST_AT: usize = LABEL_AT + LABEL_BYTES;
 const PAYLOAD_AT: usize = DIGEST_AT + DIGEST_SIZE;
@@ -451,7 +454,7 @@ const FLAG_ADOPTED: u8 = 16;
 const FLAGS: u8 = FLAG_CLEAN | FLAG_CUTTING | FLAG_CHECKPOINT | FLAG_ADOPTED;
 
 const _: () = assert!(SLOT_BYTES <= SLOT_DISTANCE);
-const _: () = assert!(PAYLOAD_AT + PAYLOAD_MAX <= EPOCH_AT, "a checkpoint and all cuts fit a slot");
+const _: () = assert!(PAYLOAD_AT + PAYLOAD_MAX <= EPOCH_AT, "a checkpoint and the cuts fit a slot");
 
 #[cfg(test)]
 mod tests;

@@ -5,6 +5,7 @@
 //! segment      wal-00000000000000000042.seg    s00007-wal-00000000000000000042.seg
 //! spare        spare-00000000000000000003.tmp  s00007-spare-00000000000000000003.tmp
 //! state, lock  state, lock                     s00007-state, s00007-lock
+//! older cuts   state.cuts                      s00007-state.cuts
 //! history      history                         s00007-history
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
 //! torn tail    torn-{time}-{segment}.bin       s00007-torn-{time}-{segment}.bin
@@ -69,9 +70,14 @@ pub(crate) fn state_name(shard: ShardId) -> String {
     format!("{}state", prefix(shard))
 }
 
-/// The temporary name of a new `state` file.
+/// The temporary name of a new `state` or `state.cuts`.
 pub(crate) fn state_temp_name(shard: ShardId) -> String {
     format!("{}state.tmp", prefix(shard))
+}
+
+/// The name of the file with the cuts for which `state` has no space.
+pub(crate) fn cuts_name(shard: ShardId) -> String {
+    format!("{}state.cuts", prefix(shard))
 }
 
 /// The name of a shard's `history` file.
@@ -253,6 +259,7 @@ pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
     let fixed = [
         state_name,
         state_temp_name,
+        cuts_name,
         history_name,
         replaced_history_name,
         lock_name,

@@ -12,6 +12,8 @@ mod golden;
 mod history;
 #[cfg(feature = "machine")]
 mod machine;
+#[cfg(feature = "sim")]
+mod older_cuts;
 mod releases;
 mod replica;
 mod salvage;

@@ -14,6 +14,8 @@ mod large_segments;
 mod log;
 #[cfg(feature = "machine")]
 mod machine;
+mod many_cuts;
+mod needed;
 mod page_cache;
 mod ranges;
 mod recycling_replica;
@@ -26,5 +28,6 @@ mod streams;
 mod syncs;
 mod trims;
 mod upgrade;
+mod votes;
 mod waits;
 mod wakeups;

@@ -181,7 +181,7 @@ fn a_segment_that_ends_inside_a_block_is_left_as_it_is() {
 }
 
 #[test]
-fn the_batches_that_a_forgotten_cut_has_left_are_neither_records_nor_a_torn_tail() {
+fn the_batches_that_an_old_cut_has_left_are_neither_records_nor_a_torn_tail() {
     let disk = new_disk(1);
     for cuts in 1..=CUTS_MAX + 3 {
         let log = filled(&disk, Written);

@@ -13,6 +13,7 @@
 
 use std::sync::Arc;
 
+use crate::engine::manifest::cuts_file;
 use crate::engine::recovery::list;
 use crate::engine::recovery::live::is_successor;
 use crate::error::{Error, Result};
@@ -56,7 +57,7 @@ impl StateWatch {
             Err(error) => return Err(error),
         };
         let slots = read(&*file)?;
-        let state = match newest(&slots) {
+        let mut state = match newest(&slots) {
             Ok((state, _)) => state,
             Err(StateError::OtherVersion(version)) => {
                 let path = storage.dir().join(name);
@@ -64,6 +65,7 @@ impl StateWatch {
             }
             Err(_) => return Ok(None),
         };
+        cuts_file::load(storage, &mut state)?;
         let last = Mutex::new(Seen { file, is_detached: false, slots, state, left: None });
         Ok(Some(Arc::new(StateWatch { last })))
     }
@@ -126,6 +128,7 @@ impl Seen {
             // `state` may have dropped tail truncations below the new first record.
             let freed = Some(self.state.first_seq).filter(|first| *first > before.first_seq);
             let since = self.state.cuts.lowest_since(before.cuts.count(), freed.unwrap_or(0));
+            self.state.cuts.load_older(before.cuts.iter());
             self.left = self.left.into_iter().chain(since).min();
         }
         let in_progress = self.state.cuts.newest().filter(|_| self.state.cutting);

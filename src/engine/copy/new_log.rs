@@ -12,8 +12,8 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::dir::partial_dir::PartialDir;
 use crate::engine::dir::target_dir;
-use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::{Identity, Mode};
+use crate::engine::manifest::{cuts_file, history_file};
 use crate::engine::recovery::{self, Recovered, Recovery, RecoveryPolicy};
 use crate::error::{Error, Result};
 use crate::format::{History, State, state_file};
@@ -93,6 +93,7 @@ pub(crate) fn complete(
     records: u64,
 ) -> Result<Recovery> {
     if let Some(state) = state {
+        cuts_file::store(storage, state)?;
         let file = storage.open(&state_name(shard), Access::Create)?;
         file.write_at(&state_file(state, None), 0)?;
     }

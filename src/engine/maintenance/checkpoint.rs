@@ -7,7 +7,6 @@ use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
 use crate::format::{self, State};
-use crate::io::ballast;
 use crate::segment::name::LostName;
 use crate::seq::Seq;
 use crate::sync::MutexGuard;
@@ -16,7 +15,7 @@ use crate::wakers::may_block;
 impl Log {
     /// Durably records that every record up to `seq` is safe elsewhere, with a payload of up to
     /// [`Checkpoint::PAYLOAD_BYTES_MAX`] bytes. After a crash during the call, the log has either
-    /// this checkpoint or the previous one. Nothing is truncated.
+    /// this checkpoint or the previous one. Nothing is truncated. Like a vote, it is stored twice.
     ///
     /// # Errors
     ///
@@ -48,9 +47,8 @@ impl Log {
     /// failure poisons the log.
     pub(crate) fn write_state(&self, file: &mut StateFile, state: State) -> Result<()> {
         let storage = &*self.inner.storage;
-        let mut write = || ballast::retry(storage, || file.write(state.clone()));
         // A write to a deleted file would succeed, and no later open would see it.
-        match storage.check_kept().and_then(|()| write()) {
+        match storage.check_kept().and_then(|()| file.store(storage, &state)) {
             Err(error @ Error::NoSpace { .. }) => Err(error),
             written => self.shared().or_poison(written),
         }
@@ -88,8 +86,9 @@ impl Log {
     }
 
     /// Durably stores up to [`VOTE_BYTES_MAX`](Self::VOTE_BYTES_MAX) bytes, replacing the previous
-    /// vote. Use it for a replica's hard state, such as the term and the vote in Raft. It costs one
-    /// write and one sync. Checkpoints and truncations do not change it.
+    /// vote. Use it for a replica's hard state, such as the term and the vote in Raft. It costs two
+    /// writes and two syncs, because it is stored twice: one bad byte does not undo it. Checkpoints
+    /// and truncations do not change it.
     ///
     /// ```
     /// use ringwal::Log;

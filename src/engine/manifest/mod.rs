@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `state_file` | loads and atomically replaces the file |
 //! | `known_slots` | notices a second writer by the state that it has stored |
+//! | `cuts_file` | loads and replaces the cuts for which `state` has no space |
 //! | `history_file` | loads and extends the history that `state` names |
 //! | `step_writer` | stores a step of the wall clock in both files |
 //! | `log_clock` | measures the age of a record in log time |
@@ -12,6 +13,7 @@
 //! | `summary` | what a copy takes from `state`: the log's identity and its retention point |
 
 pub(crate) mod checkpoint;
+pub(crate) mod cuts_file;
 pub(crate) mod history_file;
 pub(crate) mod identity;
 pub(crate) mod known_slots;

@@ -108,7 +108,7 @@ pub(crate) fn recover_showing(
         }
         // Only now, so that no copy of a torn tail takes this space.
         repair::make_space(storage, shard, &mut plan)?;
-        repair::apply(storage, shard, &plan, &mut recovered.state)?;
+        repair::apply(storage, shard, &plan, &mut recovered.state, &recovered.segments)?;
         if let Some(state) = &recovered.state {
             recovered.report.set_identity(state.current());
         }

@@ -6,6 +6,7 @@ use std::ops::Range;
 use super::lost::Keep;
 use super::recovered::SegmentInfo;
 use super::torn::TornTail;
+use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
@@ -111,6 +112,7 @@ pub(crate) fn apply(
     shard: ShardId,
     plan: &RepairPlan,
     state: &mut Option<StateFile>,
+    segments: &[SegmentInfo],
 ) -> Result<()> {
     assert_eq!(plan.create_state.is_some(), state.is_none(), "only a missing `state` is created");
     if let Some(first_seq) = plan.create_state {
@@ -126,19 +128,40 @@ pub(crate) fn apply(
     file.upgrade(plan.next_seq)?;
     file.settle()?;
     carry_out(storage, plan, file).map_err(|error| error.or_no_space(storage.dir().into(), 0))?;
-    adopt(file, plan)?;
+    adopt(storage, file, plan)?;
+    recall_cuts(storage, file, segments)?;
     // By now the spares are gone, so there may be space to move the slot.
     file.move_slot()
 }
 
 /// Stores what `state` lacks, unless its generation counter is nearly exhausted.
-fn adopt(file: &mut StateFile, plan: &RepairPlan) -> Result<()> {
+fn adopt(storage: &dyn Storage, file: &mut StateFile, plan: &RepairPlan) -> Result<()> {
     let completed = plan.completed(file.current());
     if completed == *file.current() || file.require_generations().is_err() {
         return Ok(());
     }
+    cuts_file::stage(storage, file.current(), &completed)?;
     file.write(completed)?;
     file.settle()
+}
+
+/// Stores the cuts that the segments show and `state` lacks, because `state.cuts` was lost or an
+/// earlier release has forgotten them. On a full disk, the next open tries again.
+fn recall_cuts(
+    storage: &dyn Storage,
+    file: &mut StateFile,
+    segments: &[SegmentInfo],
+) -> Result<()> {
+    let counts: Vec<_> = segments.iter().map(|it| (it.first_seq.get(), it.cuts)).collect();
+    let mut state = file.current().clone();
+    state.cuts.recall(&counts);
+    if state == *file.current() || file.require_generations().is_err() {
+        return Ok(());
+    }
+    match cuts_file::stage(storage, file.current(), &state).and_then(|()| file.write(state)) {
+        Err(Error::NoSpace { .. }) => Ok(()),
+        written => written,
+    }
 }
 
 /// Executes the plan, except for creating `state`. Also used by `truncate_after`.
@@ -173,6 +196,7 @@ pub(crate) fn carry_out(
     if let Some(last_seq) = plan.end_at {
         let state = ended_at(file.current(), last_seq);
         if state != *file.current() {
+            cuts_file::stage(storage, file.current(), &state)?;
             file.write(state)?;
             file.settle()?;
         }

@@ -3,6 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::format::CUTS_MAX;
 
 fn state(generation: u64) -> State {
     let mut state = State { generation, last_seq: 7, ..State::new([9; 16], 2, 3) };
@@ -56,7 +57,7 @@ fn another_version_in_either_slot_is_not_overruled() {
 #[test]
 fn the_bytes_after_the_cuts_are_not_read_as_one_more() {
     let mut full = state(4);
-    (1..=crate::format::cuts::CUTS_MAX as u64).for_each(|seq| full.cuts.add(seq));
+    (1..=CUTS_MAX as u64).for_each(|seq| full.cuts.add(seq));
     let mut slot = full.encode();
     assert!(decode_cuts(&slot).is_some());
     slot[VOTE_AT..][..16].fill(0xff);
@@ -76,7 +77,7 @@ proptest! {
     fn a_state_is_read_as_it_was_written(
         (generation, last_seq, seq, time_nanos) in any::<(u64, u64, u64, u64)>(),
         (clean, cutting, adopted) in any::<(bool, bool, bool)>(),
-        cuts in prop::collection::vec(any::<u64>(), 0..90),
+        cuts in prop::collection::vec(any::<u64>(), 0..=CUTS_MAX),
         (kind, label) in any::<(u8, [u8; LABEL_BYTES])>(),
         payload in prop::option::of(prop::collection::vec(any::<u8>(), 0..PAYLOAD_MAX)),
         vote in prop::collection::vec(any::<u8>(), 0..=VOTE_MAX),

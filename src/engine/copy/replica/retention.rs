@@ -124,7 +124,7 @@ impl Replica {
             state.clean &= state.last_seq == open.state.current().last_seq;
             if state != *open.state.current() {
                 storage.check_kept()?;
-                ballast::retry(storage, || open.state.write(state.clone()))?;
+                open.state.store(storage, &state)?;
             }
             if let Some(stored_at) = &mut open.stored_at {
                 *stored_at = Instant::now();

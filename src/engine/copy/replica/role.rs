@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use super::Replica;
+use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::summary::{RetentionPoint, covered_seq};
 use crate::engine::options::Builder;
@@ -126,6 +127,7 @@ impl Replica {
         let leader_end = if last_seq == max { self.end_to_carry(history, max) } else { None };
         self.change(|open, storage| {
             ballast::release_if_needed(storage)?;
+            cuts_file::stage(storage, open.state.current(), &state)?;
             history_file::stage(storage, &mut state, history)?;
             if state != *open.state.current() {
                 storage.check_kept()?;
