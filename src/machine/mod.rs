@@ -51,6 +51,11 @@
 //! `tag`, `untagged`, `flatten`, `alias` or `other`, or that recovers from decoding errors. Raise
 //! `VERSION` for any change of fields in such a type.
 //!
+//! **Recursion inside serde.** Serde decodes the content of a type with `tag`, `untagged` or
+//! `flatten` from its own buffer, where no limit on nesting applies. An untagged variant that
+//! contains just its own enum, as in `Nested(Box<Self>)`, overflows the stack there on any value
+//! that no earlier variant accepts, in every format. Give such an enum a tag.
+//!
 //! **Aliases** make the first open decode the state three more times. Each alias within a type that
 //! uses `tag`, `untagged` or `flatten` adds a pass as far as its first use.
 //!
@@ -120,6 +125,7 @@ pub use ticket::CommandCommit;
 /// - Values are stored as MessagePack. A command has at most 64 MiB (`record_bytes_max`) and 128
 ///   levels of nesting. The state has any size and 256 levels of structs and collections, each with
 ///   fewer than 2^32 elements. With enums, options and newtypes, it has at most 8,192 levels.
+///   At most 255 `Some`s may lie directly around a `None`.
 /// - A string takes twice its memory while it is loaded.
 /// - A command or a snapshot that would come back in another shape is refused. Fields that the type
 ///   always skips are exempt. [`apply`](Self::apply) gets the command as it comes back. The

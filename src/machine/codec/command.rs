@@ -27,6 +27,7 @@ pub(crate) fn store_command<C: Serialize + DeserializeOwned>(
     let head_bytes = record.len();
     let mut relevant = Encoding::default();
     let mut fault = None;
+    let mut has_failed_to_encode = false;
     for encoding in Encoding::ALL {
         // Any other attempt could succeed only by chance.
         if encoding.and(relevant) != encoding {
@@ -56,8 +57,12 @@ pub(crate) fn store_command<C: Serialize + DeserializeOwned>(
             Ok(_) => Some(Fault::reshaped("it comes back as another variant at $")),
             Err(fault) => Some(fault),
         };
-        relevant =
-            if hash.is_ok() { codec.relevant } else { Encoding { is_readable: true, ..relevant } };
+        if hash.is_ok() {
+            relevant = codec.relevant;
+        }
+        // A value that one encoding cannot write must get to the last, whose fault says why.
+        has_failed_to_encode |= hash.is_err();
+        relevant.is_readable |= has_failed_to_encode;
     }
     Err(fault.expect("there is an encoding").refused())
 }

@@ -18,15 +18,18 @@ pub(crate) struct Depth {
     pub(super) counts_variants: bool,
     /// The levels of any kind, including options and newtypes, which the encoder counts.
     pub(super) levels: usize,
+    /// The options and newtypes around one token, which the decoder counts. They have no bytes of
+    /// their own, so nothing else ends the recursion of `struct Chain(Option<Box<Chain>>)`.
+    pub(super) wrappers: usize,
 }
 
 impl Depth {
     /// A command is encoded and decoded on its caller's stack.
     pub(crate) const COMMAND: Depth =
-        Depth { collections: 128, counts_variants: true, levels: 640 };
+        Depth { collections: 128, counts_variants: true, levels: 640, wrappers: 640 };
     /// A state must be able to hold a command.
     pub(crate) const STATE: Depth =
-        Depth { collections: 256, counts_variants: false, levels: 8192 };
+        Depth { collections: 256, counts_variants: false, levels: 8192, wrappers: 8192 };
     /// A state that is no deeper than a command needs no large stack either.
     pub(crate) const SHALLOW: Depth = Depth { levels: Depth::STATE.levels, ..Depth::COMMAND };
 }

@@ -1,6 +1,7 @@
 //! Values that must be refused or repaired, and changes of types.
 
 mod generated;
+mod recursive;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;

@@ -7,8 +7,8 @@ use ringwal::kv::DataWal;
 use ringwal::machine::Durable;
 use ringwal::replication::{Replica, SimSession, WalShipper};
 use ringwal::{
-    Builder, ConsumerOptions, Consumers, Error, Kind, Log, RecoveryPolicy, ReplicationError,
-    Result, Retention, Seq, SimDisk, SimFault, TailFrom,
+    Builder, ConsumerOptions, Consumers, Durability, Error, Kind, Log, RecoveryPolicy,
+    ReplicationError, Result, Retention, Seq, SimDisk, SimFault, TailFrom,
 };
 
 use super::archiving::Archiver;
@@ -216,7 +216,10 @@ impl World {
 
     pub(super) fn open(&self, disk: &SimDisk, policy: RecoveryPolicy) -> Result<Open> {
         if self.kind == Kind::Kv {
-            let builder = DataWal::builder("sim").shard(self.shard).recovery(policy);
+            let builder = DataWal::builder("sim")
+                .durability(Durability::Written)
+                .shard(self.shard)
+                .recovery(policy);
             let builder = builder.segment_bytes(2 * SEGMENT_BYTES).reserve_segments(0);
             return builder.open_sim(disk).map(Rc::new).map(Open::Kv);
         } else if self.kind == Kind::Machine {
