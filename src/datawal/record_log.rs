@@ -243,6 +243,11 @@ impl RecordLog {
         }
     }
 
+    /// See [`Log::mark_as_copies`].
+    pub(crate) fn mark_as_copies(&self) -> Result<()> {
+        self.log.mark_as_copies().map_err(to_anyhow)
+    }
+
     /// Fails in a forked child.
     pub(crate) fn require_own_process(&self) -> Result<()> {
         self.log.require_own_process().map_err(to_anyhow)

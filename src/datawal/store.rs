@@ -208,6 +208,7 @@ impl DataWal {
         }
         stats.live_keys = stats.records_written;
         out.fsync()?;
+        out.mark_as_copies().with_context(failed)?;
         out.close()?;
         partial.finish(Some(self.dir())).map_err(to_anyhow).with_context(failed)?;
         Ok(stats)

@@ -56,6 +56,7 @@ impl Snapshot {
         if bytes > 0 {
             drop(log.at(Durability::Queued).submit(&batch)?);
         }
+        log.mark_as_copies()?;
         // `close` makes all batches durable with one sync.
         log.close()?;
         Ok(copied)

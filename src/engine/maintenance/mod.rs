@@ -6,6 +6,7 @@
 //! | `blocking` | async versions of those calls, which run on a helper thread |
 //! | `truncate` | rotation, and truncation at both ends |
 //! | `restart` | restarts the log at a higher sequence number |
+//! | `copied` | marks a new log as the compacted copy of another |
 //! | `retention` | chooses the segments that exceed the size or age limit |
 //! | `budget` | counts the log's files against the size limit |
 //! | `upkeep` | the thread that applies retention and exports the lag of consumers |
@@ -16,6 +17,7 @@
 mod blocking;
 pub(crate) mod budget;
 mod checkpoint;
+mod copied;
 mod emergency;
 mod restart;
 mod retention;

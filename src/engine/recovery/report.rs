@@ -23,8 +23,9 @@ pub enum RecoveryPolicy {
     /// [`Recovery::tolerated`]. The removed bytes are saved in the log's directory
     /// ([`Recovery::losses`]). Damage anywhere else is an error.
     ///
-    /// Use it only for a raw log or an event log. The newest batch of a key-value store or of
-    /// streams can have [its oldest data](crate::manual::recovery#recovery-policies).
+    /// So is damage to records that may be [the only copy of older
+    /// data](crate::manual::recovery#recovery-policies): those that a compaction has copied, or the
+    /// snapshot of a state machine.
     TolerateTail,
 }
 

@@ -142,3 +142,25 @@ fn filling_the_gaps_of_a_stream_keeps_all_its_intact_records_at_their_indexes() 
     assert_eq!(orders.read(4).unwrap().data(), b"");
     assert_eq!(orders.read(9).unwrap().data(), b"entry 9");
 }
+
+#[test]
+fn no_repair_gives_up_the_copies_of_a_store_and_each_names_the_salvage() {
+    let (_parent, dir) = new_dir();
+    let store = DataWal::open(&dir).unwrap();
+    let mut batch = ringwal::kv::WriteBatch::new();
+    (0..KEYS).chain([0]).for_each(|n| _ = batch.put(format!("key{n:03}"), "value").unwrap());
+    store.write(&batch).unwrap();
+    store.compact().unwrap();
+    store.close().unwrap();
+    flip_bit_in(&dir, b"key123", 7);
+    let end = (2 * KEYS + 2).to_string();
+    for (args, code) in [
+        (&["recover", "--recovery", "tolerate-tail"][..], 1),
+        (&["truncate", "--before", &end, "--beyond-checkpoint", "--execute"], 2),
+    ] {
+        let refused = run(args, &dir);
+        assert_exit(&refused, code);
+        assert!(stderr(&refused).contains("salvage"), "{}", stderr(&refused));
+    }
+    assert_eq!(DataWal::open(salvage(&dir).1).unwrap().len().unwrap(), KEYS - 1);
+}

@@ -92,7 +92,7 @@ pub(crate) struct EngineArgs {
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
     /// How to handle a damaged tail. strict refuses to open the log; tolerate-tail discards the
-    /// tail and reports the loss, which in a store or streams can include the oldest data.
+    /// tail and reports the loss, unless it may be the only copy of older data.
     #[arg(long, value_enum, default_value_t = RecoveryArg::Strict)]
     recovery: RecoveryArg,
 }

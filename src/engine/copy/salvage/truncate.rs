@@ -19,9 +19,10 @@ use crate::engine::maintenance::truncate::Truncated;
 use crate::engine::manifest::identity::Mode;
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
-use crate::error::{Error, Result};
+use crate::error::{Corruption, Error, Result};
 use crate::format::{BatchHeader, Place, State};
 use crate::io::{Access, StdStorage, Storage, ballast};
+use crate::kind::Kind;
 use crate::segment::name::{lock_name, segment_filename, segments_among, spare_name};
 use crate::seq::Seq;
 
@@ -34,13 +35,15 @@ impl Builder {
     /// the segment that contains `seq` is damaged before `seq`, it is rewritten to start there.
     /// [`Salvage::freed_before`] returns the same result without changing anything.
     ///
-    /// The call does not check the kind of log, so it would delete the live keys of a store.
+    /// Only a raw log or an event log can be repaired in this way. The oldest records of the other
+    /// kinds may still be needed, so [salvage](Self::salvage) those.
     ///
     /// # Errors
     ///
-    /// [`Error::Corrupt`] if other records or the `state` file are damaged, [`Error::OutOfRange`],
-    /// [`Error::Locked`], [`Error::NoSpace`], and [`Error::Consumer`] if a consumer needs the
-    /// records, delete nothing. After [`Error::Io`], call it again.
+    /// [`Error::Corrupt`] if other records or the `state` file are damaged, or any record of
+    /// another kind of log, and [`Error::OtherKind`] if such a log is intact. These,
+    /// [`Error::OutOfRange`], [`Error::Locked`], [`Error::NoSpace`], and [`Error::Consumer`] if a
+    /// consumer needs the records, delete nothing. After [`Error::Io`], call it again.
     pub fn truncate_damaged(self, seq: Seq) -> Result<Truncated> {
         let storage = Arc::new(StdStorage::new(&self.options.dir));
         let shard = self.options.shard;
@@ -83,6 +86,10 @@ impl Salvage {
     pub fn freed_before(&self, seq: Seq) -> Result<Truncated> {
         let shard = self.options.shard;
         let Some(state) = &self.state else { return Err(self.damage()) };
+        let kind = state.kind.or(self.options.identity.kind);
+        if let Some(kind) = kind.filter(|kind| !matches!(kind, Kind::Raw | Kind::Events)) {
+            return Err(self.still_needed(kind));
+        }
         if self.recovery.has_older_state() || !self.displaced.is_empty() {
             return Err(self.damage());
         }
@@ -122,6 +129,20 @@ impl Salvage {
             freed.bytes += self.storage.open(name, Access::Read)?.bytes()?;
         }
         Ok(freed)
+    }
+
+    /// The refusal to truncate a log of this kind. Its oldest records may be current values,
+    /// entries or commands, which only its own program can tell.
+    fn still_needed(&self, kind: Kind) -> Error {
+        let path = self.dir().to_path_buf();
+        let Some(damage) = self.recovery.corruption.clone() else {
+            return Error::OtherKind { path, found: kind, wanted: Kind::Raw };
+        };
+        let remedy = format!(
+            "a truncation cannot repair {kind}, whose oldest records may still be needed; nothing \
+             was changed: restore a backup, or salvage the rest into a new log"
+        );
+        Error::Corrupt(Corruption { remedy: Some(Arc::new(remedy)), ..damage })
     }
 
     /// The error with which opening the log fails.
