@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use ringwal::streams::{Stream, Streams};
+use ringwal::streams::{Stream, StreamBatch, Streams};
 use ringwal::{Log, Seq};
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
@@ -242,7 +242,8 @@ fn age() -> Outcome {
                 let (index, commit) = stream.submit(RECORD)?;
                 drop(commit);
                 if index > kept && index % (kept / 10).max(1) == 0 {
-                    stream.truncate_before(index - kept)?;
+                    let mut purge = StreamBatch::new();
+                    drop(streams.submit(purge.truncate_before(stream.id(), index - kept)?)?);
                     truncations += 1;
                 }
             }

@@ -88,7 +88,7 @@ impl Streams {
     ///
     /// let dir = tempfile::tempdir()?;
     /// let streams = Streams::open(dir.path().join("log"))?;
-    /// streams.at(Durability::Written).stream(7)?.set_meta("read up to 17")?;
+    /// streams.at(Durability::Written).stream(7)?.set_meta("read up to 17")?.wait()?;
     /// streams.stream(7)?.append("one")?; // now both are durable
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```

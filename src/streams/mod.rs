@@ -39,7 +39,7 @@
 //! | [`set_meta`](Stream::set_meta) | the metadata is replaced |
 //! | [`delete`](Stream::delete) | the stream does not exist |
 //!
-//! A change is visible to readers as soon as the call returns, whether or not it is durable. A
+//! A change is visible to readers as soon as it is queued, whether or not it is durable. A
 //! [`StreamBatch`] applies several changes, to any streams, atomically.
 //!
 //! # Durability
@@ -49,17 +49,14 @@
 //!
 //! 1. When a change is acknowledged, every earlier change of any stream is durable.
 //! 2. Recovery restores the state after the last acknowledged change, or after a later one.
-//! 3. *A truncation needs no sync of its own.* A crash that undoes it also undoes every later
-//!    change, so a truncated record never reappears together with one that was appended afterwards.
-//!    The same holds for metadata and deletions. A truncation is durable once any later change is.
-//!    If it must be durable sooner, for example before you delete a snapshot elsewhere, call
-//!    [`Streams::flush`].
+//! 3. A crash that undoes a submitted change also undoes every later one. So a truncated record
+//!    never reappears together with one that was appended afterwards.
 //!
 //! | to wait for it | call |
 //! |---|---|
-//! | on this thread | `append`; [`Streams::write`] for a batch |
-//! | later | `submit`, and [`Commit::wait`](crate::Commit::wait) |
-//! | in a task | `append_async`; [`Streams::submit_async`] for a batch, and `.await` the `Commit` |
+//! | on this thread | `append`, a truncation or `delete`; [`Streams::write`] for a batch |
+//! | later | `submit` or `set_meta`, and [`Commit::wait`](crate::Commit::wait) |
+//! | in a task | an `_async` method; after [`Streams::submit_async`], `.await` the `Commit` too |
 //! | in a callback | `submit` or `submit_async`, and [`Commit::on_done`](crate::Commit::on_done) |
 //!
 //! After a failed write or sync, every call fails with [`Error::Poisoned`](crate::Error::Poisoned),
@@ -74,7 +71,7 @@
 //! |---|---|
 //! | save the vote | [`StreamBatch::set_meta`], `submit_async`, and await the `Commit` |
 //! | append entries | [`StreamBatch::append`] each, `submit_async`, and `Commit::on_done` |
-//! | remove entries that conflict | [`StreamBatch::truncate_after`]; no need to wait |
+//! | remove entries that conflict | [`StreamBatch::truncate_after`], and await the `Commit` |
 //! | purge | [`StreamBatch::truncate_before`], with the purged log id in the metadata |
 //! | read entries | [`Stream::entries`] |
 //!
@@ -103,7 +100,7 @@
 //!
 //! let mut purge = StreamBatch::new(); // a snapshot up to 99 was installed
 //! purge.truncate_before(group, 100)?.set_meta(group, "term 3, purged up to 99")?;
-//! streams.submit(&purge)?;
+//! streams.write(&purge)?;
 //! assert_eq!(log.range()?, 100..100);
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -59,8 +59,7 @@ impl Stream {
     ///
     /// As [`Log::append`].
     pub fn append(&self, data: impl AsRef<[u8]>) -> Result<u64> {
-        let change = &Change::Append(data.as_ref().into());
-        self.open.write(&[Write { stream: &self.cell, change }], self.durability)
+        self.write_change(&Change::Append(data.as_ref().into()))
     }
 
     /// Appends a record, and returns its index and a [`Commit`] without waiting for the disk. The
@@ -182,9 +181,9 @@ impl Stream {
     }
 
     /// Replaces the metadata: up to [`META_BYTES_MAX`](crate::streams::META_BYTES_MAX) bytes, such
-    /// as a vote or a consumer's position. It is visible immediately, and durable no later than the
-    /// next record of any stream. Wait for the [`Commit`] if it must be durable before you
-    /// continue.
+    /// as a vote or a consumer's position. Like [`submit`](Self::submit), this returns a
+    /// [`Commit`] without waiting for the disk. The metadata is visible immediately, and durable
+    /// once that `Commit`, or any later change, is acknowledged.
     ///
     /// # Errors
     ///
@@ -197,13 +196,12 @@ impl Stream {
     /// there are none. `None`, or an index before the first record, removes all records, and the
     /// next append gets the stream's first index.
     ///
-    /// This returns once the truncation is queued, without waiting for a sync: no later append can
-    /// become durable without it. Call [`flush`](crate::streams::Streams::flush) to make it durable
-    /// immediately.
+    /// Like [`append`](Self::append), this blocks until the change is durable. To go on without
+    /// waiting, [submit](crate::streams::Streams::submit) a batch with the truncation.
     ///
     /// # Errors
     ///
-    /// As [`submit`](Self::submit).
+    /// As [`append`](Self::append).
     pub fn truncate_after(&self, index: impl Into<Option<u64>>) -> Result<()> {
         self.truncate(&truncation_after(index.into()))
     }
@@ -212,18 +210,19 @@ impl Stream {
     /// snapshot is installed, the stream becomes empty and the next append gets `index`. Does
     /// nothing if the stream already starts at or after `index`.
     ///
-    /// Like [`truncate_after`](Self::truncate_after), this does not wait for a sync. Compaction
-    /// frees the disk space later.
+    /// Like [`truncate_after`](Self::truncate_after), this blocks until the change is durable.
+    /// Compaction frees the disk space later.
     ///
     /// # Errors
     ///
-    /// [`Error::Option`] for an index above 2⁶³-1; otherwise as [`submit`](Self::submit).
+    /// [`Error::Option`] for an index above 2⁶³-1; otherwise as [`append`](Self::append).
     pub fn truncate_before(&self, index: u64) -> Result<()> {
         self.truncate(&truncation_before(index)?)
     }
 
-    /// The async form of [`truncate_before`](Self::truncate_before). It blocks no thread under
-    /// backpressure. A future that is dropped before it resolves changes nothing.
+    /// The async form of [`truncate_before`](Self::truncate_before). It never blocks a thread. A
+    /// future that is dropped while it waits under backpressure changes nothing. After that the
+    /// truncation is queued, and becomes durable without the future.
     ///
     /// # Errors
     ///
@@ -231,34 +230,49 @@ impl Stream {
     pub async fn truncate_before_async(&self, index: u64) -> Result<()> {
         let change = &truncation_before(index)?;
         cooperate().await;
-        if index > self.range()?.start {
+        if self.must_write(change)? {
             let writes = [Write { stream: &self.cell, change }];
-            drop(self.open.submit_async(&writes, self.durability).await?);
+            let (_, commit) = self.open.submit_async(&writes, self.durability).await?;
+            commit.await?;
         }
         Ok(())
     }
 
     /// Deletes the stream with its records and metadata. A later append creates a new stream at
-    /// index 0. Like a truncation, this does not wait for a sync.
+    /// index 0. Like a truncation, this blocks until the change is durable.
     ///
     /// # Errors
     ///
-    /// [`Error::NoStream`], and as [`submit`](Self::submit).
+    /// [`Error::NoStream`], and as [`append`](Self::append).
     pub fn delete(&self) -> Result<()> {
         match self.exists()? {
-            true => self.submit_change(&Change::Delete).map(drop),
+            true => self.write_change(&Change::Delete).map(drop),
             false => Err(self.no_stream()),
         }
     }
 
-    /// Writes nothing for a truncation that changes nothing.
     fn truncate(&self, change: &Change<'_>) -> Result<()> {
-        let range = self.range()?;
-        match *change {
-            Change::TruncateEnd(next) if next.max(range.start) >= range.end => Ok(()),
-            Change::TruncateFront(first) if first <= range.start => Ok(()),
-            _ => self.submit_change(change).map(drop),
+        if self.must_write(change)? {
+            self.write_change(change)?;
         }
+        Ok(())
+    }
+
+    /// Whether a truncation needs a record. One that removes nothing still does while any change is
+    /// in flight: that change may be what has removed the records, and a crash would undo it.
+    fn must_write(&self, truncation: &Change<'_>) -> Result<bool> {
+        let range = self.range()?;
+        let removes_nothing = match *truncation {
+            Change::TruncateEnd(next) => next.max(range.start) >= range.end,
+            Change::TruncateFront(first) => first <= range.start,
+            _ => unreachable!("only a truncation can be left out"),
+        };
+        let log = &self.open.log;
+        Ok(!removes_nothing || log.appended_seq() > log.watermark(self.durability))
+    }
+
+    fn write_change(&self, change: &Change<'_>) -> Result<u64> {
+        self.open.write(&[Write { stream: &self.cell, change }], self.durability)
     }
 
     fn submit_change(&self, change: &Change<'_>) -> Result<(u64, Commit)> {

@@ -249,7 +249,7 @@ impl Shared {
     }
 
     /// The record that must be durable before the stream may queue more. Truncations are exempt,
-    /// because they never wait for a sync.
+    /// so that one that is submitted never waits for a sync.
     #[inline(always)]
     fn waits_for(&self, state: &mut StreamState, purpose: Purpose) -> Option<Seq> {
         let share = self.options.share_bytes;

@@ -245,7 +245,7 @@ mod on_a_simulated_disk {
             let mut purge = StreamBatch::new();
             purge.truncate_before(1, 1).unwrap().set_meta(1, [7; 2000]).unwrap();
             drop(streams.submit(&purge).unwrap());
-            greedy.delete().unwrap();
+            drop(streams.submit(StreamBatch::new().delete(1).unwrap()).unwrap());
             ask_for_more(&other);
             assert!(!first.is_done(), "nobody has waited yet");
             ask_for_more(&greedy);

@@ -36,8 +36,7 @@ fn carry_out(streams: &Streams, change: &Change, way: u64) -> ringwal::Result<Op
             run(streams, streams.stream(id)?.append_async(data)).map(|_| None)
         }
         ([(id, Act::TruncateAfter(index))], 2) => {
-            streams.stream(id)?.truncate_after(*index)?;
-            streams.flush().map(|()| None)
+            streams.stream(id)?.truncate_after(*index).map(|()| None)
         }
         (_, 0..=1) => streams.write(&batch_of(change)).map(|()| None),
         (_, 2..=3) => run(streams, streams.submit_async(&batch_of(change))).map(Some),

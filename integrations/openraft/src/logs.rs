@@ -92,13 +92,13 @@ impl RaftLogs {
         // This fails in a forked child, which must not take the lock of the leases.
         self.streams.stream(id).map_err(io_error)?;
         let _lease = self.lease(id)?;
-        let group = self.streams.find(id).map_err(|error| match error {
+        let group = self.streams.at(Durability::Synced).find(id).map_err(|error| match error {
             ringwal::Error::NoStream { .. } => {
                 io::Error::new(io::ErrorKind::NotFound, format!("there is no group {id}"))
             }
             error => io_error(error),
         })?;
-        group.delete().and_then(|()| self.streams.flush()).map_err(io_error)
+        group.delete().map_err(io_error)
     }
 
     /// The underlying streams, for their metrics, backend and recovery report.
