@@ -90,8 +90,9 @@ fn put(criterion: &mut Criterion) {
     for threads in [1, 8, 64] {
         let dir = new_dir();
         let log = Log::open(dir.path().join("log")).expect("a new log");
-        let [synced, fsynced] = ["synced", "fsynced"]
-            .map(|name| DataWal::open(dir.path().join(name)).expect("a new store"));
+        let synced = DataWal::open(dir.path().join("synced")).expect("a new store");
+        let fsynced = DataWal::builder(dir.path().join("fsynced")).durability(Durability::Written);
+        let fsynced = fsynced.open().expect("a new store");
         let next: [AtomicU64; 3] = Default::default();
         let append = |rounds| {
             share(threads, rounds, &next[0], |n| {
@@ -100,7 +101,7 @@ fn put(criterion: &mut Criterion) {
         };
         let put = |rounds| {
             share(threads, rounds, &next[1], |n| {
-                synced.at(Durability::Synced).put(key(n), value(n)).expect("a healthy store");
+                synced.put(key(n), value(n)).expect("a healthy store");
             })
         };
         let put_fsync = |rounds| {
@@ -131,7 +132,8 @@ fn fill(store: &DataWal, keys: u64) {
 fn get(criterion: &mut Criterion) {
     const KEYS: u64 = 100_000;
     let dir = new_dir();
-    let builder = DataWal::builder(dir.path()).segment_bytes(64 << 20);
+    let builder =
+        DataWal::builder(dir.path()).durability(Durability::Written).segment_bytes(64 << 20);
     let store = builder.first_segment_bytes(64 << 20).open().expect("a new store");
     fill(&store, KEYS);
     store.fsync().expect("a healthy store");
@@ -175,7 +177,8 @@ fn open(criterion: &mut Criterion) {
     let keys = std::env::var("RINGWAL_BENCH_KEYS");
     let keys = keys.ok().and_then(|keys| keys.parse().ok()).unwrap_or(1_000_000);
     let dir = new_dir();
-    let store = DataWal::open(dir.path()).expect("a new store");
+    let store =
+        DataWal::builder(dir.path()).durability(Durability::Written).open().expect("a new store");
     fill(&store, keys);
     store.close().expect("a healthy store");
     let timed = |rounds: u64, run: &dyn Fn() -> u64| {

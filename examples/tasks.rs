@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{Durability, Log, Seq};
+use ringwal::{Log, Seq};
 use tokio::task::JoinSet;
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
@@ -42,7 +42,7 @@ async fn order(service: Arc<Service>, task: u64) -> Outcome<Seq> {
     service.store.put_async(&key, "accepted").await?;
     let mut batch = WriteBatch::new();
     batch.put(&key, "paid")?.put(format!("invoice {task:04}"), seq.to_string())?;
-    service.store.at(Durability::Synced).write_async(&batch).await?;
+    service.store.write_async(&batch).await?;
     Ok(seq)
 }
 

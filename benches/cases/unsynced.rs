@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use ringwal::Durability;
 use ringwal::format::RecordHead;
 use ringwal::kv::DataWal;
 
@@ -36,7 +37,7 @@ fn run(
 
 fn store_rate(setup: &Setup, sync_every: u64) -> Outcome<f64> {
     let dir = setup.new_dir()?;
-    let store = DataWal::open(dir.path())?;
+    let store = DataWal::builder(dir.path()).durability(Durability::Written).open()?;
     let put = |record: &[u8]| Ok(store.put(&record[..KEY_BYTES], &record[KEY_BYTES..])?);
     let (puts, rate) = run(sync_every, put, || Ok(store.fsync()?))?;
     store.close()?;

@@ -307,7 +307,10 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(30);
 
     fn open(dir: &std::path::Path) -> DataWal {
-        let builder = DataWal::builder(dir).backend(BackendKind::Std).segment_bytes(4096);
+        let builder = DataWal::builder(dir)
+            .durability(crate::Durability::Written)
+            .backend(BackendKind::Std)
+            .segment_bytes(4096);
         builder.compact_above_percent(Some(10)).open().unwrap()
     }
 

@@ -20,10 +20,10 @@ use crate::{Commit, Durability, Error, Records, Result};
 ///
 /// let dir = tempfile::tempdir()?;
 /// let store = DataWal::open(dir.path().join("store"))?;
-/// store.put("draft", "one")?; // survives the death of the process
-/// let safe = store.at(Durability::Synced);
-/// safe.put("invoice", "17")?; // survives a loss of power, and so does the draft
-/// assert!(safe.delete("draft")?);
+/// let quick = store.at(Durability::Written);
+/// quick.put("draft", "one")?; // survives the death of the process
+/// store.put("invoice", "17")?; // survives a loss of power, and so does the draft
+/// assert!(quick.delete("draft")?);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug)]
@@ -39,8 +39,8 @@ impl DataWal {
     }
 
     /// Sets the value of a key. When this returns, the put has the store's
-    /// [durability](DataWalBuilder::durability). It may wait for
-    /// [compaction](crate::kv#disk-space).
+    /// [durability](DataWalBuilder::durability), so by default it survives a power loss. It may
+    /// wait for [compaction](crate::kv#disk-space).
     ///
     /// # Errors
     ///
@@ -66,8 +66,7 @@ impl DataWal {
     /// let store = DataWal::open(dir.path().join("store"))?;
     /// tokio::runtime::Runtime::new()?.block_on(async {
     ///     store.put_async("apple", "green").await?;
-    ///     assert!(store.delete_async("apple").await?);
-    ///     store.fsync_async().await
+    ///     store.delete_async("apple").await
     /// })?;
     /// assert_eq!(store.get("apple")?, None);
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -65,12 +65,10 @@ impl StoreOptions {
 /// Sets the options of a key-value log and opens it.
 ///
 /// ```
-/// use ringwal::Durability;
 /// use ringwal::kv::DataWal;
 ///
 /// let dir = tempfile::tempdir()?;
 /// let store = DataWal::builder(dir.path().join("store"))
-///     .durability(Durability::Synced)
 ///     .segment_bytes(1 << 20)
 ///     .compact_above_percent(Some(50))
 ///     .open()?;
@@ -87,7 +85,6 @@ impl DataWalBuilder {
     pub(crate) fn new(dir: PathBuf) -> DataWalBuilder {
         let engine = Log::builder(dir)
             .kind(Some(Kind::Kv))
-            .durability(Durability::Written)
             .segment_bytes(SEGMENT_BYTES_DEFAULT)
             .record_bytes_max(RECORD_BYTES_MAX)
             .emergency_segments(RESERVE_SEGMENTS_DEFAULT)
@@ -103,9 +100,10 @@ impl DataWalBuilder {
     }
 
     engine_setters! {
-        /// The durability of a put or delete when it returns. [`Durability::Written`], the default,
-        /// survives a process crash; [`Durability::Synced`] survives a power loss. [`DataWal::at`]
-        /// overrides it per call. The level also selects how the store writes, and its format.
+        /// The durability of a put or delete when it returns. [`Durability::Synced`], the default,
+        /// survives a power loss; [`Durability::Written`] survives only a process crash.
+        /// [`DataWal::at`] overrides it per call. The level also selects how the store writes, and
+        /// its format, so open the store as `Written` if most of its writes are unsynced.
         durability(durability: Durability);
         /// The size of a segment, 4 KiB to 2 GiB; 32 MiB by default.
         segment_bytes(bytes: u64);

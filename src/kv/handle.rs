@@ -273,7 +273,11 @@ pub(crate) mod tests {
     use crate::BackendKind;
 
     pub(crate) fn store(dir: &Path) -> DataWal {
-        DataWal::builder(dir).backend(BackendKind::Std).open().unwrap()
+        DataWal::builder(dir)
+            .durability(crate::Durability::Written)
+            .backend(BackendKind::Std)
+            .open()
+            .unwrap()
     }
 
     impl DataWal {

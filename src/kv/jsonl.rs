@@ -21,7 +21,7 @@ use crate::kv::json_line::{parse_line, write_line};
 use crate::kv::partial::ExportTarget;
 use crate::kv::record::{KEY_BYTES_MAX, KvRecord, VALUE_BYTES_MAX};
 use crate::kv::{DataReader, DataWal, Snapshot, WriteBatch, sort};
-use crate::{Error, Result};
+use crate::{Durability, Error, Result};
 
 /// The longest line of an import, in bytes: the largest key and value in base64, plus whitespace.
 const LINE_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) / 3 * 4 + 4096;
@@ -99,11 +99,13 @@ impl DataWal {
         let expected = for_each_line(path, &file, |_, _| Ok(()))?;
         checked();
         file.rewind().map_err(|error| Error::io("rewind", path, error))?;
+        // One sync at the end makes all batches durable.
+        let unsynced = self.at(Durability::Written);
         let mut batch = WriteBatch::new();
         let mut bytes = 0;
         let imported = for_each_line(path, &file, |key, value| {
             if bytes > 0 && bytes + key.len() + value.len() > BATCH_BYTES {
-                self.write(&batch)?;
+                unsynced.write(&batch)?;
                 batch.clear();
                 bytes = 0;
             }
@@ -117,7 +119,7 @@ impl DataWal {
             Err(Error::Line { .. }) => return Err(refused(changed)),
             imported => imported?,
         };
-        self.write(&batch)?;
+        unsynced.write(&batch)?;
         self.fsync()?;
         if imported != expected {
             return Err(refused(changed));

@@ -8,12 +8,11 @@
 //!
 //! let dir = tempfile::tempdir()?;
 //! let store = DataWal::open(dir.path().join("store"))?;
-//! store.put("apple", "green")?; // survives the death of the process
-//! store.fsync()?; // now it survives a loss of power
+//! store.put("apple", "green")?; // durable when this returns
 //!
 //! let mut batch = WriteBatch::new();
 //! batch.put("pear", "yellow")?.delete("apple")?;
-//! store.write(&batch)?; // both or neither
+//! store.write(&batch)?; // both or neither, with one sync
 //!
 //! assert_eq!(store.get("pear")?.as_deref(), Some(&b"yellow"[..]));
 //! assert_eq!(store.get("apple")?, None);

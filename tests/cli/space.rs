@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
 use ringwal::kv::DataWal;
-use ringwal::{Consumers, Log, Retention};
+use ringwal::{Consumers, Durability, Log, Retention};
 use support::usage::{deleted_segments, open_files, proc_number};
 use support::{poll_until, subprocess};
 
@@ -135,7 +135,9 @@ fn write_and_measure(root: &Path) {
     let empty_bytes = free_bytes(&root.join(DISKS[0]));
     let retention = Retention::new().bytes(8 * MIB).beyond_checkpoint(true).refuse_when_full(true);
     let spool = Log::builder(root.join("spool/log")).retention(retention).open().unwrap();
-    let store = DataWal::builder(root.join("store/log")).segment_bytes(MIB / 2);
+    let store = DataWal::builder(root.join("store/log"))
+        .durability(Durability::Written)
+        .segment_bytes(MIB / 2);
     let store = store.compact_above_percent(Some(50)).open().unwrap();
     let mut readers = [
         Readers::start(root, "spool", spool.consumers()),

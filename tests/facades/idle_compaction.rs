@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ringwal::BackendKind;
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::Streams;
+use ringwal::{BackendKind, Durability};
 use support::poll_until;
 
 const SEGMENT_BYTES: u64 = 64 << 10;
@@ -59,7 +59,8 @@ fn idle_streams_seal_the_active_segment_if_most_of_their_garbage_is_there() {
 #[test]
 fn a_reopened_store_shrinks_when_its_consumer_moves_on() {
     let dir = tempfile::tempdir().unwrap();
-    let builder = DataWal::builder(dir.path()).segment_bytes(SEGMENT_BYTES);
+    let builder =
+        DataWal::builder(dir.path()).durability(Durability::Written).segment_bytes(SEGMENT_BYTES);
     let store = builder.clone().open().unwrap();
     drop(store.consumers().open("audit").unwrap());
     (0..20).for_each(|_| store.put("key", VALUE).unwrap());
@@ -76,7 +77,8 @@ fn a_reopened_store_shrinks_when_its_consumer_moves_on() {
 #[test]
 fn a_store_shrinks_after_deletes_that_nobody_waits_for() {
     let dir = tempfile::tempdir().unwrap();
-    let builder = DataWal::builder(dir.path()).segment_bytes(SEGMENT_BYTES);
+    let builder =
+        DataWal::builder(dir.path()).durability(Durability::Written).segment_bytes(SEGMENT_BYTES);
     let store = builder.compact_above_percent(Some(50)).open().unwrap();
     let mut deletes = WriteBatch::new();
     for key in 0..40_u8 {

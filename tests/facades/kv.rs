@@ -29,7 +29,12 @@ pub(crate) fn on_backends(test: &str, run: impl Fn(&Path, &dyn Fn() -> DataWalBu
         println!("on {kind:?}");
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("store");
-        run(&path, &|| DataWal::builder(&path).backend(kind).segment_bytes(sixteen_units()));
+        run(&path, &|| {
+            DataWal::builder(&path)
+                .durability(Durability::Written)
+                .backend(kind)
+                .segment_bytes(sixteen_units())
+        });
     }
 }
 
@@ -185,7 +190,11 @@ fn options_outside_of_their_ranges_are_refused_before_anything_is_made() {
 fn the_largest_value_is_put_read_compacted_and_found_again() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("store");
-    let store = DataWal::builder(&path).segment_bytes(1 << 20).open().unwrap();
+    let store = DataWal::builder(&path)
+        .durability(Durability::Written)
+        .segment_bytes(1 << 20)
+        .open()
+        .unwrap();
     let (key, mut value) = (vec![9; KEY_BYTES_MAX], vec![1; VALUE_BYTES_MAX]);
     value[VALUE_BYTES_MAX - 1] = 2;
     store.put("first", "1").unwrap();
@@ -384,7 +393,11 @@ fn a_reader_takes_no_lock_and_keeps_its_moment_beside_a_writer_that_compacts() {
 #[cfg_attr(windows, ignore = "it cannot tell that a file was renamed, and says truncated")]
 fn readers_open_while_a_writer_compacts_again_and_again() {
     let dir = tempfile::tempdir().unwrap();
-    let store = DataWal::builder(dir.path()).segment_bytes(sixteen_units()).open().unwrap();
+    let store = DataWal::builder(dir.path())
+        .durability(Durability::Written)
+        .segment_bytes(sixteen_units())
+        .open()
+        .unwrap();
     for n in 0..20 {
         store.put(key(n), vec![0; 500]).unwrap();
     }

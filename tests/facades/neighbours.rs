@@ -2,7 +2,7 @@
 
 use ringwal::kv::DataWal;
 use ringwal::streams::{StreamBatch, Streams};
-use ringwal::{Error, Result, SimDisk, SimFault};
+use ringwal::{Durability, Error, Result, SimDisk, SimFault};
 
 const RECORDS: u64 = 2000;
 
@@ -42,7 +42,11 @@ fn entries(streams: &Streams) -> Values {
 /// Runs `test` with the values of a store and of a stream, a write to that log, and its close.
 fn with_each(test: impl Fn(&SimDisk, Values, &dyn Fn() -> Result<()>, &dyn Fn() -> Result<()>)) {
     let disk = SimDisk::new(1);
-    let store = DataWal::builder("sim").segment_bytes(1 << 20).open_sim(&disk).unwrap();
+    let store = DataWal::builder("sim")
+        .durability(Durability::Written)
+        .segment_bytes(1 << 20)
+        .open_sim(&disk)
+        .unwrap();
     fill_store(&store);
     let values = Box::new(store.iter().unwrap().map(|it| Ok(it?.1)));
     test(&disk, values, &|| store.put("key", "value"), &|| store.close());
@@ -129,7 +133,14 @@ fn a_read_only_store_makes_few_reads() {
     };
     let dir = tempfile::tempdir().unwrap();
     // With emergency segments, each put would take a block on a copy-on-write file system.
-    fill_store(&DataWal::builder(dir.path()).reserve_segments(0).sync_after(None).open().unwrap());
+    fill_store(
+        &DataWal::builder(dir.path())
+            .durability(Durability::Written)
+            .reserve_segments(0)
+            .sync_after(None)
+            .open()
+            .unwrap(),
+    );
     let store = DataWal::open_read_only(dir.path()).unwrap();
     let Some(before) = reads() else {
         return support::skipped!("a_read_only_store_makes_few_reads: nothing counts reads");

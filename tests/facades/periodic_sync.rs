@@ -26,7 +26,7 @@ fn an_idle_writer_of_every_kind_reaches_other_processes_with_default_options() {
         (Log::open(path("written")).unwrap(), Log::open(path("queued")).unwrap());
     written.at(Durability::Written).append("order").unwrap();
     queued.at(Durability::Queued).append("order").unwrap();
-    let store = DataWal::open(path("store")).unwrap();
+    let store = DataWal::builder(path("store")).durability(Durability::Written).open().unwrap();
     store.put("key", "value").unwrap();
     let streams = Streams::open(path("streams")).unwrap().at(Durability::Written);
     streams.stream(7).unwrap().append("order").unwrap();

@@ -17,7 +17,7 @@ use ringwal::replication::{
 };
 use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{Batch, Consumers, Error, Log, ReplicationError, Result, Seq};
+use ringwal::{Batch, Consumers, Durability, Error, Log, ReplicationError, Result, Seq};
 use support::{catch_up, contents, snapshot};
 
 const NAME: &str = "standby";
@@ -108,7 +108,11 @@ fn a_follower_catches_up_on_more_than_one_update_and_on_a_larger_record() {
 #[test]
 fn the_replica_of_a_compacted_store_can_be_read_at_once_and_written_after_promotion() {
     let (_parent, leader, replica) = dirs();
-    let store = DataWal::builder(leader).segment_bytes(16 << 10).open().unwrap();
+    let store = DataWal::builder(leader)
+        .durability(Durability::Written)
+        .segment_bytes(16 << 10)
+        .open()
+        .unwrap();
     (0..60).for_each(|n| store.put([n % 7], [n; 900]).unwrap());
     store.compact().unwrap();
     store.fsync().unwrap();

@@ -21,7 +21,13 @@ fn full_store(dir: &Path, backend: BackendKind) {
     if !preallocates(dir) {
         return;
     }
-    let open = || DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES).open();
+    let open = || {
+        DataWal::builder(dir)
+            .durability(Durability::Written)
+            .backend(backend)
+            .segment_bytes(SEGMENT_BYTES)
+            .open()
+    };
     let store = open().unwrap();
     let value = |n: usize| vec![n as u8; VALUE_BYTES];
     let mut keys = 0;
@@ -66,7 +72,13 @@ fn on_an_ext4_that_fills_during_restarts_the_newest_keys_can_be_deleted() {
 }
 
 fn filled_while_closed(dir: &Path, backend: BackendKind) {
-    let open = || DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES).open();
+    let open = || {
+        DataWal::builder(dir)
+            .durability(Durability::Written)
+            .backend(backend)
+            .segment_bytes(SEGMENT_BYTES)
+            .open()
+    };
     let (mut store, mut keys) = (open().unwrap(), 0..0_u32);
     for _ in 0..12 {
         let mut batch = WriteBatch::new();
@@ -128,7 +140,10 @@ fn churn(dir: &Path, backend: BackendKind) {
         return;
     }
     const RECORD: &[u8] = &[7; 50_000];
-    let builder = DataWal::builder(dir).backend(backend).segment_bytes(SEGMENT_BYTES);
+    let builder = DataWal::builder(dir)
+        .durability(Durability::Written)
+        .backend(backend)
+        .segment_bytes(SEGMENT_BYTES);
     let store = builder.compact_above_percent(Some(50)).open().unwrap();
     for n in 0..400 {
         store.put(format!("key {}", n.min(200)), RECORD).unwrap();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringwal::io::Storage;
 use ringwal::kv::{DataWal, WriteBatch};
-use ringwal::{Error, Log, Result, Seq, SimDisk, SimFault};
+use ringwal::{Durability, Error, Log, Result, Seq, SimDisk, SimFault};
 use support::BALLAST_NAMES;
 
 const RECORD: [u8; 3000] = [7; 3000];
@@ -167,7 +167,9 @@ fn unsynced_puts_share_blocks_only_without_emergency_segments() {
     let log_bytes = |reserve_segments| {
         let disk = SimDisk::copying_on_write(1);
         disk.set_unit(4096);
-        let builder = DataWal::builder("sim").reserve_segments(reserve_segments);
+        let builder = DataWal::builder("sim")
+            .durability(Durability::Written)
+            .reserve_segments(reserve_segments);
         let store = builder.open_sim(&disk).unwrap();
         (0..100_u8).for_each(|key| store.put([key], "value").unwrap());
         store.metrics().written_bytes

@@ -19,7 +19,11 @@ type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 type Change = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 fn open(disk: &SimDisk) -> ringwal::Result<DataWal> {
-    DataWal::builder("sim").segment_bytes(4096).open_sim(disk)
+    open_as(disk, Durability::Written)
+}
+
+fn open_as(disk: &SimDisk, level: Durability) -> ringwal::Result<DataWal> {
+    DataWal::builder("sim").durability(level).segment_bytes(4096).open_sim(disk)
 }
 
 fn apply(map: &mut Map, change: &Change) {
@@ -271,13 +275,15 @@ impl World {
     }
 
     fn open(&mut self) -> Option<DataWal> {
+        // The level selects the format of new segments, and may change at any open.
+        let level = self.rng.pick(&[Durability::Written, Durability::Synced]);
         if self.rng.percent(25) {
             self.disk = cut_during_open(&self.disk, &mut self.rng, open);
             // Opening syncs before it shows records, so those of a killed process may be lost here.
             self.killed = false;
             self.crashes += 1;
         }
-        let store = open(&self.disk).unwrap();
+        let store = open_as(&self.disk, level).unwrap();
         let found = contents(&store);
         let least = if self.killed { self.written } else { self.synced };
         let fits = is_a_past_state(&found, &self.base, &self.changes, least, apply);

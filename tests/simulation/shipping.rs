@@ -31,7 +31,10 @@ fn catch_up(follower: &mut Follower, shipper: &WalShipper) -> Result<Progress> {
 #[test]
 fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
     type Map = BTreeMap<Vec<u8>, Vec<u8>>;
-    let (builder, stores) = (Log::builder("sim"), DataWal::builder("sim").segment_bytes(8192));
+    let (builder, stores) = (
+        Log::builder("sim"),
+        DataWal::builder("sim").durability(Durability::Written).segment_bytes(8192),
+    );
     let (mut whole, mut incomplete) = (0, 0);
     seeds::assert_each_seed(6, |seed| {
         let (mut rng, mut disk) = (Rng::new(seed), SimDisk::new(!seed));

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ringwal::Durability;
 use ringwal::kv::{DataReader, DataWal};
 use ringwal::streams::Streams;
 
@@ -16,7 +17,10 @@ pub(crate) const CHILD: &str = "memory-child";
 pub(crate) fn child(step: &str, size: u64, dir: &Path) -> Outcome<()> {
     let peak = || memory_mib("VmHWM:");
     let mib = match step {
-        "writing a store" => fill_store(&DataWal::open(dir)?, size).and_then(|()| peak())?,
+        "writing a store" => {
+            fill_store(&DataWal::builder(dir).durability(Durability::Written).open()?, size)
+                .and_then(|()| peak())?
+        }
         "opening a store" => {
             let (store, mib) = (DataWal::open(dir)?, peak()?);
             verify_store(&store, size).map(|()| mib)?

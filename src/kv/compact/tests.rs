@@ -85,7 +85,10 @@ fn a_copy_does_not_replace_a_put_that_came_before_it_was_written() {
 #[test]
 fn copies_wait_for_the_disk_before_they_are_far_ahead_of_it() {
     let dir = tempfile::tempdir().unwrap();
-    let wal = DataWal::builder(dir.path()).first_segment_bytes(8 << 20).sync_after(None);
+    let wal = DataWal::builder(dir.path())
+        .durability(crate::Durability::Written)
+        .first_segment_bytes(8 << 20)
+        .sync_after(None);
     let wal = wal.open().unwrap();
     let store = wal.store();
     wal.put("k", vec![7; COPIES_BYTES as usize / 2]).unwrap();

@@ -12,15 +12,17 @@ use crate::engine::tests::{QueueFault, open_faulty};
 use crate::kv::{DataWal, WriteBatch};
 use crate::sync::plain::Mutex;
 use crate::wakers::{block_on, poll_once};
-use crate::{BackendKind, Error};
+use crate::{BackendKind, Durability, Error};
 
 /// A permit of this size takes the whole queue of a narrow store.
 const WHOLE_CAPACITY: usize = 3500;
 
 /// A store whose queue holds one block.
 fn narrow(dir: &Path, backend: BackendKind) -> DataWal {
-    let builder =
-        DataWal::builder(dir).backend(backend).segment_bytes(16 * crate::filesystem::page_unit());
+    let builder = DataWal::builder(dir)
+        .durability(Durability::Written)
+        .backend(backend)
+        .segment_bytes(16 * crate::filesystem::page_unit());
     builder.batch_bytes(4096).queue_bytes(4096).open().unwrap()
 }
 
@@ -140,7 +142,11 @@ fn a_record_whose_future_is_dropped_is_shown_to_readers_all_the_same() {
     for backend in [BackendKind::Std, BackendKind::Auto] {
         let dir = tempfile::tempdir().unwrap();
         // With free capacity in the queue and in the segment, so that one poll queues a record.
-        let builder = || DataWal::builder(dir.path()).first_segment_bytes(2 << 20);
+        let builder = || {
+            DataWal::builder(dir.path())
+                .durability(Durability::Written)
+                .first_segment_bytes(2 << 20)
+        };
         let open = || builder().backend(backend).open().unwrap();
         let store = open();
         // From here on there is a segment.
@@ -229,6 +235,7 @@ fn a_log_that_fails_fails_its_tasks_and_forgets_their_records() {
         let dir = tempfile::tempdir().unwrap();
         let fault = Arc::new(Mutex::new(None));
         let store = DataWal::builder(dir.path())
+            .durability(Durability::Written)
             .backend(BackendKind::Std)
             .open_by(|engine, _| Ok(open_faulty(dir.path(), engine, &fault)?.0))
             .unwrap();

@@ -111,7 +111,9 @@ fn a_state_machine_fails_over_without_direct_io() {
 }
 
 #[test]
-fn a_default_store_needs_no_option() {
+fn a_written_store_needs_no_option() {
     let (_parent, dir) = new_dir();
-    assert!(!DataWal::open(dir).unwrap().backend().direct_io);
+    assert!(
+        !DataWal::builder(dir).durability(Durability::Written).open().unwrap().backend().direct_io
+    );
 }

@@ -3,7 +3,7 @@
 use std::fs;
 
 use ringwal::kv::{Compacted, DataWal, WriteBatch};
-use ringwal::{Error, Seq};
+use ringwal::{Durability, Error, Seq};
 
 use super::{Map, contents, damage, key, map_of, on_backends, stats_of};
 
@@ -78,7 +78,8 @@ fn compact_to_takes_an_empty_directory_and_removes_nothing_that_is_not_its_own()
 #[test]
 fn of_several_copies_to_one_place_at_once_one_is_made_and_the_others_say_so() {
     let dir = tempfile::tempdir().unwrap();
-    let store = DataWal::open(dir.path().join("store")).unwrap();
+    let store =
+        DataWal::builder(dir.path().join("store")).durability(Durability::Written).open().unwrap();
     for n in 0..10 {
         store.put(key(n), "v").unwrap();
     }
@@ -183,7 +184,11 @@ fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
 #[test]
 fn compaction_lets_go_of_the_files_that_readers_had_open() {
     let dir = tempfile::tempdir().unwrap();
-    let store = DataWal::builder(dir.path()).segment_bytes(16 << 10).open().unwrap();
+    let store = DataWal::builder(dir.path())
+        .durability(Durability::Written)
+        .segment_bytes(16 << 10)
+        .open()
+        .unwrap();
     for n in 0..100 {
         store.put(key(n), vec![1; 1000]).unwrap();
     }
@@ -234,7 +239,11 @@ fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
 #[test]
 fn a_snapshot_that_came_later_does_not_hold_up_what_was_retired_before() {
     let dir = tempfile::tempdir().unwrap();
-    let store = DataWal::builder(dir.path()).segment_bytes(4096).open().unwrap();
+    let store = DataWal::builder(dir.path())
+        .durability(Durability::Written)
+        .segment_bytes(4096)
+        .open()
+        .unwrap();
     for n in 0..20 {
         store.put(key(n % 10), vec![0; 1000]).unwrap();
     }

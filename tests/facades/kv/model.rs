@@ -1,8 +1,8 @@
 //! Random steps on a store and on a map.
 
 use proptest::prelude::*;
-use ringwal::BackendKind;
 use ringwal::kv::{DataReader, DataWal, WriteBatch};
+use ringwal::{BackendKind, Durability};
 
 use super::{Map, contents};
 
@@ -45,7 +45,7 @@ fn random_steps_and_reopenings_give_what_a_map_gives() {
     proptest!(config, |(steps in steps())| {
         for &kind in &kinds {
             let dir = tempfile::tempdir().unwrap();
-            let open = || DataWal::builder(dir.path()).backend(kind).segment_bytes(segment_bytes);
+            let open = || DataWal::builder(dir.path()).durability(Durability::Written).backend(kind).segment_bytes(segment_bytes);
             let mut store = open().open().unwrap();
             let mut map = Map::new();
             for (n, step) in steps.iter().enumerate() {

@@ -13,7 +13,10 @@ fn segment_bytes() -> u64 {
 }
 
 fn open(dir: &Path) -> DataWal {
-    let builder = DataWal::builder(dir).backend(BackendKind::Std).segment_bytes(segment_bytes());
+    let builder = DataWal::builder(dir)
+        .durability(Durability::Written)
+        .backend(BackendKind::Std)
+        .segment_bytes(segment_bytes());
     builder.compact_above_percent(Some(50)).open().unwrap()
 }
 

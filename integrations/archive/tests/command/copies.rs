@@ -27,7 +27,10 @@ impl Logs {
     /// Writes one record for each number. In a store, equal numbers have the same key.
     fn add(&self, name: &str, word: &str, numbers: RangeInclusive<u64>) {
         if self.kind == Kind::Kv {
-            let store = DataWal::open(self.it.path(name)).unwrap();
+            let store = DataWal::builder(self.it.path(name))
+                .durability(Durability::Written)
+                .open()
+                .unwrap();
             numbers.for_each(|number| store.put(number.to_string(), word).unwrap());
             store.close().unwrap();
         } else {

@@ -1,8 +1,9 @@
 //! Compares synced and unsynced puts of `ringwal::kv` and fjall, which also sorts its keys.
 //!
-//! Both have their default options, but fjall is built without compression. An unsynced put of
-//! either has reached the kernel when it returns. In each round, the stores get new directories and
-//! alternate to go first. Each is reopened, and every put is read back.
+//! Both have their default options, but ringwal is opened as `Written` for unsynced puts, and fjall
+//! is built without compression. An unsynced put of either has reached the kernel when it returns.
+//! In each round, the stores get new directories and alternate to go first. Each is reopened, and
+//! every put is read back.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -18,7 +19,7 @@ const ROUNDS: usize = 7;
 const TIME: Duration = Duration::from_millis(400);
 
 trait Store: Sized + Sync {
-    fn open(dir: &Path) -> Result<Self>;
+    fn open(dir: &Path, is_synced: bool) -> Result<Self>;
     fn put(&self, key: &[u8], value: &[u8], is_synced: bool) -> Result<()>;
     fn sync(&self) -> Result<()>;
     fn has(&self, key: &[u8], value: &[u8]) -> Result<bool>;
@@ -27,13 +28,13 @@ trait Store: Sized + Sync {
 struct Ringwal(DataWal);
 
 impl Store for Ringwal {
-    fn open(dir: &Path) -> Result<Ringwal> {
-        Ok(Ringwal(DataWal::open(dir)?))
+    fn open(dir: &Path, is_synced: bool) -> Result<Ringwal> {
+        let durability = if is_synced { Durability::Synced } else { Durability::Written };
+        Ok(Ringwal(DataWal::builder(dir).durability(durability).open()?))
     }
 
-    fn put(&self, key: &[u8], value: &[u8], is_synced: bool) -> Result<()> {
-        let durability = if is_synced { Durability::Synced } else { Durability::Written };
-        Ok(self.0.at(durability).put(key, value)?)
+    fn put(&self, key: &[u8], value: &[u8], _is_synced: bool) -> Result<()> {
+        Ok(self.0.put(key, value)?)
     }
 
     fn sync(&self) -> Result<()> {
@@ -51,7 +52,7 @@ struct Fjall {
 }
 
 impl Store for Fjall {
-    fn open(dir: &Path) -> Result<Fjall> {
+    fn open(dir: &Path, _is_synced: bool) -> Result<Fjall> {
         let database = Database::builder(dir).open()?;
         let keyspace = database.keyspace("puts", KeyspaceCreateOptions::default)?;
         Ok(Fjall { keyspace, database })
@@ -115,7 +116,7 @@ fn entry(thread: u64, nth: u64) -> ([u8; 16], [u8; 100]) {
 /// The time includes a last sync.
 fn puts_per_second<S: Store>(parent: &Path, threads: u64, is_synced: bool) -> Result<f64> {
     let dir = tempfile::tempdir_in(parent)?;
-    let store = S::open(dir.path())?;
+    let store = S::open(dir.path(), is_synced)?;
     let start = Instant::now();
     let put = |thread| -> Result<u64> {
         let mut count = 0;
@@ -134,7 +135,7 @@ fn puts_per_second<S: Store>(parent: &Path, threads: u64, is_synced: bool) -> Re
     let time = start.elapsed();
     drop(store);
 
-    let store = S::open(dir.path())?;
+    let store = S::open(dir.path(), is_synced)?;
     for (thread, &count) in (0..).zip(&counts) {
         for nth in 0..count {
             let (key, value) = entry(thread, nth);

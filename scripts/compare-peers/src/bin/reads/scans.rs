@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
+use ringwal::Durability;
 use ringwal::kv::DataWal;
 
 use crate::rounds::{prepare_cache, print_row};
@@ -20,7 +21,7 @@ impl Stores {
     fn open(parent: &Path) -> Result<Stores> {
         let database = Database::builder(parent.join("fjall")).open()?;
         let fjall = database.keyspace("scans", KeyspaceCreateOptions::default)?;
-        Ok(Stores { ringwal: DataWal::open(parent.join("ringwal"))?, fjall, _database: database })
+        Ok(Stores { ringwal: DataWal::builder(parent.join("ringwal")).durability(Durability::Written).open()?, fjall, _database: database })
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Instant;
 
+use ringwal::Durability;
 use ringwal::kv::{Compacted, DataWal};
 
 use crate::lab::soak::args::StoreArgs;
@@ -46,7 +47,8 @@ impl Totals {
 
 /// Opens the store with the options of a run.
 pub(crate) fn open_store(dir: &Path, args: &StoreArgs) -> ringwal::Result<DataWal> {
-    let builder = DataWal::builder(dir).backend(args.backend.kind());
+    let builder =
+        DataWal::builder(dir).durability(Durability::Written).backend(args.backend.kind());
     builder.segment_bytes(args.segment_bytes).open()
 }
 

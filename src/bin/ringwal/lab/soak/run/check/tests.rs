@@ -17,7 +17,10 @@ struct World {
 
 fn world(writes: &[(&str, Option<&str>)], open: usize, lost: usize) -> World {
     let dir = tempfile::tempdir().unwrap();
-    let store = DataWal::open(dir.path().join("store")).unwrap();
+    let store = DataWal::builder(dir.path().join("store"))
+        .durability(ringwal::Durability::Written)
+        .open()
+        .unwrap();
     let (mut oracle, mut steps) = (Oracle::default(), VecDeque::new());
     for (at, (name, value)) in writes.iter().enumerate() {
         let key = key(name);
