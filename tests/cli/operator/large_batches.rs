@@ -6,7 +6,7 @@ use ringwal::kv::DataWal;
 use ringwal::streams::Streams;
 use serde_json::{Value, json};
 
-use super::{flip_bit_in, json, stdout};
+use super::{assert_exit, flip_bit_in, json, stderr, stdout};
 use crate::command::{new_dir, run};
 
 const KEYS: usize = 300;

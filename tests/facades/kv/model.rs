@@ -45,7 +45,8 @@ fn random_steps_and_reopenings_give_what_a_map_gives() {
     proptest!(config, |(steps in steps())| {
         for &kind in &kinds {
             let dir = tempfile::tempdir().unwrap();
-            let open = || DataWal::builder(dir.path()).durability(Durability::Written).backend(kind).segment_bytes(segment_bytes);
+            let written = DataWal::builder(dir.path()).durability(Durability::Written);
+            let open = || written.clone().backend(kind).segment_bytes(segment_bytes);
             let mut store = open().open().unwrap();
             let mut map = Map::new();
             for (n, step) in steps.iter().enumerate() {

@@ -21,7 +21,8 @@ impl Stores {
     fn open(parent: &Path) -> Result<Stores> {
         let database = Database::builder(parent.join("fjall")).open()?;
         let fjall = database.keyspace("scans", KeyspaceCreateOptions::default)?;
-        Ok(Stores { ringwal: DataWal::builder(parent.join("ringwal")).durability(Durability::Written).open()?, fjall, _database: database })
+        let ringwal = DataWal::builder(parent.join("ringwal")).durability(Durability::Written);
+        Ok(Stores { ringwal: ringwal.open()?, fjall, _database: database })
     }
 }
 
