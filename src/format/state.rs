@@ -148,6 +148,15 @@ impl State {
         (whole.first_seq == self.first_seq).then_some(whole.seq.min(self.last_seq))
     }
 
+    /// In a log that compacts, the last record that may be the only copy of older data; 0 if there
+    /// is none. Unlike [`whole_from`](Self::whole_from), it counts copies from another log too.
+    pub(crate) fn last_copy(&self) -> u64 {
+        match self.cuts.whole_from {
+            whole if whole.first_seq == self.first_seq => whole.seq.min(self.last_seq),
+            _ => self.whole_from().unwrap_or(self.last_seq),
+        }
+    }
+
     /// Sets [`whole_from`](Self::whole_from), for as long as `first_seq` keeps its current value.
     pub(crate) fn set_whole_from(&mut self, seq: u64) {
         self.cuts.whole_from = WholeFrom { first_seq: self.first_seq, seq };

@@ -53,7 +53,11 @@ fn assert_about(opening: usize, writing: usize) {
 }
 
 fn store(dir: &Path) -> DataWal {
-    DataWal::builder(dir).segment_bytes(SEGMENT_BYTES).open().unwrap()
+    DataWal::builder(dir)
+        .durability(Durability::Written)
+        .segment_bytes(SEGMENT_BYTES)
+        .open()
+        .unwrap()
 }
 
 fn streams(dir: &Path) -> Streams {
@@ -196,7 +200,12 @@ fn a_reader_lists_its_keys_only_when_it_is_iterated() {
 #[test]
 fn a_store_returns_the_memory_of_a_burst_of_submitted_writes() {
     let (heap, disk) = (Heap::start(), ringwal::SimDisk::new(1));
-    let builder = || DataWal::builder("sim").segment_bytes(1 << 20).reserve_segments(0);
+    let builder = || {
+        DataWal::builder("sim")
+            .durability(Durability::Written)
+            .segment_bytes(1 << 20)
+            .reserve_segments(0)
+    };
     // Nothing is acknowledged before the close, because no thread runs this log.
     let open = builder().open_sim(&disk).unwrap();
     for key in 0..COUNT {

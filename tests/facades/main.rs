@@ -36,6 +36,7 @@ mod neighbours;
 mod orphans;
 mod periodic_sync;
 mod proof;
+mod repairs;
 mod second_open;
 mod second_writer;
 mod shipping;

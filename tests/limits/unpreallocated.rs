@@ -9,7 +9,7 @@ use std::time::Duration;
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{BackendKind, Blocks, ConsumerOptions, Error, Log, Seq};
+use ringwal::{BackendKind, Blocks, ConsumerOptions, Durability, Error, Log, Seq};
 
 use crate::{Case, EXT4, append, append_until_refused, assert_content, builder, run_case};
 
@@ -109,7 +109,10 @@ fn a_store_frees_space_on_btrfs() {
 }
 
 fn store_frees_space(dir: &Path, backend: BackendKind) {
-    let builder = DataWal::builder(dir).backend(backend).preallocate(Some(Blocks::AsTheyCome));
+    let builder = DataWal::builder(dir)
+        .durability(Durability::Written)
+        .backend(backend)
+        .preallocate(Some(Blocks::AsTheyCome));
     let store = builder.clone().open().unwrap();
     let keys = (0..10_000).take_while(|key| store.put(key.to_string(), VALUE).is_ok()).count();
     let _may_be_poisoned = store.close();
@@ -134,7 +137,8 @@ fn unsynced_writes_are_refused_and_do_not_poison_once_another_program_fills_btrf
 }
 
 fn open_store_frees_space(dir: &Path, backend: BackendKind) {
-    let store = DataWal::builder(dir).backend(backend).open().unwrap();
+    let store =
+        DataWal::builder(dir).durability(Durability::Written).backend(backend).open().unwrap();
     let put = |key: u32| store.put(key.to_string(), [7; 100]);
     (0..100).for_each(|key| put(key).unwrap());
     store.fsync().unwrap();

@@ -4,7 +4,8 @@
 //! It reads and classifies everything before it changes anything:
 //!
 //! 1. The *scan* ([`scan`]) lists the directory, loads `state`, and reads the segments in order.
-//!    The decision tables ([`table`]) classify what it finds.
+//!    The decision tables ([`table`]) classify what it finds, under a policy that gives up no
+//!    copy of older data ([`compacted`]).
 //! 2. If a table refuses, or the log's kind or label is not the requested one
 //!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is
 //!    unchanged. The same holds if only a temporary copy of a file is left ([`copies`]).
@@ -27,6 +28,7 @@
 //! Recovery does not return records after damage; [`crate::engine::copy::salvage`] does.
 
 mod checkpoint;
+mod compacted;
 mod copies;
 pub(crate) mod live;
 pub(crate) mod lost;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, StreamTransport, Transport};
-use ringwal::{Log, Result, Retention};
+use ringwal::{Durability, Log, Result, Retention};
 
 use super::{assert_says, once};
 use crate::command::{Writer, assert_exit, new_dir, run};
@@ -88,7 +88,13 @@ fn a_limit_of_the_size_plus_the_outage_lets_a_first_copy_survive_retention() {
 #[test]
 fn a_limit_of_the_size_plus_the_outage_lets_a_first_copy_survive_compaction() {
     let (_parent, leader) = new_dir();
-    let open = || DataWal::builder(&leader).segment_bytes(128 << 10).open().unwrap();
+    let open = || {
+        DataWal::builder(&leader)
+            .durability(Durability::Written)
+            .segment_bytes(128 << 10)
+            .open()
+            .unwrap()
+    };
     let grow = || {
         let store = open();
         for number in 0..96 {

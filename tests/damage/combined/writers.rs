@@ -69,7 +69,10 @@ impl Writer {
                 (Writer::Events(wal), report.recovery)
             }
             Kind::Store => {
-                let store = DataWal::builder("sim").segment_bytes(bytes).open_sim(disk)?;
+                let store = DataWal::builder("sim")
+                    .durability(Durability::Written)
+                    .segment_bytes(bytes)
+                    .open_sim(disk)?;
                 let report = store.recovery().clone();
                 (Writer::Store(store), report)
             }
