@@ -52,7 +52,8 @@ groups:
             {{ $value | humanizePercentage }} of its limit.
           description: >-
             Check that it and its sink are running. Near 90%, a spool refuses appends.
-            Above 100%, any other log may free the records that it has not read.
+            Without a lag limit, 100% is a full disk.
+            Above 100%, the log may free the records that it has not read.
 
       - alert: RingwalConsumerLost
         expr: ringwal_consumer_lost == 1

@@ -9,6 +9,7 @@ mod corruption;
 mod machine;
 mod predicates;
 mod replication;
+pub(crate) mod shell_word;
 pub(crate) mod shortage;
 
 use std::fmt;
@@ -149,13 +150,14 @@ pub enum Error {
     /// There is not enough disk space for another segment, or for a new log. Nothing was written
     /// and the log is intact. The same call succeeds once
     /// [enough space is free](crate::manual::full_disks#freeing-space). A lack of descriptors or
-    /// memory for a segment gives this error too, and its message says so.
+    /// memory for a segment gives this error too, and its message says so. If a
+    /// [`Consumer`](crate::Consumer) holds the oldest records, the message names it.
     NoSpace {
         /// The segment, the `state` file or the directory that could not be created.
         path: PathBuf,
         /// The size that it needs.
         bytes: u64,
-        /// The operating system's error.
+        /// The operating system's error. Test its `kind`, because it may have no error number.
         source: Arc<io::Error>,
     },
     /// The path is not a log, and nothing was created there.
@@ -433,11 +435,12 @@ impl fmt::Display for Error {
             ),
             Error::NoSpace { path, bytes, source } => write!(
                 f,
-                "not enough {} for {}{}: {source}; nothing is lost, so {} and retry",
+                "not enough {} for {}{}: {source}; nothing is lost, so {} and retry{}",
                 Resource::of(source),
                 path.display(),
                 if *bytes == 0 { String::new() } else { format!(", {bytes} bytes") },
-                Resource::of(source).next_step()
+                Resource::of(source).next_step(),
+                shortage::holder_advice(source)
             ),
             Error::NotALog { path, reason } => {
                 write!(f, "{} is not a log: {reason}; nothing was changed", path.display())

@@ -130,7 +130,7 @@ fn main() -> Outcome<ExitCode> {
     if let Some(unknown) = wanted.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(format!("there is no case {unknown}; choose from {}", names.join(", ")).into());
     }
-    // A larger log would exceed the default limit of a consumer.
+    // A larger log would exceed the default limit of a follower.
     let mib: u32 = match env::var("RINGWAL_BENCH_MIB") {
         Ok(text) => text.parse().ok().filter(|mib| (16..=900).contains(mib)),
         Err(_) => Some(256),

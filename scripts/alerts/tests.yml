@@ -98,7 +98,8 @@ tests:
               summary: Consumer slow of /a has used 80% of its limit.
               description: >-
                 Check that it and its sink are running. Near 90%, a spool refuses appends.
-                Above 100%, any other log may free the records that it has not read.
+                Without a lag limit, 100% is a full disk.
+                Above 100%, the log may free the records that it has not read.
       - { eval_time: 15m, alertname: RingwalConsumerLost }
       - { eval_time: 20m, alertname: RingwalConsumerLagging }
       - eval_time: 20m

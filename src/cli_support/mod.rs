@@ -18,6 +18,7 @@ pub mod time;
 // These need no feature: they have no dependencies, and the archive's library uses some.
 pub use crate::changes::{has_made_change, note_change};
 pub use crate::engine::consumer::directory::may_hold_state;
+pub use crate::error::shell_word::shell_word;
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;

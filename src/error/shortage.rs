@@ -1,10 +1,13 @@
-//! Names the resource that a system call lacked.
+//! Names the resource that a system call lacked, and the consumer that holds it.
 //!
 //! A log treats a lack of descriptors or memory like a full disk, because each can pass. The user
 //! must still learn which it was: freeing disk space does not help with the others.
 
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::{fmt, io};
 
+use crate::error::shell_word::shell_word;
 use crate::sys::SHORTAGES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,11 +70,55 @@ impl fmt::Display for Explained {
 
 impl std::error::Error for Explained {}
 
+/// A consumer that keeps the oldest records of the log in `dir` from being freed.
+#[derive(Debug)]
+pub(crate) struct Holder {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    pub(crate) dir: PathBuf,
+    pub(crate) shard: u16,
+}
+
+/// A full disk with its holder. It reads like its cause.
+#[derive(Debug)]
+struct Held {
+    cause: Arc<io::Error>,
+    holder: Holder,
+}
+
+impl fmt::Display for Held {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.cause.fmt(f)
+    }
+}
+
+impl std::error::Error for Held {}
+
+/// Makes an `Error::NoSpace` with this `source` name `holder`, if it lacks disk space.
+pub(crate) fn add_holder(source: &mut Arc<io::Error>, holder: Holder) {
+    if Resource::of(source) == Resource::DiskSpace {
+        let held = Held { cause: Arc::clone(source), holder };
+        *source = Arc::new(io::Error::new(source.kind(), held));
+    }
+}
+
+/// The end of the message of an `Error::NoSpace` with this source; empty without a holder.
+pub(super) fn holder_advice(source: &io::Error) -> String {
+    let Some(held) = source.get_ref().and_then(|it| it.downcast_ref::<Held>()) else {
+        return String::new();
+    };
+    let Holder { name, bytes, dir, shard } = &held.holder;
+    let shard = if *shard == 0 { String::new() } else { format!(" --shard {shard}") };
+    format!(
+        "; consumer {name} holds {bytes} bytes of the log: let it catch up, or if it can do \
+         without those records, stop it and run `ringwal consumers {}{shard} --remove {name}`",
+        shell_word(dir)
+    )
+}
+
 #[cfg(test)]
 #[cfg(unix)]
 mod tests {
-    use std::sync::Arc;
-
     use super::*;
     use crate::Error;
 

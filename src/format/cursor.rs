@@ -13,7 +13,7 @@
 //!  16    8  position: sequence number
 //!  24    8  position: time of the record's batch; 0 if the record is unknown
 //!  32    4  position: CRC of the record; 0 if the record is unknown
-//!  36    4  zeros
+//!  36    4  the end of a follower's first copy: high half
 //!  40    8  the log's cut count when the position was last known to be valid
 //!  48    8  time of the commit, nanoseconds since the Unix epoch
 //!  56    8  lag limit in bytes; all ones for none
@@ -22,7 +22,8 @@
 //!  80    1  version of the extension: 1
 //!  81    1  role: 0 unknown, 1 consumer, 2 copy, 3 unconfirmed copy, 4 copy of another leader
 //!  82    1  n, at most 24
-//!  83    5  zeros
+//!  83    1  flags: 1 an archiver's, 2 a follower's; the others are written as 0, and ignored
+//!  84    4  the end of a follower's first copy: low half
 //!  88    8  the first record that the copy or the consumer was given; 0 if it is unknown
 //!  96  16n  trail, oldest first: an epoch's id, and the last record that it inherits; zeros
 //! 480    8  digest: first 8 bytes of BLAKE3 over bytes 0..480
@@ -30,14 +31,24 @@
 //!
 //! The first release with cursors reads and writes only the first 80 bytes. It ignores byte 5 and
 //! clears it, and the extension's fields then count as zeros.
+//!
+//! Releases up to 0.1.16 ignore the flags and the end of the first copy, and clear them when they
+//! write the cursor. They would take another version, role or length of a slot for damage, which is
+//! why these fields lie in bytes that were zeros, and why one is split.
 
 use super::history::EpochLink;
 use super::{u32_at, u64_at};
+use crate::seq::Seq;
 
 const MAGIC: [u8; 4] = *b"RWCU";
 const DIGEST_AT: usize = 72;
 const SLOT_BYTES: usize = 80;
 const EXTENSION_VERSION: u8 = 1;
+const FLAGS_AT: usize = 83;
+const FLAG_ARCHIVER: u8 = 1;
+const FLAG_FOLLOWER: u8 = 2;
+const FIRST_COPY_HIGH_AT: usize = 36;
+const FIRST_COPY_LOW_AT: usize = 84;
 const TRAIL_AT: usize = 96;
 const LINKS_MAX: usize = 24;
 const EXTENSION_DIGEST_AT: usize = TRAIL_AT + 16 * LINKS_MAX;
@@ -94,6 +105,24 @@ const ROLES: [CursorRole; 5] = [
     CursorRole::Superseded,
 ];
 
+/// The kind of copy that last used a cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Copier {
+    /// An archiver, or any other user of a `Feed`. The log cannot repeat what such a copy misses.
+    Archiver,
+    /// A follower, whose replica can be copied again without a loss.
+    Follower,
+}
+
+impl Copier {
+    fn flag(self) -> u8 {
+        match self {
+            Copier::Archiver => FLAG_ARCHIVER,
+            Copier::Follower => FLAG_FOLLOWER,
+        }
+    }
+}
+
 /// The contents of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
@@ -106,6 +135,11 @@ pub(crate) struct Cursor {
     pub(crate) lag_bytes_max: u64,
     pub(crate) idle_nanos_max: u64,
     pub(crate) role: CursorRole,
+    /// `None` for an application's consumer, and if an earlier release wrote the cursor last.
+    pub(crate) copier: Option<Copier>,
+    /// The log's last record when the follower first connected; 0 once it has reached that record,
+    /// and for any other cursor. The records up to it count against no limit.
+    pub(crate) first_copy_end: u64,
     /// The first record that a copy was given. It is stored for every role but `Consumer`.
     pub(crate) start_seq: u64,
     /// The record at which a consumer was created or last reset. It is stored for that role only.
@@ -131,6 +165,11 @@ impl Cursor {
         self.seq == 0 || self.placed_seq.checked_sub(1) == Some(self.seq)
     }
 
+    /// The record after which the limits count, if the cursor needs those after `kept`.
+    pub(crate) fn counted_after(&self, kept: Seq) -> Seq {
+        kept.max(Seq::new(self.first_copy_end))
+    }
+
     pub(crate) fn encode(&self) -> [u8; CURSOR_SLOT_BYTES] {
         let mut slot = [0; CURSOR_SLOT_BYTES];
         slot[..4].copy_from_slice(&MAGIC);
@@ -148,6 +187,10 @@ impl Cursor {
         for (word, bytes) in words.iter().zip(slot[8..].chunks_exact_mut(8)) {
             bytes.copy_from_slice(&word.to_le_bytes());
         }
+        let first_copy_end = self.first_copy_end.to_le_bytes();
+        slot[FIRST_COPY_LOW_AT..][..4].copy_from_slice(&first_copy_end[..4]);
+        slot[FIRST_COPY_HIGH_AT..][..4].copy_from_slice(&first_copy_end[4..]);
+        slot[FLAGS_AT] = self.copier.map_or(0, Copier::flag);
         sign(&mut slot, DIGEST_AT);
         let extension = [EXTENSION_VERSION, self.role as u8, self.trail.len as u8];
         slot[SLOT_BYTES..][..3].copy_from_slice(&extension);
@@ -209,7 +252,17 @@ impl Cursor {
         let first = u64_at(slot, TRAIL_AT - 8);
         let (start_seq, placed_seq) =
             if role == CursorRole::Consumer { (0, first) } else { (first, 0) };
-        let cursor = Cursor { role, start_seq, placed_seq, trail, ..Cursor::default() };
+        let has_flag = |copier: &Copier| slot[FLAGS_AT] & copier.flag() != 0;
+        let cursor = Cursor {
+            role,
+            copier: [Copier::Archiver, Copier::Follower].into_iter().find(has_flag),
+            first_copy_end: u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32
+                | u64::from(u32_at(slot, FIRST_COPY_LOW_AT)),
+            start_seq,
+            placed_seq,
+            trail,
+            ..Cursor::default()
+        };
         is_signed(slot, EXTENSION_DIGEST_AT).then_some(cursor)
     }
 
@@ -239,6 +292,52 @@ pub(super) fn is_signed(slot: &[u8], at: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn golden() -> [(Vec<u8>, Cursor); 2] {
+        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors");
+        let read = |name| std::fs::read(format!("{dir}/v1-{name}.cursor")).unwrap();
+        let archiver = Cursor {
+            generation: 3,
+            seq: 42,
+            time_nanos: 1_700_000_000_000_000_000,
+            crc: 0x1122_3344,
+            cuts: 1,
+            committed_nanos: 1_700_000_000_000_000_001,
+            lag_bytes_max: u64::MAX,
+            idle_nanos_max: u64::MAX,
+            role: CursorRole::Copy,
+            copier: Some(Copier::Archiver),
+            start_seq: 41,
+            trail: Trail::of(&[EpochLink { id: 5, after: 40 }]),
+            ..Cursor::default()
+        };
+        let follower = Cursor {
+            lag_bytes_max: 1 << 30,
+            idle_nanos_max: 604_800_000_000_000,
+            copier: Some(Copier::Follower),
+            first_copy_end: 0x0102_0304_0506_0708,
+            ..archiver
+        };
+        [(read("archiver"), archiver), (read("follower"), follower)]
+    }
+
+    #[test]
+    fn the_golden_cursors_of_copies_are_read_and_equal_what_this_version_writes() {
+        for (file, cursor) in golden() {
+            assert_eq!(Cursor::newest(&file), Ok((cursor, 0)));
+            assert_eq!(cursor.encode_file(), file);
+        }
+    }
+
+    #[test]
+    fn unknown_flags_are_ignored() {
+        for (_, cursor) in golden() {
+            let mut slot = cursor.encode();
+            slot[FLAGS_AT] |= !(FLAG_ARCHIVER | FLAG_FOLLOWER);
+            sign(&mut slot, EXTENSION_DIGEST_AT);
+            assert_eq!(Cursor::decode(&slot), Ok(cursor));
+        }
+    }
 
     #[test]
     fn damage_to_any_byte_of_one_slot_leaves_the_other_slot_current() {

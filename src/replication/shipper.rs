@@ -44,7 +44,8 @@ impl WalShipper {
         WalShipper { consumers, options, timeout, confirmations: Arc::default() }
     }
 
-    /// The limits to store with each follower's consumer. The start is ignored.
+    /// The limits to store with each follower's consumer; 1 GiB and seven days for a new one by
+    /// default. The start is ignored.
     #[must_use]
     pub fn options(self, options: ConsumerOptions) -> WalShipper {
         WalShipper { options, ..self }

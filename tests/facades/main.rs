@@ -22,6 +22,8 @@ mod first_release;
 mod fuse;
 #[cfg(unix)]
 mod hard_links;
+#[cfg(all(feature = "sim", feature = "machine"))]
+mod held_space;
 mod idle_compaction;
 #[cfg(feature = "sim")]
 mod keeping_up;

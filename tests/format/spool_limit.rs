@@ -37,7 +37,8 @@ fn without_limit() -> Vec<Vec<u8>> {
 fn limit_seen(dir: &Path) -> Option<u64> {
     let info = Log::builder(dir).consumers().list().unwrap().remove(0);
     assert_eq!(info.lag_bytes_max, None);
-    (info.limit_used > 0.0).then(|| (info.lag_bytes as f64 / info.limit_used).round() as u64)
+    let is_known = info.limit_used > 0.0 && !info.is_limited_by_disk;
+    is_known.then(|| (info.lag_bytes as f64 / info.limit_used).round() as u64)
 }
 
 #[test]

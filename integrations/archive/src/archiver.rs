@@ -28,7 +28,6 @@ use crate::writer::{Confirmed, REPORTED_AS, Writer};
 /// The default name of an archiver's consumer.
 pub const DEFAULT_NAME: &str = "archive";
 
-const LAG_BYTES_DEFAULT: u64 = 16 << 30;
 const INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// The thread reads the log and checks for a stop at least this often.
 const POLL: Duration = Duration::from_millis(100);
@@ -160,7 +159,7 @@ impl Progress {
 impl Archive {
     /// Returns a builder for an archiver of the log that `consumers` belongs to.
     pub fn archiver(&self, consumers: Consumers) -> ArchiverBuilder {
-        let limits = ConsumerOptions::new().lag_bytes_max(Some(LAG_BYTES_DEFAULT));
+        let limits = ConsumerOptions::new();
         let source = Source { consumers, name: DEFAULT_NAME.to_owned(), limits };
         let archive = self.clone();
         let interval = Duration::from_secs(1);
@@ -181,8 +180,8 @@ impl ArchiverBuilder {
         ArchiverBuilder { interval, ..self }
     }
 
-    /// The consumer's limits; 16 GiB and 7 days by default. Beyond them, the log may free records
-    /// that are not archived, which leaves a gap.
+    /// The consumer's limits. A new one has none, and a limit that is not set keeps its stored
+    /// value. Beyond a limit, the log may free records that are not archived, which leaves a gap.
     pub fn limits(mut self, limits: ConsumerOptions) -> ArchiverBuilder {
         self.source.limits = limits;
         self

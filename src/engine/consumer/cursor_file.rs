@@ -42,7 +42,10 @@ pub(super) fn position_of(cursor: &Cursor) -> Position {
 pub(super) fn cursor_at(cursor: Cursor, position: Position, cuts: u64, trail: Trail) -> Cursor {
     let Position { seq, time_nanos, crc } = position;
     let committed_nanos = Clock::start().now_nanos();
-    Cursor { seq: seq.get(), time_nanos, crc, cuts, trail, committed_nanos, ..cursor }
+    let seq = seq.get();
+    // Otherwise a cut or a reset would exempt records from the limits a second time.
+    let first_copy_end = if seq < cursor.first_copy_end { cursor.first_copy_end } else { 0 };
+    Cursor { seq, time_nanos, crc, cuts, trail, committed_nanos, first_copy_end, ..cursor }
 }
 
 /// The cursor files of one log.
@@ -102,8 +105,13 @@ impl CursorDir {
     /// Every consumer with its cursor, or with the reason why that cannot be read. Fails if the
     /// process is short of descriptors or memory, which says nothing about a file.
     pub(super) fn read_all(&self) -> Result<Vec<(String, Result<Cursor>)>> {
+        self.read_each(self.names()?)
+    }
+
+    /// Like [`read_all`](Self::read_all), for the consumers `names`.
+    pub(super) fn read_each(&self, names: Vec<String>) -> Result<Vec<(String, Result<Cursor>)>> {
         let mut all = Vec::new();
-        for name in self.names()? {
+        for name in names {
             match self.open(&name, Access::Read).and_then(|file| self.read(&name, &*file)) {
                 Err(error) if error.is_missing() => {
                     // Otherwise the consumer was removed after the listing.

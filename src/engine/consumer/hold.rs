@@ -4,7 +4,6 @@ use std::fs::{File, TryLockError};
 use std::time::Duration;
 
 use crate::engine::consumer::cursor_file::position_of;
-use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::view::{ConsumedLog, View, bytes_after};
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::Result;
@@ -118,16 +117,10 @@ fn released_by(
     let allowance = snapshot_allowance(&view, unneeded, &*consumed.dir.storage)?;
     let counted = if intent == Intent::Unblock { Seq::new(u64::MAX) } else { unneeded };
     let is_unlimited = consumed.is_unlimited()?;
-    let by_unreadable = || -> Result<usize> {
-        if is_unlimited || released_by_unreadable(oldest) == 0 {
-            return Ok(0);
-        }
-        Ok(released_by_unreadable(&measured(oldest, &view)?))
-    };
     let mut relied_on = Vec::new();
     for (name, cursor) in cursors {
         let Ok(cursor) = cursor else {
-            released.limit(by_unreadable()?, name);
+            released.limit(0, name);
             continue;
         };
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
@@ -145,7 +138,7 @@ fn released_by(
             && released.segments > 0
             && consumed.dir.sync(name, cursor).is_err()
         {
-            released.limit(by_unreadable()?, name);
+            released.limit(0, name);
         }
     }
     // If a consumer's record is the last one to go, nobody can compare it later (C5).
@@ -216,28 +209,6 @@ fn holds_after(cursor: &Cursor, view: &View, counted: Seq) -> Result<Option<Seq>
     Ok((!is_over).then_some(kept))
 }
 
-/// `oldest` with the sizes that count as lag. After a fast open, it has the lengths of the files.
-fn measured(oldest: &[Span], view: &View) -> Result<Vec<Span>> {
-    let mut spans = oldest.to_vec();
-    for (span, measured) in
-        spans.iter_mut().zip(view.tail.spans_after(Seq::NONE, Measure::Batches)?)
-    {
-        span.bytes = span.bytes.min(measured.bytes);
-    }
-    Ok(spans)
-}
-
-/// A consumer whose cursor cannot be read may need any record. It keeps the newest of the segments
-/// that would be freed, up to the default limit.
-fn released_by_unreadable(oldest: &[Span]) -> usize {
-    let mut bytes = 0;
-    let exceeds = |span: &Span| {
-        bytes += span.bytes;
-        bytes > ConsumerOptions::LAG_BYTES_DEFAULT
-    };
-    oldest.iter().rposition(exceeds).map_or(0, |at| at + 1)
-}
-
 /// An advisory lock on the log's directory, on Unix. A truncation holds it shared from before it
 /// reads the cursors until it has written `state` (C6).
 pub(crate) struct DirLock<'s>(Option<&'s dyn Storage>);
@@ -276,28 +247,5 @@ impl Drop for DirLock<'_> {
     fn drop(&mut self) {
         // If unlocking fails, closing the directory releases the lock.
         let _unlocked = self.0.and_then(Storage::dir_file).map(File::unlock);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_unreadable_cursor_holds_at_most_the_default_limit() {
-        let bytes = ConsumerOptions::LAG_BYTES_DEFAULT / 4;
-        let spans = [Span { first_seq: Seq::FIRST, last_seq: Seq::FIRST, bytes }; 7];
-        assert_eq!([1, 4, 5, 7].map(|len| released_by_unreadable(&spans[..len])), [0, 0, 1, 3]);
-    }
-
-    #[test]
-    fn an_unreadable_cursor_holds_everything_in_a_log_that_refuses_appends() {
-        let dir = tempfile::tempdir().unwrap();
-        let retention = crate::Retention::new().bytes(u64::MAX).refuse_when_full(true);
-        let log = crate::Log::builder(dir.path()).retention(retention).open().unwrap();
-        std::fs::write(dir.path().join("consumer-damaged.cursor"), "garbage").unwrap();
-        let bytes = ConsumerOptions::LAG_BYTES_DEFAULT;
-        let spans = [Span { first_seq: Seq::FIRST, last_seq: Seq::FIRST, bytes }; 3];
-        assert_eq!(log.consumers().released(&spans, Intent::Free).unwrap().segments, 0);
     }
 }

@@ -9,6 +9,7 @@
 //! | `directory` | what a copy must know about the directory of a log |
 //! | `handover` | moves cursors between a leader and its replica |
 //! | `hold` | decides which segments a truncation must keep |
+//! | `full_disk` | finds the consumer to name when the disk is full |
 //! | `view` | compares a cursor with the log |
 //! | `cursor_file` | reads, locks and writes cursor files |
 //! | `options` | the start and the limits of a consumer |
@@ -26,13 +27,14 @@
 //! - C6 After a cursor is created or moved back, its owner waits for the truncation in progress,
 //!   which may not have seen it, and then checks the position again.
 //! - C7 In a log that refuses appends when it is full, no consumer has limits, and one that is lost
-//!   or cannot be read holds every record.
-//! - C8 A cursor file that has vanished counts as one that cannot be read.
+//!   holds every record.
+//! - C8 A cursor that cannot be read holds every record. So does one whose file has vanished.
 
 pub(crate) mod confirmed;
 mod cursor_file;
 pub(crate) mod directory;
 pub(crate) mod feed;
+pub(crate) mod full_disk;
 #[cfg(feature = "metrics")]
 pub(crate) mod gauges;
 pub(crate) mod handle;

@@ -11,7 +11,10 @@ pub(super) const UNLIMITED: u64 = u64::MAX;
 /// Options for [`Consumers::open_with`](crate::Consumers::open_with).
 ///
 /// The limits are stored with the consumer, and a limit that is not set here keeps its stored
-/// value. A consumer that exceeds either limit no longer keeps records from being freed.
+/// value. A new consumer or archiver has none, so the log keeps its records until the disk is full.
+/// A new follower has [`LAG_BYTES_DEFAULT`](Self::LAG_BYTES_DEFAULT) and
+/// [`IDLE_DEFAULT`](Self::IDLE_DEFAULT). A consumer that exceeds either of its limits does not keep
+/// records from being freed.
 ///
 /// ```
 /// use ringwal::{ConsumerOptions, Log, TailFrom};
@@ -32,9 +35,9 @@ pub struct ConsumerOptions {
 }
 
 impl ConsumerOptions {
-    /// The lag limit of a new consumer: 1 GiB.
+    /// The lag limit of a new follower: 1 GiB.
     pub const LAG_BYTES_DEFAULT: u64 = 1 << 30;
-    /// The idle limit of a new consumer: seven days.
+    /// The idle limit of a new follower: seven days.
     pub const IDLE_DEFAULT: Duration = Duration::from_hours(7 * 24);
 
     /// The default options.
@@ -57,6 +60,9 @@ impl ConsumerOptions {
     /// Each segment counts up to the end of its last batch, including the padding between batches;
     /// see [`ConsumerInfo::lag_bytes`](crate::ConsumerInfo::lag_bytes).
     ///
+    /// For a follower, the records that the log had when it first connected count against neither
+    /// limit.
+    ///
     /// In a store or in streams, and on their replicas, only the bytes that the consumer keeps from
     /// being freed count. So the copies of a compaction count once a later one has copied them
     /// again. The whole lag counts if a full disk stops that log's compaction, writes or follower,
@@ -73,11 +79,21 @@ impl ConsumerOptions {
         ConsumerOptions { idle_nanos_max: Some(nanos.unwrap_or(UNLIMITED)), ..self }
     }
 
-    /// Returns `stored`, or the defaults, with the limits that are set.
+    /// These options, with a follower's default for each limit that is not set.
+    pub(super) fn of_new_follower(self) -> ConsumerOptions {
+        let idle_nanos = ConsumerOptions::IDLE_DEFAULT.as_nanos() as u64;
+        ConsumerOptions {
+            lag_bytes_max: self.lag_bytes_max.or(Some(ConsumerOptions::LAG_BYTES_DEFAULT)),
+            idle_nanos_max: self.idle_nanos_max.or(Some(idle_nanos)),
+            ..self
+        }
+    }
+
+    /// Returns `stored`, or a cursor without limits, with the limits that are set.
     pub(super) fn applied_to(&self, stored: Option<Cursor>) -> Cursor {
         let cursor = stored.unwrap_or(Cursor {
-            lag_bytes_max: ConsumerOptions::LAG_BYTES_DEFAULT,
-            idle_nanos_max: ConsumerOptions::IDLE_DEFAULT.as_nanos() as u64,
+            lag_bytes_max: UNLIMITED,
+            idle_nanos_max: UNLIMITED,
             ..Cursor::default()
         });
         Cursor {

@@ -8,7 +8,7 @@ use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, cursor_at, pos
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
-use crate::engine::consumer::view::{ConsumedLog, View, bytes_after};
+use crate::engine::consumer::view::{ConsumedLog, View, bytes_after, disk_share};
 use crate::engine::options::Builder;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
@@ -20,6 +20,7 @@ use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::Process;
+use crate::sys::available_bytes;
 use crate::wakers::may_block;
 
 /// The most attempts to place a cursor at the first record while truncations free that record.
@@ -55,7 +56,7 @@ pub struct ConsumerInfo {
     /// The consumer's name.
     pub name: String,
     /// The committed position; `None` if the cursor file cannot be read. The lag is then that of
-    /// the whole log, and the limits are the defaults.
+    /// the whole log, and there are no limits.
     pub committed: Option<Position>,
     /// When the consumer was last committed, created or reset, in nanoseconds since the Unix epoch.
     pub committed_nanos: Option<u64>,
@@ -80,7 +81,13 @@ pub struct ConsumerInfo {
     ///
     /// In a log that refuses appends when it is full, this is the lag as a share of the log's byte
     /// limit, and at most 1. Refusals begin at about 0.9.
+    ///
+    /// Without a lag limit, the disk is a limit too: its share is the lag divided by the sum of the
+    /// lag and the free space, so it is 0.75 when the lag is three times the free space. The free
+    /// space is known on Linux and macOS, and a quota may allow less.
     pub limit_used: f64,
+    /// Whether [`limit_used`](Self::limit_used) is the share of the disk.
+    pub is_limited_by_disk: bool,
     /// Why the consumer cannot resume: it is lost or has diverged, or its cursor cannot be read.
     pub error: Option<Error>,
 }
@@ -157,8 +164,8 @@ impl Consumers {
     }
 
     /// Durably moves a consumer that is not open, forwards or backwards, so that it continues at
-    /// `to`. This repairs one that is lost, diverged or damaged. A damaged one gets the default
-    /// limits. Returns the sequence number of its next record.
+    /// `to`. This repairs one that is lost, diverged or damaged. A damaged one gets no limits.
+    /// Returns the sequence number of its next record.
     ///
     /// # Errors
     ///
@@ -209,6 +216,7 @@ impl Consumers {
         let view = self.0.view(TailFrom::First)?;
         let is_unlimited = self.0.is_unlimited()?;
         let spool_bytes = if is_unlimited { self.0.spool_bytes() } else { None };
+        let free_bytes = self.0.dir.storage.dir_file().and_then(available_bytes);
         let earliest = cursors.iter().filter_map(|(_, read)| Some(read.as_ref().ok()?.seq)).min();
         let snapshot = match earliest.map(Seq::new) {
             Some(seq) => {
@@ -230,11 +238,9 @@ impl Consumers {
                 false => ConsumerOptions::new(),
             };
             let limits = options.applied_to(stored);
-            // Without a cursor, only the limit on the lag applies.
-            let idle_nanos_max = stored.map_or(UNLIMITED, |_| limits.idle_nanos_max);
-            let allowance = snapshot.filter(|(seq, _)| stored.is_some() && *seq > kept);
+            let allowance = snapshot.filter(|(seq, _)| *seq > kept);
             let lag_bytes_max = limits.lag_bytes_max.saturating_add(allowance.map_or(0, |it| it.1));
-            let applied = Cursor { idle_nanos_max, lag_bytes_max, ..limits };
+            let applied = Cursor { lag_bytes_max, ..limits };
             let finite = |limit: u64| Some(limit).filter(|&limit| limit != UNLIMITED);
             let spans = view.tail.spans_after(kept, Measure::Batches)?;
             let lag_bytes = bytes_after(kept, &spans);
@@ -242,6 +248,10 @@ impl Consumers {
                 // More than 1 would mean that its records may be freed.
                 Some(limit) => (lag_bytes as f64 / limit as f64).min(1.0),
                 None => view.limit_used(&applied, kept, &spans),
+            };
+            let disk_used = match free_bytes {
+                Some(free) if limits.lag_bytes_max == UNLIMITED => disk_share(lag_bytes, free),
+                _ => 0.0,
             };
             Ok(ConsumerInfo {
                 name,
@@ -251,7 +261,8 @@ impl Consumers {
                 lag_bytes,
                 lag_bytes_max: finite(limits.lag_bytes_max),
                 idle_max: finite(limits.idle_nanos_max).map(Duration::from_nanos),
-                limit_used,
+                limit_used: limit_used.max(disk_used),
+                is_limited_by_disk: disk_used > limit_used,
                 error,
             })
         };

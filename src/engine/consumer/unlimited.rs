@@ -3,6 +3,9 @@
 //! A log does not store its retention, but other processes list and truncate the log too. The file
 //! tells them that its writer refuses appends instead of freeing uncommitted records.
 //!
+//! Followers have limits by default, and so do the consumers that earlier releases created, so a
+//! spool cannot rely on its cursors having none.
+//!
 //! Only the file's existence decides what is kept. Its [content](spool_limit) serves only for
 //! warnings.
 
@@ -55,7 +58,7 @@ fn read_limit(storage: &dyn Storage, shard: ShardId) -> Option<u64> {
     spool_limit::decode(&bytes[..len])
 }
 
-fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
+pub(super) fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
     match storage.open(&unlimited_name(shard), Access::Read) {
         Err(error) if error.is_missing() => Ok(false),
         opened => opened.map(|_| true),

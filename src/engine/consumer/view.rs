@@ -124,6 +124,11 @@ fn share(used: u64, limit: u64) -> f64 {
     }
 }
 
+/// The share of the disk that a lag takes, not counting other files.
+pub(super) fn disk_share(lag_bytes: u64, free_bytes: u64) -> f64 {
+    lag_bytes as f64 / lag_bytes.saturating_add(free_bytes).max(1) as f64
+}
+
 impl View {
     pub(super) fn current_state(&self) -> Result<State> {
         self.watch.state().map(|(state, _)| state)
@@ -245,12 +250,14 @@ impl View {
     /// The larger of the shares of its two limits that `cursor` uses. It needs the records after
     /// `kept`.
     pub(super) fn limit_used(&self, cursor: &Cursor, kept: Seq, spans: &[Span]) -> f64 {
+        let kept = cursor.counted_after(kept);
         self.idle_used(cursor, kept, spans, share(bytes_after(kept, spans), cursor.lag_bytes_max))
     }
 
     /// Whether `cursor`, which needs the records after `kept`, is over a limit. In a store or in
     /// streams, only the bytes up to the record `counted` count.
     pub(super) fn is_over_limit(&self, cursor: &Cursor, kept: Seq, counted: Seq) -> Result<bool> {
+        let kept = cursor.counted_after(kept);
         // One compaction can copy more than any limit, so it would lose even a consumer that was
         // caught up. The copies stay with or without that consumer, so they do not count.
         let compacts = matches!(self.state.kind, Some(Kind::Kv | Kind::Streams));
@@ -351,5 +358,16 @@ fn cannot_resume(name: Option<&str>, seq: Seq, last_common: Seq, first_seq: Seq)
             let first_seq = last_common.next();
             ConsumerError::Lost { name, first_seq, last_seq }.into()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lag_of_three_times_the_free_space_uses_three_quarters_of_the_disk() {
+        let shares = [(0, 0), (0, 9), (1, 3), (3, 1), (9, 0)].map(|it| disk_share(it.0, it.1));
+        assert_eq!(shares, [0.0, 0.0, 0.25, 0.75, 1.0]);
     }
 }

@@ -409,6 +409,7 @@ impl Replica {
     fn guarded<T>(&mut self, change: impl FnOnce(&mut Replica) -> Result<T>) -> Result<T> {
         let path: PathBuf = self.dir().to_path_buf();
         let changed = change(self).map_err(|error| error.or_no_space(path, STATE_BYTES as u64));
+        let changed = changed.map_err(|error| self.explain_full_disk(error));
         changed.inspect_err(|error| self.failure = Some(Arc::new(error.clone())))
     }
 

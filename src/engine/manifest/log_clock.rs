@@ -17,7 +17,7 @@ use crate::sync::plain::Mutex;
 /// Time that no uptime confirms counts as at most the age limit divided by this.
 const GAPS_PER_AGE: u32 = 8;
 const GAP_MIN: Duration = Duration::from_secs(1);
-/// The age limit assumed for a log that never had one. It is a consumer's default `idle_max`.
+/// The age limit assumed for a log that never had one. It is a follower's default `idle_max`.
 const AGE_DEFAULT: Duration = Duration::from_hours(7 * 24);
 /// How often a log with an age limit stores the time.
 const NOTE_EVERY: Duration = Duration::from_hours(1);

@@ -97,6 +97,22 @@ impl Supply {
         self.state != State::Idle || self.demand.wanted.is_some()
     }
 
+    /// Whether an append was blocked when the spare in preparation began.
+    pub(crate) fn is_awaited(&self) -> bool {
+        match self.state {
+            State::Idle | State::Shedding => false,
+            State::AwaitingRetention(attempt)
+            | State::Filling(attempt)
+            | State::Renaming { attempt, .. }
+            | State::Preparing { attempt, .. } => attempt.is_on_demand,
+        }
+    }
+
+    /// Whether the disk has refused the last such spare, and none has been prepared since.
+    pub(crate) fn disk_refuses_appends(&self) -> bool {
+        self.refusals.is_full && self.refusals.was_by_disk && self.refusals.attempt.is_on_demand
+    }
+
     /// The number of refusals that do not concern an append that arrives now. That includes the
     /// spare in preparation, because its allocation may predate freed disk space.
     fn refusals_so_far(&self) -> u64 {

@@ -59,8 +59,8 @@ impl Session<'_> {
             // next session starts at the record that is then the first.
             self.leave();
             return Err(ended(
-                "the leader freed its oldest records before it had sent any, as it may if its log \
-                 is larger than this follower's lag limit; raise that limit above the log's size \
+                "the leader freed its oldest records before it had sent any, as it may once it has \
+                 written more than this follower's lag limit; if that repeats, raise the limit \
                  (--lag-bytes-max of ringwal ship, or the shipper's options)",
             ));
         }

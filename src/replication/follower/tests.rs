@@ -105,7 +105,8 @@ impl Case {
         })
     }
 
-    /// Frees all but the last record before the shipper's call `point`; `None` if it has fewer.
+    /// Appends a record, and frees all earlier segments, before the shipper's call `point`; `None`
+    /// if it has fewer.
     fn free_at(self, point: usize) -> Option<Outcome> {
         let disk = SimDisk::new(1);
         let log = builder().open_sim(&disk).unwrap();
@@ -125,6 +126,7 @@ impl Case {
                 let is_call =
                     matches!(at, Point::BeforeList | Point::BeforeOpen(_) | Point::BeforeRead);
                 if is_call && points.next() == Some(point) {
+                    log.append("later").unwrap();
                     log.truncate_before(last_seq).unwrap();
                     is_reached.store(true, Ordering::SeqCst);
                 }
@@ -152,7 +154,8 @@ impl Case {
             }
             Err(error) => panic!("{self:?} at {point}: {error}"),
         };
-        assert_eq!(follower.promote().unwrap(), last_seq, "{self:?} at {point}");
+        let promoted = follower.promote().unwrap();
+        assert!((last_seq..=last_seq.next()).contains(&promoted), "{self:?} at {point}");
         is_reached.load(Ordering::SeqCst).then_some(outcome)
     }
 
@@ -172,7 +175,7 @@ fn a_new_follower_that_loses_its_records_can_try_again_unless_it_has_stored_some
 }
 
 #[test]
-fn a_new_follower_whose_limit_is_above_the_size_of_the_log_never_loses_its_records() {
+fn a_new_follower_whose_limit_covers_the_later_records_never_loses_its_records() {
     for case in Case::all(1 << 20) {
         assert_eq!(case.outcomes(), [Outcome::Copied], "{case:?}");
     }

@@ -23,8 +23,7 @@ fn a_new_consumer_begins_later_but_an_old_one_is_lost() {
         return;
     }
     let line = "tail --consumer job";
-    // The default limit would need a log of over 1 GiB. The writer acts as if it were exceeded,
-    // because it does not see the consumer.
+    // The writer does not see the consumer, as in a truncation that began before it was created.
     let free_regardless = |dir: &Path| {
         let mut names = support::files(dir);
         names.retain(|name| name.starts_with("consumer-"));
@@ -72,7 +71,7 @@ fn an_overtaken_tail_fails_and_the_advised_consumer_gets_every_record() {
         assert_exit(&failed, 1);
 
         let [set, tail] = advised(&failed, &dir).try_into().unwrap();
-        assert_exit(&run(&words(&set.replace("NAME", "job").replace("BYTES", "4GiB")), &dir), 0);
+        assert_exit(&run(&words(&set.replace("NAME", "job")), &dir), 0);
         let output = blocked(&tail.replace("NAME", "job"), &dir, |_| overtake());
         assert_exit(&output, 0);
         assert_eq!(lines(&output), 2);

@@ -37,18 +37,15 @@ fn begin_copy(replica: &Path, leader: &Path, lag_bytes_max: u64) {
 }
 
 /// Begins two copies of a log that `grow` has brought to its full size. During an outage of each,
-/// `work` writes and frees, and returns how much it wrote. Only the copy whose limit includes the
-/// log's size can continue.
+/// `work` writes and frees, and returns how much it wrote. Only the copy whose limit covers that
+/// can continue, and the log's size does not count.
 fn follow_the_advice(leader: &Path, grow: impl Fn(), work: impl Fn() -> u64) {
     grow();
     let outage_bytes = work();
-    let log_bytes = || -> u64 {
-        Log::builder(leader).stats().unwrap().segments.iter().map(|it| it.bytes).sum()
-    };
     let replica = leader.with_extension("replica");
 
     grow();
-    begin_copy(&replica, leader, outage_bytes);
+    begin_copy(&replica, leader, outage_bytes / 8);
     work();
     let refused = once(&replica, leader);
     assert_says(&refused, 1, "the replica needs record");
@@ -57,7 +54,7 @@ fn follow_the_advice(leader: &Path, grow: impl Fn(), work: impl Fn() -> u64) {
     // The leader has given up the consumer, so its name is free.
     std::fs::remove_dir_all(&replica).unwrap();
     grow();
-    begin_copy(&replica, leader, log_bytes() + outage_bytes);
+    begin_copy(&replica, leader, outage_bytes);
     work();
     // This `ship` has no option, so the stored limit applies.
     assert_exit(&once(&replica, leader), 0);
@@ -65,7 +62,7 @@ fn follow_the_advice(leader: &Path, grow: impl Fn(), work: impl Fn() -> u64) {
 }
 
 #[test]
-fn a_limit_of_the_size_plus_the_outage_lets_a_first_copy_survive_retention() {
+fn a_limit_that_covers_the_outage_lets_a_first_copy_survive_retention() {
     let (_parent, leader) = new_dir();
     let append = |records| {
         let retention = Retention::new().bytes(1 << 20).beyond_checkpoint(true);
@@ -86,7 +83,7 @@ fn a_limit_of_the_size_plus_the_outage_lets_a_first_copy_survive_retention() {
 }
 
 #[test]
-fn a_limit_of_the_size_plus_the_outage_lets_a_first_copy_survive_compaction() {
+fn a_limit_that_covers_the_outage_lets_a_first_copy_survive_compaction() {
     let (_parent, leader) = new_dir();
     let open = || {
         DataWal::builder(&leader)

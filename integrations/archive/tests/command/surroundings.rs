@@ -58,6 +58,20 @@ fn settings_that_would_leave_a_gap_are_reported_at_the_start() {
 }
 
 #[test]
+fn an_archiver_has_no_limits_until_they_are_given_and_then_keeps_them() {
+    let it = Fixture::archived();
+    let limits = |options: &str| {
+        it.exits(0, &format!("run log URL --once{options}"));
+        let info = Log::builder(it.path("log")).consumers().list().unwrap().remove(0);
+        (info.lag_bytes_max, info.idle_max.map(|idle| idle.as_secs()))
+    };
+    assert_eq!(limits(""), (None, None));
+    assert_eq!(limits(" --lag-bytes-max 1GiB --idle-max 1h"), (Some(1 << 30), Some(3600)));
+    assert_eq!(limits(""), (Some(1 << 30), Some(3600)));
+    assert_eq!(limits(" --lag-bytes-max none"), (None, Some(3600)));
+}
+
+#[test]
 fn a_limit_on_memory_or_on_files_gives_an_error_and_leaves_nothing() {
     let it = Fixture::local();
     let log = Log::builder(it.path("log")).record_bytes_max(48 << 20).open().unwrap();

@@ -25,7 +25,8 @@ use crate::util::text::count;
 #[command(group = clap::ArgGroup::new("places").args(["set", "reset"]), after_help = "\
 Examples:
   ringwal consumers /srv/log                                      # each consumer and its lag
-  ringwal consumers /srv/log --set billing --lag-bytes-max 8GiB   # create it, or change a limit
+  ringwal consumers /srv/log --set billing                        # create it
+  ringwal consumers /srv/log --set mailer --lag-bytes-max 8GiB    # let it lose records beyond that
   ringwal consumers /srv/log --reset billing --from first
   ringwal consumers /srv/log --remove billing
 
@@ -48,11 +49,11 @@ pub(crate) struct ConsumersArgs {
     #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start,
           requires = "places")]
     from: Option<TailFrom>,
-    /// The most bytes of the log that are kept for the consumer [default for a new one: 1GiB]
+    /// The most bytes of the log that are kept for the consumer [default for a new one: none]
     #[arg(long, value_name = "BYTES|none", value_parser = parse_lag, requires = "set",
           conflicts_with_all = ["reset", "remove"])]
     lag_bytes_max: Option<Limit<u64>>,
-    /// How long a record is kept for a consumer that commits nothing [default for a new one: 7d]
+    /// How long a record is kept for a consumer that commits nothing [default for a new one: none]
     #[arg(long, value_name = "DURATION|none", value_parser = parse_idle, requires = "set",
           conflicts_with_all = ["reset", "remove"])]
     idle_max: Option<Limit<Duration>>,

@@ -27,9 +27,9 @@ Example, on the standby:
 
 ship is started by `ringwal follow`, and ends with it. The log may be in use. The follower is a \
 named consumer, so ship needs write access to DIR, and the log keeps the records that the follower \
-still needs, up to the limits. A new follower needs the whole log, so set --lag-bytes-max above \
-the log's size, plus what it writes in the follower's longest outage. Other files in DIR are not \
-copied; ship names them on standard error.")]
+still needs, up to the limits. The records that the log had when the follower first connected do \
+not count against them. Other files in DIR are not copied; ship names them on standard \
+error.")]
 pub(crate) struct ShipArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,

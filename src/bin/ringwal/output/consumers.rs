@@ -27,6 +27,14 @@ pub(crate) fn problem(info: &ConsumerInfo) -> Option<String> {
     let risk = match &info.error {
         Some(error) => return Some(error.to_string()),
         None if info.limit_used > 1.0 => "the next truncation may free its records".to_owned(),
+        None if info.limit_used > NEAR_LIMIT && info.is_limited_by_disk => {
+            return Some(
+                "it holds over three times the free disk space, and a full disk refuses appends; \
+                 run it or add space, or if it can do without its records, remove it with \
+                 `ringwal consumers DIR --remove NAME`"
+                    .to_owned(),
+            );
+        }
         None if info.limit_used > NEAR_LIMIT && !has_own_limit => {
             return Some(format!(
                 "it holds {:.0} % of the log's byte limit, and appends are refused from about \
@@ -49,8 +57,7 @@ pub(crate) fn warn_of_consumers(log: &Log, said: &mut BTreeSet<(String, &'static
         let Some(problem) = problem(&info) else { continue };
         if said.insert((info.name.clone(), status(&info))) {
             let held = match info.committed {
-                None if info.lag_bytes_max.is_none() => "; the log keeps every record for it",
-                None => "; the log keeps up to 1 GiB for it, beyond the retention limits",
+                None => "; the log keeps every record for it",
                 Some(_) => "",
             };
             say_also(format_args!("ringwal: warning: consumer {}: {problem}{held}", info.name));

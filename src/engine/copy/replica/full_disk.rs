@@ -1,11 +1,22 @@
-//! Lets no forgotten consumer stop the replica of a store or of streams on a full disk.
+//! A replica on a full disk: names the consumer that holds the space, and gives up those that are
+//! over their limits.
 
 use super::{Open, Replica};
 use crate::engine::consumer::hold::Intent;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::kind::Kind;
 
 impl Replica {
+    /// If `error` is that of a full disk, names a consumer that keeps what the leader has freed.
+    pub(super) fn explain_full_disk(&self, error: Error) -> Error {
+        match &self.open {
+            Some(open) if error.is_disk_full() && !open.unneeded().is_empty() => {
+                self.consumers().explain_full_disk(error, open.unneeded())
+            }
+            _ => error,
+        }
+    }
+
     /// If a full disk has failed the replica, gives up the consumers whose whole lag exceeds their
     /// limit, as a leader does.
     ///

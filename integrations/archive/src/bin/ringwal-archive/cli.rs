@@ -99,12 +99,13 @@ pub(crate) struct RunArgs {
     /// The shard, if the directory holds several logs [default: 0].
     #[arg(long, value_name = "N")]
     pub(crate) shard: Option<u16>,
-    /// The most bytes that the log keeps for the archiver.
-    #[arg(long, value_name = "BYTES|none", default_value = "16GiB", value_parser = parse_lag)]
-    pub(crate) lag_bytes_max: Limit<u64>,
-    /// How long the log keeps a record for an archiver that uploads nothing.
-    #[arg(long, value_name = "DURATION|none", default_value = "7d", value_parser = parse_time_limit)]
-    pub(crate) idle_max: Limit<Duration>,
+    /// The most bytes that the log keeps for the archiver [default: as stored; at first, none].
+    #[arg(long, value_name = "BYTES|none", value_parser = parse_lag)]
+    pub(crate) lag_bytes_max: Option<Limit<u64>>,
+    /// How long the log keeps a record for an archiver that uploads nothing [default: as stored; at
+    /// first, none].
+    #[arg(long, value_name = "DURATION|none", value_parser = parse_time_limit)]
+    pub(crate) idle_max: Option<Limit<Duration>>,
     /// Continue a fenced archive, or that of the log from which this one was restored. Use it for
     /// one start only, never in a service definition.
     #[arg(long)]

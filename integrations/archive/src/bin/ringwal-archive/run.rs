@@ -140,7 +140,9 @@ async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<
         metrics::write(path, &run.url, &[("ringwal_archive_running", 0.0)])?;
     }
     let created = location.create()?;
-    let limits = ConsumerOptions::new().lag_bytes_max(run.lag_bytes_max.0).idle_max(run.idle_max.0);
+    let limits = ConsumerOptions::new();
+    let limits = run.lag_bytes_max.as_ref().map_or(limits, |it| limits.lag_bytes_max(it.0));
+    let limits = run.idle_max.as_ref().map_or(limits, |it| limits.idle_max(it.0));
     let interval = if run.once { Duration::ZERO } else { run.interval };
     let archive = location.open(args)?;
     let builder = archive.archiver(consumers).name(&run.name).interval(interval);
