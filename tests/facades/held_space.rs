@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use support::catch_up;
 
 const SEGMENT_BYTES: u64 = 64 << 10;
-const RECORD: [u8; 20_000] = [7; 20_000];
+static RECORD: [u8; 20_000] = [7; 20_000];
 const CAPACITY_BYTES: u64 = 12 * SEGMENT_BYTES;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -115,7 +115,7 @@ impl Open {
             Open::Events(wal) => drop(wal.checkpoint_and_truncate(wal.durable_seq()).unwrap()),
             Open::Store(store) => drop(store.compact().unwrap()),
             Open::Streams(streams) => drop(streams.compact().unwrap()),
-            Open::Machine(machine) => drop(machine.snapshot().unwrap()),
+            Open::Machine(machine) => machine.snapshot().unwrap(),
         }
     }
 
