@@ -112,7 +112,7 @@ fn the_status_and_the_writer_warn_before_a_consumer_is_lost() {
     }
     std::fs::write(dir.join("consumer-audit.cursor"), "no cursor").unwrap();
     let said = stderr(&expect(0, "append --generate 1 --retain-bytes 1MiB", &dir));
-    assert!(said.contains("consumer-audit.cursor") && said.contains("up to 1 GiB"), "{said}");
+    assert!(said.contains("consumer-audit.cursor") && said.contains("every record"), "{said}");
 }
 
 /// The kernel calls files under `/proc` regular, but cannot sync them.

@@ -49,7 +49,7 @@ second at most. Standard error names the records that are withheld; `ringwal dum
 Without --follow, tail ends with the records that were written when it began.
 
 If the writer overtakes the output and frees its next record, the exit code is 1. To keep those
-records, use a consumer whose --lag-bytes-max covers them (see `ringwal help consumers`).
+records, use a consumer (see `ringwal help consumers`).
 
 With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. A lack of
 threads or descriptors only delays the records.
@@ -231,12 +231,12 @@ fn print_tail(args: &TailArgs, dir: &Path, source: Source, end: End) -> Result<(
     }
 }
 
-/// Adds the next step to `error`. The default limit would not hold the records of a large log.
+/// Adds the next step to `error`.
 fn overtaken(error: &Error, dir: &Path) -> Failure {
     let log = log_arguments(dir);
     let advice = format!(
-        "run `ringwal consumers {log} --set NAME --lag-bytes-max BYTES` to keep up to BYTES of \
-         records for a consumer, and read them with `ringwal tail {log} --consumer NAME`"
+        "run `ringwal consumers {log} --set NAME` to keep the records for a consumer, and read \
+         them with `ringwal tail {log} --consumer NAME`"
     );
     Failure::overtaken(error, &advice)
 }
