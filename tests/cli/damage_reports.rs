@@ -162,7 +162,7 @@ fn a_log_that_is_not_there_is_never_called_clean() {
     let absent = parent.path().join("absent");
     for (path, args, reason) in [
         (&dir, &["--shard", "7"][..], "it has no shard 7, but shard 3 (--shard)"),
-        (&dir, &[], "it has no shard 0, but shard 3 (--shard)"),
+        (&dir, &["--shard", "0"], "it has no shard 0, but shard 3 (--shard)"),
         (&only_lock, &[], "it has no segments, but other files such as lock"),
         (&empty, &[], "the directory is empty"),
         (&file, &[], "it is not a directory"),
@@ -183,6 +183,9 @@ fn a_log_that_is_not_there_is_never_called_clean() {
         }
     }
     assert_exit(&run(&["verify", "--shard", "3"], &dir), 0);
+    assert_exit(&run(&["dump"], &dir), 2);
+    let report: Value = serde_json::from_slice(&run(&["verify", "--json"], &dir).stdout).unwrap();
+    assert_eq!((&report["shard"], &report["verdict"]), (&3.into(), &"clean".into()));
 }
 
 #[test]

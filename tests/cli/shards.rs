@@ -2,6 +2,7 @@
 
 #[cfg(unix)]
 mod copies;
+mod defaults;
 mod notes;
 #[cfg(unix)]
 mod procedures;

@@ -52,10 +52,10 @@ Exit codes, the same for every command:
      salvage lost records, even if it created the new log; a consumer is in use or cannot resume;
      a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol;
      history found that two logs differ; a disk missed a requirement of probe --require; the
-     command lost its rights to a directory after it had begun to write; --all-shards found that a
-     shard is missing or has another count.
-  2  Invalid request: an unknown option or a value out of range; not a log; a missing shard,
-     without --all-shards; a log of a newer version or, for append, of a kind other than raw; a
+     command lost its rights to a directory after it had begun to write; verify or backup found
+     that a shard is missing or, with --all-shards, has another count.
+  2  Invalid request: an unknown option or a value out of range; not a log; a missing shard that
+     was selected; a log of a newer version or, for append, of a kind other than raw; a
      missing or unreadable path; a target directory that is not empty; a bad or unknown consumer
      name; writing to a replica; following into or promoting a log that is not a replica; a leader
      with another log or protocol version. The command has changed no record, checkpoint or role,

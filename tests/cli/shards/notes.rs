@@ -10,13 +10,13 @@ use crate::operator::{raw_log, stdout};
 
 const NOTE: &str = "left out: shard 1, 2, 3; ";
 
-/// Every command that has `--shard` for an existing directory, in an order in which each succeeds.
-const COMMANDS: [&str; 17] = [
+/// Every command that takes shard 0 of an existing directory by default, in an order in which each
+/// succeeds.
+const COMMANDS: [&str; 15] = [
     "recover log",
     "append log",
     "dump log",
     "tail log",
-    "verify log",
     "stat log",
     "inspect log --stats",
     "salvage log --dry-run",
@@ -24,7 +24,6 @@ const COMMANDS: [&str; 17] = [
     "checkpoint log",
     "consumers log",
     "truncate log --before 1",
-    "backup log copy",
     "history log",
     "demote log",
     "follow log --rewind-to 3",
@@ -78,7 +77,7 @@ fn a_note_that_cannot_be_written_neither_fails_nor_blocks_a_command() {
     let (parent, dir) = new_dir();
     FOUR.write(&dir, 1..=3);
     let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    assert_exit(&command(parent.path(), "verify log").stderr(full).output().unwrap(), 0);
+    assert_exit(&command(parent.path(), "stat log").stderr(full).output().unwrap(), 0);
 
     let (blocked, _unread) = stalled();
     let mut tail = command(parent.path(), "tail log --follow --consumer audit");

@@ -84,7 +84,7 @@ fn the_steps_for_a_restore_move_nothing_unless_the_copy_is_whole() {
         service.write(&dir, 1..=3);
         assert_stops(restore, root.path());
 
-        assert_exit(&run(&["backup", copy.to_str().unwrap()], &dir), 0);
+        assert_exit(&run(&["backup", copy.to_str().unwrap(), "--shard", "0"], &dir), 0);
         if service.count == 1 {
             service.damage(&copy, 0);
         }
@@ -238,7 +238,7 @@ fn shards_that_were_copied_one_by_one_are_joined_and_restored() {
 #[test]
 fn an_old_leader_with_shards_is_backed_up_and_replaced_as_a_whole() {
     let page = include_str!("../../../docs/failover.md");
-    assert!(page.contains("`ringwal backup` needs `--all-shards`"));
+    assert!(page.contains("`ringwal backup` copies every shard"));
     let (root, dir) = new_dir();
     let for_each = |line: &str| {
         for shard in 0..4 {
@@ -251,7 +251,7 @@ fn an_old_leader_with_shards_is_backed_up_and_replaced_as_a_whole() {
     FOUR.write(&dir, 4..=4);
     for_each("ringwal promote other N");
     for_each("ringwal demote log N");
-    assert_eq!(paste("ringwal backup log kept --all-shards", root.path()), 0);
+    assert_eq!(paste("ringwal backup log kept", root.path()), 0);
     assert_eq!(FOUR.read(&root.path().join("kept")), FOUR.holding(1..=4));
 
     // Only one shard is rewound and follows, so only its name is taken.

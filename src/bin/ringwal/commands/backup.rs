@@ -23,7 +23,7 @@ use crate::output::stdio::say;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Example: a daily backup that is either complete or absent
-  ringwal backup /srv/log /backup/log-$(date +%F) --all-shards
+  ringwal backup /srv/log /backup/log-$(date +%F)
 
 The copy has every record that was acknowledged before the backup began, and the log may stay in
 use. The copy is written to NEWDIR.PROCESS-NUMBER.partial, synced, verified and then renamed. If the
@@ -33,32 +33,37 @@ The copy is no more accessible than the log, or than NEWDIR if that exists. When
 command, the copy belongs to the owner of NEWDIR or, if that is missing or root's, of the log. On
 Linux, it keeps the fscrypt encryption of NEWDIR, but does not take that of the log.
 
-Other files in DIR are not copied, nor are other shards without --all-shards; the command lists
-them. A damaged log is not copied (exit code 1): use `ringwal salvage`. The manual's page on backups
-compares other methods.")]
+Shards are copied one after the other, not at one instant. If one is missing, the copy has the
+others, and the exit code is 1.
+
+Other files in DIR are not copied; the command lists them. If a log is damaged, nothing is copied
+(exit code 1): use `ringwal salvage`. The manual's page on backups compares other methods.")]
 pub(crate) struct BackupArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
     /// The directory of the copy, which must be missing or empty.
     pub(crate) newdir: PathBuf,
-    /// The shard, if the directory holds several logs.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) shard: u16,
-    /// Copy every shard, or none if one is damaged, is missing or has another shard count. The
-    /// shards are copied one after the other, not at one instant.
+    /// Copy only this shard [default: every shard].
+    #[arg(long, value_name = "N")]
+    pub(crate) shard: Option<u16>,
+    /// Copy nothing if a shard is missing or has another shard count.
     #[arg(long, conflicts_with = "shard")]
     pub(crate) all_shards: bool,
 }
 
 pub(crate) fn run(args: &BackupArgs) -> Result<ExitCode, Failure> {
-    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
-    if args.all_shards {
-        copy_all(args, &dir)?;
-    } else {
-        copy_one(args, &dir, shard)?;
+    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard.unwrap_or(0)));
+    let shards = if args.shard.is_none() { Some(AllShards::of(&dir)?) } else { None };
+    match &shards {
+        Some(shards) if args.all_shards || !shards.is_one_log() => copy_all(args, &dir, shards)?,
+        _ => copy_one(args, &dir, shard)?,
     }
     report_left_out(&args.dir, shard, CopyKind::Backup)?;
     report_encryption(&dir, &args.newdir)?;
+    if let Some(Err(missing)) = shards.map(|shards| shards.require_all_present()) {
+        let newdir = args.newdir.display();
+        return Err(Failure::MissingShard(format!("{missing}; {newdir} has the other shards")));
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -74,17 +79,19 @@ fn copy_one(args: &BackupArgs, dir: &Path, shard: ShardId) -> Result<(), Failure
     say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)
 }
 
-fn copy_all(args: &BackupArgs, dir: &Path) -> Result<(), Failure> {
-    let shards = AllShards::of(dir)?;
+fn copy_all(args: &BackupArgs, dir: &Path, shards: &AllShards<'_>) -> Result<(), Failure> {
     new_dir::begin(&args.newdir)?;
-    for &shard in &shards.expected {
-        let checked = shards.require_present(shard).and_then(|()| shards.require_same_count(shard));
-        checked.map_err(|failure| failure.in_shard(shard))?;
+    if args.all_shards {
+        for &shard in &shards.expected {
+            let checked =
+                shards.require_present(shard).and_then(|()| shards.require_same_count(shard));
+            checked.map_err(|failure| failure.in_shard(shard))?;
+        }
     }
     let inner = (dir != args.dir).then_some("wal");
     let backup = ShardsBackup::begin(dir, &args.newdir, inner)?;
     let mut reports = Vec::new();
-    for &shard in &shards.expected {
+    for &shard in shards.present() {
         set_shard(shard);
         let copied = with_covered_hint(backup.add(shard).map_err(Failure::from), &args.dir, shard);
         reports.push((shard, copied.map_err(|failure| failure.in_shard(shard))?));

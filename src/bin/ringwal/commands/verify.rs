@@ -2,7 +2,7 @@
 //!
 //! Exits 0 for a clean log or a torn tail, 1 for a corrupt log or a failing disk, and 2 for a path
 //! that is unreadable or not a log. `--json` prints an object in every case. With
-//! `--all-shards`, that holds for each shard, and a code of 1 takes precedence.
+//! several shards, that holds for each shard, and a code of 1 takes precedence.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -32,14 +32,15 @@ use crate::util::text::count;
 Examples:
   ringwal verify /srv/log
   ringwal verify /srv/log --json | jq -r .verdict
-  ringwal verify /srv/log --all-shards --rate 20MiB   # scrub the disk while the log is in use
+  ringwal verify /srv/log --rate 20MiB   # scrub the disk while the log is in use
 
-Exit code 1 means that the log is damaged or the disk is failing. `ringwal inspect --damage` shows
-the damage, and `ringwal salvage` copies the intact records to a new log.")]
+Exit code 1 means that the log is damaged, a shard is missing or the disk is failing.
+`ringwal inspect --damage` shows the damage, and `ringwal salvage` copies the intact records to a
+new log.")]
 pub(crate) struct VerifyArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
-    /// Print the report, or the reason why there is none, as one JSON object.
+    /// Print the report, or the reason why there is none, as one JSON object for each shard.
     #[arg(long)]
     pub(crate) json: bool,
     /// Read at most this many bytes per second (64KiB or more), past the page cache where the
@@ -47,11 +48,10 @@ pub(crate) struct VerifyArgs {
     /// commands.
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     pub(crate) rate: Option<u64>,
-    /// The shard to use, if the directory contains several logs.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) shard: u16,
-    /// Check every shard, and fail if one is damaged, is missing or has another shard count. With
-    /// --json, print one object for each.
+    /// Check only this shard [default: every shard].
+    #[arg(long, value_name = "N")]
+    pub(crate) shard: Option<u16>,
+    /// Also fail if a shard has another shard count, and name the shard even if it is the only one.
     #[arg(long, conflicts_with = "shard")]
     pub(crate) all_shards: bool,
 }
@@ -66,18 +66,31 @@ fn parse_rate(text: &str) -> Result<u64, String> {
 
 pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
-    let shard = ShardId::new(args.shard);
-    let found = if args.all_shards {
-        match AllShards::of(&dir) {
-            Ok(shards) => return verify_all(args, &dir, &shards),
-            // This is reported as it is without the flag.
-            Err(failure) => Err(failure),
+    if let Some(shard) = args.shard {
+        return verify_one(args, &dir, ShardId::new(shard));
+    }
+    match AllShards::of(&dir) {
+        Ok(shards) if args.all_shards || !shards.is_one_log() => verify_all(args, &dir, &shards),
+        Ok(shards) => {
+            let checked = verify_one(args, &dir, ShardId::SINGLE);
+            let Err(missing) = shards.require_all_present() else { return checked };
+            if let Err(failure) = checked {
+                say_also(format_args!("ringwal: {failure}"));
+            }
+            Err(missing)
         }
-    } else {
-        Findings::of(&dir, shard, args.rate)
-    };
-    let is_sound = report(args, &dir, shard, found, None)?;
-    Ok(if is_sound { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+        Err(failure) => {
+            report(args, &dir, ShardId::SINGLE, args.all_shards, Err(failure), None).map(exit_code)
+        }
+    }
+}
+
+fn exit_code(is_sound: bool) -> ExitCode {
+    if is_sound { ExitCode::SUCCESS } else { ExitCode::from(FAILED) }
+}
+
+fn verify_one(args: &VerifyArgs, dir: &Path, shard: ShardId) -> Result<ExitCode, Failure> {
+    report(args, dir, shard, false, Findings::of(dir, shard, args.rate), None).map(exit_code)
 }
 
 fn verify_all(args: &VerifyArgs, dir: &Path, shards: &AllShards<'_>) -> Result<ExitCode, Failure> {
@@ -90,8 +103,9 @@ fn verify_all(args: &VerifyArgs, dir: &Path, shards: &AllShards<'_>) -> Result<E
         }
         let present = shards.require_present(shard);
         let found = present.and_then(|()| Findings::of(dir, shard, args.rate));
-        let other_count = shards.require_same_count(shard).err();
-        let failure_code = match report(args, dir, shard, found, other_count) {
+        let other_count =
+            if args.all_shards { shards.require_same_count(shard).err() } else { None };
+        let failure_code = match report(args, dir, shard, true, found, other_count) {
             Ok(true) => continue,
             Ok(false) => FAILED,
             Err(failure @ Failure::Output(_)) => return Err(failure),
@@ -124,11 +138,12 @@ fn report(
     args: &VerifyArgs,
     dir: &Path,
     shard: ShardId,
+    names_shard: bool,
     found: Result<Findings, Failure>,
     other_count: Option<Failure>,
 ) -> Result<bool, Failure> {
     let print_json = |mut json: serde_json::Value| {
-        if args.all_shards {
+        if names_shard {
             json["shard"] = json!(shard.get());
         }
         print(format_args!("{}\n", exact(json)))

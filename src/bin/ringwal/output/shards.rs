@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use ringwal::cli_support::ShardSet;
-use ringwal::cli_support::left_out::other_shards_note;
+use ringwal::cli_support::left_out::{list, other_shards_note};
 use ringwal::replication::ShardId;
 
 use crate::options::log_dir::{log_dir, no_shard_in};
@@ -19,13 +19,12 @@ pub(crate) fn name_other_shards(matches: &ArgMatches) {
     let Some((name, command)) = matches.subcommand() else { return };
     let is_default = matches!(command.try_get_one::<u16>("shard"), Ok(Some(_)))
         && command.value_source("shard") == Some(ValueSource::DefaultValue);
-    if !is_default || matches!(command.try_get_one::<bool>("all_shards"), Ok(Some(true))) {
+    if !is_default {
         return;
     }
     let next_step = match name {
         // It measures a new log in a subdirectory.
         "bench" => return,
-        "backup" | "verify" => "add --all-shards, or select each with --shard",
         "follow" | "ship" => "follow each with --shard",
         _ => "select each with --shard",
     };
@@ -45,7 +44,7 @@ pub(crate) fn name_other_shards(matches: &ArgMatches) {
     }
 }
 
-/// The shards that `--all-shards` stands for.
+/// The shards that `verify` and `backup` take if `--shard` names none.
 pub(crate) struct AllShards<'a> {
     dir: &'a Path,
     found: ShardSet<'a>,
@@ -64,22 +63,43 @@ impl AllShards<'_> {
         Ok(AllShards { dir, count: found.count(), expected: found.expected(), found })
     }
 
+    /// The shards that have a log.
+    pub(crate) fn present(&self) -> &BTreeSet<ShardId> {
+        self.found.logs()
+    }
+
+    /// Whether shard 0 is the only log. Its report then names no shard.
+    pub(crate) fn is_one_log(&self) -> bool {
+        self.present().iter().eq([&ShardId::SINGLE])
+    }
+
+    /// Fails if any shard has vanished, and names those.
+    pub(crate) fn require_all_present(&self) -> Result<(), Failure> {
+        let missing = Vec::from_iter(self.expected.difference(self.present()));
+        match list(missing.iter().map(ToString::to_string)) {
+            Some(listed) => Err(self.missing(&format!("shard {listed}"), *missing[0])),
+            None => Ok(()),
+        }
+    }
+
     /// Fails if the shard has vanished.
     pub(crate) fn require_present(&self, shard: ShardId) -> Result<(), Failure> {
-        if self.found.has(shard) {
-            return Ok(());
-        }
+        if self.found.has(shard) { Ok(()) } else { Err(self.missing("it", shard)) }
+    }
+
+    /// The failure for `subject`, with the proof that `shard` has existed.
+    fn missing(&self, subject: &str, shard: ShardId) -> Failure {
         let proof = match self.count {
             Some((labelled, count)) if shard.get() < count => {
                 format!("the label of shard {labelled} counts {count} shards")
             }
             _ => "its history file is there".to_owned(),
         };
-        Err(Failure::MissingShard(format!(
-            "it is missing from {}, although {proof}; restore it, or join the shards if they were \
-             copied one by one (see \"Shards\" in the manual)",
+        Failure::MissingShard(format!(
+            "{subject} is missing from {}, although {proof}; restore it, join the shards if they \
+             were copied one by one (see \"Shards\" in the manual), or select one with --shard",
             self.dir.display()
-        )))
+        ))
     }
 
     /// Fails if the shard's label has another count than the directory.
