@@ -46,6 +46,7 @@ mod patience;
 mod protocol;
 mod router;
 mod session;
+mod shard_creation;
 pub(crate) mod shard_set;
 mod shipper;
 mod stream;

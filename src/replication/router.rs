@@ -7,8 +7,9 @@ use crate::engine::consumer::registry::Consumers;
 use crate::engine::options::between;
 use crate::error::{Error, ReplicationError, Result};
 use crate::kind::{LABEL_BYTES, NO_LABEL};
+use crate::replication::shard_creation::{self, Creation, places};
 use crate::replication::shard_set::{ShardSet, count_in, label_of};
-use crate::segment::name::{EVENTS_DIR, state_name};
+use crate::segment::name::{SHARDS_INCOMPLETE, state_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -64,28 +65,52 @@ impl ShardRouter {
     /// also sets [`create_if_missing`](crate::Builder::create_if_missing) to false, all shards must
     /// exist, and none is created.
     ///
+    /// Until all shards exist, the directory has the empty file `shards.incomplete`, so that the
+    /// next call finishes an interrupted creation. Without that file, a missing shard is an error.
+    ///
     /// # Errors
     ///
     /// [`ReplicationError::ShardCount`], before any shard is opened, if `dir` has another number of
     /// shards. That number is in the label of shard 0 or, if that has none, of the first shard that
     /// has one. A log with records and no label counts as one shard. [`Error::OtherLabel`] if
-    /// `open` did not set the label. [`Error::NotALog`], before any shard is opened, if one is
-    /// missing although a later one exists or another has records, or if there are several and none
-    /// has a label. Otherwise the first error of `open`.
+    /// `open` did not set the label. [`Error::NotALog`], before any shard is opened, if one has
+    /// vanished, or if there are several and none has a label. [`Error::Io`] or [`Error::NoSpace`]
+    /// if a creation cannot be recorded. Otherwise the first error of `open`.
     pub fn open<T>(
         self,
         dir: impl AsRef<Path>,
-        mut open: impl FnMut(ShardId, [u8; LABEL_BYTES]) -> Result<T>,
+        open: impl FnMut(ShardId, [u8; LABEL_BYTES]) -> Result<T>,
     ) -> Result<Vec<T>> {
         let dir = dir.as_ref();
-        let wanted = label_of(self.count);
         if let Some((path, found)) = self.stored_count(dir)?
             && found != self.count
         {
             return Err(ReplicationError::ShardCount { path, found, wanted: self.count }.into());
         }
-        self.require_all(dir, wanted)?;
-        self.require_all(&dir.join(EVENTS_DIR), wanted)?;
+        let mut creation = None;
+        if !shard_creation::is_unfinished(dir) {
+            let places = places(dir);
+            places.iter().try_for_each(|place| self.require_all(place))?;
+            // A single shard is created in one step.
+            if self.count > 1 && places.iter().all(|place| self.first_missing(place).is_some()) {
+                creation = Some(Creation::begin(dir)?);
+            }
+        }
+        let opened = self.open_each(dir, open);
+        match (&opened, creation) {
+            (Ok(_), _) => shard_creation::finish(dir)?,
+            (Err(error), Some(creation)) => creation.abandon(error),
+            (Err(_), None) => {}
+        }
+        opened
+    }
+
+    fn open_each<T>(
+        self,
+        dir: &Path,
+        mut open: impl FnMut(ShardId, [u8; LABEL_BYTES]) -> Result<T>,
+    ) -> Result<Vec<T>> {
+        let wanted = label_of(self.count);
         // Shard 0 is opened alone, so that an `open` that omits the label creates no others.
         let mut shards = vec![open(ShardId::SINGLE, wanted)?];
         if let Some(path) = first_shard(dir) {
@@ -104,7 +129,7 @@ impl ShardRouter {
     /// files.
     fn stored_count(self, dir: &Path) -> Result<Option<(PathBuf, u16)>> {
         let Some(path) = first_shard(dir) else {
-            for path in [dir.to_path_buf(), dir.join(EVENTS_DIR)] {
+            for path in places(dir) {
                 // A new log has no directory yet, and an event log's base need not be readable.
                 if let Ok(shards) = ShardSet::of(&path)
                     && let Some((_, count)) = shards.count()
@@ -139,29 +164,24 @@ impl ShardRouter {
         Ok(Some((path, 1)))
     }
 
-    /// Fails if a shard has vanished from `dir`.
-    fn require_all(self, dir: &Path, label: [u8; LABEL_BYTES]) -> Result<()> {
-        let exists = |shard: &ShardId| dir.join(state_name(*shard)).exists();
-        let shards = (0..self.count).map(ShardId);
-        let Some(missing) = shards.clone().find(|shard| !exists(shard)) else { return Ok(()) };
-        // Shards are created in order, and the caller gets none until all exist. So a crash during
-        // the creation leaves only earlier shards, without records, and that may be completed.
-        let mut has_label = false;
-        let mut was_complete = false;
-        for shard in shards.filter(exists) {
+    fn first_missing(self, dir: &Path) -> Option<ShardId> {
+        (0..self.count).map(ShardId).find(|shard| !exists(dir, *shard))
+    }
+
+    /// Fails if a shard is missing from `dir`, unless the router has yet to use that directory.
+    fn require_all(self, dir: &Path) -> Result<()> {
+        let Some(missing) = self.first_missing(dir) else { return Ok(()) };
+        for shard in (0..self.count).map(ShardId).filter(|shard| exists(dir, *shard)) {
             let log = Log::builder(dir).shard(shard).consumers();
-            let state = log.state()?;
+            let label = log.state()?.label;
             // A salvaged shard may have lost its label.
-            if state.label == label || state.label == NO_LABEL {
-                was_complete = was_complete || shard > missing || is_used(&log)?;
-            }
-            has_label |= state.label == label;
-            if has_label && was_complete {
+            if label == label_of(self.count) || label == NO_LABEL && is_used(&log)? {
                 let count = self.count;
                 let file = state_name(missing);
                 let reason = format!(
                     "shard {missing} of {count} has vanished, with its file `{file}`; restore it \
-                     from a backup or a replica"
+                     from a backup or a replica, or to start every missing shard empty, create the \
+                     file `{SHARDS_INCOMPLETE}` in this directory"
                 );
                 return Err(Error::NotALog { path: dir.to_path_buf(), reason });
             }
@@ -172,8 +192,11 @@ impl ShardRouter {
 
 /// The directory with the `state` file of shard 0, if there is one.
 fn first_shard(dir: &Path) -> Option<PathBuf> {
-    let mut dirs = [dir.to_path_buf(), dir.join(EVENTS_DIR)].into_iter();
-    dirs.find(|dir| dir.join(state_name(ShardId::SINGLE)).exists())
+    places(dir).into_iter().find(|place| exists(place, ShardId::SINGLE))
+}
+
+fn exists(dir: &Path, shard: ShardId) -> bool {
+    dir.join(state_name(shard)).exists()
 }
 
 /// Whether a log has records, or has had some.

@@ -98,18 +98,68 @@ fn a_single_shard_still_opens_beside_an_unrelated_one() {
     assert_eq!(ShardRouter::new(1).unwrap().open(dir.path(), open).unwrap().len(), 1);
 }
 
+const MARKER: &str = "shards.incomplete";
+
+/// Opens three shards below `base`. The call for shard `stop` panics, before or after its open,
+/// which leaves the files as a kill does.
+fn open_three(base: &Path, inner: &str, stop: Option<(u16, bool)>) -> ringwal::Result<Vec<Log>> {
+    ShardRouter::new(3)?.open(base, |shard, label| {
+        assert_ne!(stop, Some((shard.get(), false)), "killed");
+        let log = Log::builder(base.join(inner)).shard(shard).label(label).open();
+        assert_ne!(stop, Some((shard.get(), true)), "killed");
+        log
+    })
+}
+
 #[test]
-fn only_create_if_missing_protects_the_shards_after_an_empty_one() {
-    let dir = tempfile::tempdir().unwrap();
-    let open = |creates| {
-        let log = || Log::builder(dir.path()).create_if_missing(creates);
-        let open = |shard, label| log().shard(shard).label(label).open();
-        ShardRouter::new(2)?.open(dir.path(), open).map(drop)
-    };
-    open(true).unwrap();
-    remove_shard(dir.path(), 1);
-    assert!(matches!(open(false), Err(ringwal::Error::NotALog { .. })));
-    open(true).unwrap();
+fn the_next_open_finishes_a_creation_that_was_killed_at_any_step() {
+    for inner in ["", "wal"] {
+        for stop in [(0, false), (0, true), (1, true), (2, true)] {
+            let parent = tempfile::tempdir().unwrap();
+            let base = parent.path().join("new/log");
+            std::panic::catch_unwind(|| open_three(&base, inner, Some(stop)).map(drop))
+                .unwrap_err();
+            assert!(base.join(MARKER).exists(), "{stop:?}");
+            assert_eq!(open_three(&base, inner, None).unwrap().len(), 3);
+            assert!(!base.join(MARKER).exists(), "{stop:?}");
+        }
+    }
+}
+
+#[test]
+fn the_only_shard_with_records_comes_back_empty_only_on_request() {
+    for inner in ["", "wal"] {
+        let base = tempfile::tempdir().unwrap();
+        let dir = base.path().join(inner);
+        // An earlier release has left only the shards.
+        for shard in 0..3 {
+            let log = Log::builder(&dir).shard(ShardId::new(shard)).label(*b"of-00003");
+            log.open().unwrap().close().unwrap();
+        }
+        open_three(base.path(), inner, None).unwrap()[2].append("order").unwrap();
+        remove_shard(&dir, 2);
+        let before = support::snapshot(&dir);
+        let message = open_three(base.path(), inner, None).unwrap_err().to_string();
+        assert!(message.contains("shard 2 of 3 has vanished"), "{message}");
+        assert!(message.contains(&format!("create the file `{MARKER}`")), "{message}");
+        assert!(support::snapshot(&dir) == before);
+
+        fs::write(dir.join(MARKER), "").unwrap();
+        assert_eq!(open_three(base.path(), inner, None).unwrap()[2].durable_seq().get(), 0);
+        remove_shard(&dir, 2);
+        assert!(open_three(base.path(), inner, None).is_err(), "the request holds once");
+    }
+}
+
+#[test]
+fn a_router_whose_shards_must_exist_leaves_no_directory() {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("unmounted/log");
+    let log = || Log::builder(&dir).create_if_missing(false);
+    let open = |shard, label| log().shard(shard).label(label).open();
+    let opened = ShardRouter::new(2).unwrap().open(&dir, open);
+    assert!(matches!(opened, Err(ringwal::Error::NotALog { .. })));
+    assert!(support::files(parent.path()).is_empty());
 }
 
 #[cfg(unix)]
