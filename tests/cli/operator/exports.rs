@@ -66,14 +66,12 @@ fn any_part_of_a_store_of_streams_or_of_a_state_machine_is_imported_with_that_wa
 }
 
 #[test]
-fn verify_and_recover_name_the_shards_that_they_do_not_check() {
+fn recover_names_the_shards_that_it_does_not_check() {
     let (_parent, dir) = new_dir();
     raw_log(&dir, 3);
     Log::builder(&dir).shard(ShardId::new(3)).open().unwrap().close().unwrap();
-    for command in ["verify", "recover"] {
-        let told = stderr(&run(&[command], &dir));
-        assert!(told.contains("left out: shard 3"), "{command}: {told}");
-    }
+    let told = stderr(&run(&["recover"], &dir));
+    assert!(told.contains("left out: shard 3"), "{told}");
 }
 
 #[test]
@@ -127,6 +125,24 @@ fn both_versions_import_and_the_current_one_exports_byte_for_byte() {
 }
 
 #[test]
+fn an_export_of_version_1_that_is_cut_short_imports_only_on_request() {
+    let lines: Vec<_> = VERSION_1.split_inclusive('\n').collect();
+    for records in 0..lines.len() - 1 {
+        let cut = lines[..=records].concat();
+        assert_refused(&[], &cut, "--up-to-damage");
+        let (_parent, new) = new_dir();
+        assert_exit(&import(&new, &["--up-to-damage"], &cut), 0);
+        assert_eq!(stdout(&run(&["dump"], &new)).lines().count(), records);
+    }
+    // These logs had no record that they needed.
+    let freed = r#"{"next_seq":6,"checkpoint":{"seq":5,"time_nanos":1}}"#;
+    for whole in [r#"{"next_seq":1}"#, freed] {
+        let (_parent, new) = new_dir();
+        assert_exit(&import(&new, &[], whole), 0);
+    }
+}
+
+#[test]
 fn exports_of_adjacent_ranges_import_as_one_log() {
     let (parent, dir) = new_dir();
     raw_log(&dir, 4);
@@ -171,7 +187,9 @@ fn every_copy_names_the_shards_and_files_that_it_leaves_out() {
         let done = run(args, &dir);
         assert_exit(&done, 0);
         let said = stderr(&done);
-        let is_named = ["shard 7", "snapshot.bin", "notes.txt"].iter().all(|it| said.contains(it));
+        // A backup copies the shard, and reports that.
+        let shard = if args == backup { "shard:    7" } else { "left out: shard 7" };
+        let is_named = [shard, "snapshot.bin", "notes.txt"].iter().all(|it| said.contains(it));
         assert!(is_named && !said.contains("lock"), "{args:?}: {said}");
     }
 }

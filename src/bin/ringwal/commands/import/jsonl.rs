@@ -4,6 +4,7 @@
 //! 2. Consecutive records with the same time become one batch.
 //! 3. A header may come first, and again where exports were concatenated.
 //! 4. An export whose header announces an end mark must have one, with the right record count.
+//!    One of version 1 has none, so it must reach the header's `next_seq`.
 //! 5. After an error, no directory is left.
 
 use std::collections::BTreeSet;
@@ -107,7 +108,7 @@ pub(super) fn import(options: &Options<'_>) -> Result<BackupReport, Failure> {
             "{path} is empty, so nothing was imported; check that the export succeeded"
         )));
     }
-    if importer.is_export_open {
+    if importer.is_incomplete() {
         let cut = format!(
             "the export in {path} is incomplete: it stops after {}",
             count(importer.records, "record")
@@ -135,6 +136,18 @@ impl<'a> Importer<'a> {
             bytes: 0,
             ignored: BTreeSet::new(),
         }
+    }
+
+    /// Whether the last export lacks its end: invariant 4.
+    fn is_incomplete(&self) -> bool {
+        let header = &self.header;
+        let Some(end) = header.next_seq.filter(|_| !header.marks_end) else {
+            return self.is_export_open;
+        };
+        // A header does not say where its log begins. Without a record, only the checkpoint can
+        // show that none is needed.
+        let covered = header.checkpoint.as_ref().map_or(0, |(seq, ..)| *seq);
+        self.next_seq().unwrap_or(covered.saturating_add(1)) < end
     }
 
     /// Checks that `line` may follow the lines before it.
