@@ -1,13 +1,15 @@
 //! Lock-free readers whose storage calls are interleaved with a writer at chosen points.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::engine::Log;
 use crate::engine::manifest::identity::Mode;
-use crate::engine::recovery::{Recovery, RecoveryPolicy, Verdict};
+use crate::engine::read::tail::{Tail, TailFrom};
+use crate::engine::recovery::{Recovery, RecoveryPolicy, Skip, Verdict};
 use crate::format::SLOT_DISTANCE;
-use crate::io::SimDisk;
 use crate::io::hooked::{Hook, Hooked, Point};
+use crate::io::{SimDisk, Storage};
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -110,5 +112,62 @@ fn a_state_slot_that_is_read_while_it_is_written_is_not_reported_as_torn() {
                 }
             })
         });
+    }
+}
+
+/// A log of two segments, and a view of it. During the view's listing number `nth`, the log gains
+/// two segments, of which that listing shows only the later one.
+fn missing_a_new_segment(nth: usize) -> (Log, Arc<Hooked>) {
+    let disk = SimDisk::new(1);
+    let log = Log::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+    let grow = |log: &Log| {
+        log.rotate().unwrap();
+        segment_filename(ShardId::SINGLE, log.append("record").unwrap().get())
+    };
+    log.append("record").unwrap();
+    grow(&log);
+    let (writer, files) = (log.clone(), disk.clone());
+    let (mut listings, mut hidden) = (0.., None);
+    let storage = Hooked::new(disk, move |point| match point {
+        Point::BeforeList if listings.next() == Some(nth) => {
+            let [missed, _] = [grow(&writer), grow(&writer)];
+            files.rename(&missed, "hidden").unwrap();
+            hidden = Some(missed);
+        }
+        Point::AfterList => {
+            hidden.take().iter().for_each(|missed| files.rename("hidden", missed).unwrap());
+        }
+        _ => {}
+    });
+    (log, Arc::new(storage))
+}
+
+#[test]
+fn a_reader_finds_a_segment_that_one_listing_has_missed() {
+    for skip in [Skip::Nothing, Skip::Everything] {
+        let (_log, storage) = missing_a_new_segment(0);
+        let builder = Log::builder("sim").fast_open(true).skipping(skip);
+        let reader = builder.read_only_on(storage, Mode::ReadOnly, &mut || (), &mut |_| Ok(()));
+        let seqs: Vec<_> = reader.unwrap().map(|record| record.unwrap().seq().get()).collect();
+        assert_eq!(seqs, [1, 2, 3, 4], "{skip:?}");
+    }
+    let (_log, storage) = missing_a_new_segment(0);
+    let report = Log::builder("sim").verify_on(&*storage, &mut |_| ()).unwrap();
+    assert_eq!((report.verdict, report.records), (Verdict::Clean, 4));
+}
+
+#[test]
+fn a_tail_finds_a_segment_that_one_listing_has_missed() {
+    // A tail lists twice as it starts, and again when `state` changes.
+    for nth in 0..3 {
+        let (log, storage) = missing_a_new_segment(nth);
+        let mut tail = Tail::of_files(storage, ShardId::SINGLE, TailFrom::First).unwrap();
+        let mut seqs = Vec::new();
+        for _ in 0..2 {
+            log.checkpoint(log.durable_seq(), "").unwrap();
+            let records = std::iter::from_fn(|| tail.next_timeout(Duration::ZERO).unwrap());
+            seqs.extend(records.map(|record| record.seq().get()));
+        }
+        assert_eq!(seqs, [1, 2, 3, 4], "listing {nth}");
     }
 }

@@ -8,10 +8,11 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
+use crate::engine::recovery::recovered::list;
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::format::State;
 use crate::io::Storage;
-use crate::segment::name::state_name;
+use crate::segment::name::{segments_among, state_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -83,6 +84,22 @@ pub(crate) fn retry_until_stable<T>(
         }
     }
     Err(changes_all_the_time(storage.dir()))
+}
+
+/// The segments before the last one of `listed` that the listing has missed, in ascending order.
+///
+/// A listing is not atomic. Of two segments that are named while it runs, it can show only the
+/// later one, and a reader that trusts the names would then report the other as missing. Segments
+/// are named in order, so a second listing shows all that precede the last one of the first.
+pub(crate) fn missed_segments(
+    storage: &dyn Storage,
+    shard: ShardId,
+    listed: &[(u64, String)],
+) -> Result<Vec<(u64, String)>> {
+    let Some(last) = listed.last() else { return Ok(Vec::new()) };
+    let mut again = segments_among(shard, list(storage)?);
+    again.retain(|segment| segment < last && listed.binary_search(segment).is_err());
+    Ok(again)
 }
 
 /// The error when no two attempts agreed.

@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::Mode;
+use crate::engine::recovery::live::missed_segments;
 use crate::engine::recovery::recovered::SegmentInfo;
 use crate::engine::recovery::segment_end::checkpoint_seq;
 use crate::error::Result;
@@ -21,6 +22,7 @@ use crate::io::{Access, Storage, StorageFile, Uncached};
 use crate::segment::headers::Headers;
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 /// The records that the caller of recovery does not need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,18 +64,28 @@ impl Skip {
             Some(window) => Some((window, history_file::load(storage, state)?)),
             None => None,
         };
-        // The batches of a segment are older than the first batch of the next one.
+        // The first batch of a segment bounds the times of all earlier ones.
         while let Some((window, history)) = &recent
             && count > 0
         {
             let (first_seq, name) = &live[count];
             let mut headers = Headers::new(state.shard, Some(state.log_tag()), *first_seq);
             let first = headers.next(&*storage.open(name, Access::Read)?)?;
-            let age = first.map(|(_, it)| history.age_of(Seq::new(*first_seq), it.time_nanos));
+            let seq = Seq::new(*first_seq);
+            let age_of = |time| history.age_of(seq, history.time.bound(seq, time));
+            let age = first.map(|(_, it)| age_of(it.time_nanos));
             if age.is_some_and(|age| age > *window) {
                 break;
             }
             count -= 1;
+        }
+        if mode != Mode::Repair && count > 0 {
+            // The segment before one that the listing has missed does not end at the next name.
+            // Reading it shows the gap, and the caller then begins again.
+            let missed = missed_segments(storage, ShardId(state.shard), live)?;
+            if let Some(first) = missed.iter().find(|segment| **segment > live[0]) {
+                count = count.min(live.partition_point(|segment| segment < first) - 1);
+            }
         }
         Ok(count)
     }

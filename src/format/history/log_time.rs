@@ -133,6 +133,18 @@ impl LogTime {
         self.periods.iter().rposition(|it| it.after < seq.get())
     }
 
+    /// Whether no record before `seq` has a later log time than it. That is known only within the
+    /// periods. The records before them may come from an import, with times in any order.
+    pub(crate) fn is_in_order(&self, seq: Seq) -> bool {
+        self.period_of(seq).is_some()
+    }
+
+    /// A time for record `seq`, whose batch has `time_nanos`, by which it is no older than any
+    /// earlier record.
+    pub(crate) fn bound(&self, seq: Seq, time_nanos: u64) -> u64 {
+        if self.is_in_order(seq) { time_nanos } else { u64::MAX }
+    }
+
     /// The log time of the batch that has record `seq` and `time_nanos`.
     pub(crate) fn of(&self, seq: Seq, time_nanos: u64) -> u64 {
         let next = self.period_of(seq).map_or(0, |at| at + 1);

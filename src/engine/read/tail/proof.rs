@@ -32,7 +32,7 @@ use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::anchor::{Anchor, BatchMark};
-use crate::engine::recovery::live::{check_same_log, replaced};
+use crate::engine::recovery::live::{check_same_log, missed_segments, replaced};
 use crate::engine::recovery::{SegmentInfo, known, list, lost_state, older_state};
 use crate::error::{Error, Result};
 use crate::filesystem::encryption::no_log_in;
@@ -48,6 +48,8 @@ pub(super) struct Proof {
     storage: Arc<dyn Storage>,
     shard: ShardId,
     files: Arc<FileCache>,
+    /// The first record of the last segment that the previous listing showed.
+    listed_last: u64,
     watch: Arc<StateWatch>,
     /// The state that was read before `segments` was listed.
     state: State,
@@ -86,6 +88,7 @@ impl Proof {
             checked: state.clone(),
             state,
             segments: Arc::default(),
+            listed_last: 0,
             scanner: None,
             last_batch: None,
             durable: 0,
@@ -100,8 +103,9 @@ impl Proof {
     }
 
     /// Fails if `state` is older than the segments. Its cuts would hide records from the tail.
-    fn refuse_older_state(&self) -> Result<()> {
+    fn refuse_older_state(&mut self) -> Result<()> {
         let segments = segments_among(self.shard, list(&*self.storage)?);
+        self.listed_last = segments.last().map_or(0, |(first_seq, _)| *first_seq);
         let damage = match older_state(&*self.storage, &self.state, &segments) {
             // A writer has removed the file, and no writer opens a log with an older `state`.
             Err(error) if error.is_missing() => None,
@@ -298,6 +302,14 @@ impl Proof {
         }
         let state = known(&self.state);
         let mut named = segments_among(self.shard, names);
+        let last = named.last().map_or(0, |(first_seq, _)| *first_seq);
+        // A segment can be missed only if it is new, and is not the last.
+        let is_next = self.scanner.as_ref().is_some_and(|it| it.expected_seq() == last);
+        if last != self.listed_last && !is_next {
+            named.extend(missed_segments(&*self.storage, self.shard, &named)?);
+            named.sort_unstable();
+        }
+        self.listed_last = last;
         let dead = count_truncated(&named, state.first_seq);
         named.drain(..dead);
         if let (true, Some(cut)) = (state.cutting, state.cuts.newest()) {
