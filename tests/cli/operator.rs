@@ -24,6 +24,7 @@ mod salvaging;
 #[cfg(unix)]
 mod spools;
 mod statistics;
+mod unordered;
 
 use std::fs;
 use std::path::Path;

@@ -1,6 +1,7 @@
 //! Applies a log's [`Retention`](crate::Retention): frees the segments that exceed its limits.
 //!
-//! 1. A segment expires by the log time of its last batch. File times change when files are copied.
+//! 1. A segment expires by the log time of its newest batch. File times change when files are
+//!    copied.
 //! 2. The segments are chosen and freed under the `state` lock, so no cut can come in between.
 
 use std::time::Duration;
@@ -245,9 +246,13 @@ impl Log {
                 Some((first_seq, time_nanos)) if first_seq == span.first_seq => Some(time_nanos),
                 _ => self.batch_time(span.first_seq, span.last_seq),
             };
-            // A segment whose headers cannot be read expires with the next one.
-            let Some(time_nanos) = time_nanos else { continue };
-            ages.last = Some((span.first_seq, time_nanos));
+            let time_nanos = match time_nanos {
+                Some(time_nanos) => ages.last.insert((span.first_seq, time_nanos)).1,
+                // A segment whose headers cannot be read expires with the next one.
+                None if self.inner.clock.is_in_order(span.last_seq.next()) => continue,
+                // The next one may be older, so this one is as young as its records can be.
+                None => u64::MAX,
+            };
             if self.inner.clock.age(span.last_seq, time_nanos) < age {
                 break;
             }
@@ -255,10 +260,9 @@ impl Log {
         }
     }
 
-    /// The time of the batch that has record `seq`, if the segment's headers lead to it.
+    /// The time of the newest batch of a segment up to record `seq`, if its headers lead there.
     fn batch_time(&self, segment: Seq, seq: Seq) -> Option<u64> {
-        // An error must not end the round, or one unreadable file would suspend both limits. The
-        // segment then stays until a later one expires, which proves that it has expired too.
+        // An error must not end the round, or one unreadable file would suspend both limits.
         self.read_batch_time(segment, seq).ok().flatten()
     }
 
@@ -268,9 +272,13 @@ impl Log {
         let file = self.inner.storage.open(&segment_filename(shard, segment), Access::Read)?;
         let mut headers = Headers::new(shard.get(), None, segment);
         let mut window = Window::default();
+        let mut max_nanos = 0;
         while let Some((_, header)) = headers.next_in(&*file, &mut window)? {
+            max_nanos = max_nanos.max(header.time_nanos);
             if header.last_seq() >= seq.get() {
-                return Ok(Some(header.time_nanos));
+                // In order, a larger time before the last one is that of a clock that was ahead.
+                let is_in_order = self.inner.clock.is_in_order(seq);
+                return Ok(Some(if is_in_order { header.time_nanos } else { max_nanos }));
             }
         }
         Ok(None)

@@ -124,6 +124,10 @@ pub struct SegmentStats {
     pub first_time_nanos: u64,
     /// When the last batch was written.
     pub last_time_nanos: u64,
+    /// The earliest time of a batch; 0 without a batch. The times of an import can be in any order.
+    pub min_time_nanos: u64,
+    /// The latest time of a batch.
+    pub max_time_nanos: u64,
     /// The end of the last batch, without its padding.
     batches_end: u64,
     name: String,
@@ -372,6 +376,8 @@ impl SegmentStats {
             file_bytes: 0,
             first_time_nanos: 0,
             last_time_nanos: 0,
+            min_time_nanos: 0,
+            max_time_nanos: 0,
             batches_end: 0,
             name: name.to_owned(),
             headers,
@@ -385,7 +391,10 @@ impl SegmentStats {
         let heads = u64::from(header.records) * crate::format::RECORD_HEAD_SIZE as u64;
         if self.batches == 0 {
             self.first_time_nanos = header.time_nanos;
+            self.min_time_nanos = header.time_nanos;
         }
+        self.min_time_nanos = self.min_time_nanos.min(header.time_nanos);
+        self.max_time_nanos = self.max_time_nanos.max(header.time_nanos);
         self.batches += 1;
         self.records += last_seq - header.first_seq + 1;
         self.record_bytes += u64::from(header.payload_bytes) - heads;

@@ -110,3 +110,16 @@ fn the_stream_that_holds_the_disk_comes_first_also_beside_its_writer() {
     assert_exit(&refused, 2);
     assert!(stderr(&refused).contains("is a raw log: it has no streams"), "{}", stderr(&refused));
 }
+
+#[test]
+fn the_largest_size_and_the_mean_are_exact_and_no_percentile_is_larger() {
+    let (_parent, dir) = new_dir();
+    let log = ringwal::Log::open(&dir).unwrap();
+    log.append([7; 70_001]).and_then(|_| log.close()).unwrap();
+    let found = json(&run(&["inspect", "--stats", "--json"], &dir));
+    let batch_bytes = json(&run(&["stat", "--json"], &dir))["batch_bytes"]["max"].as_f64();
+    for field in ["mean", "p50", "p99", "max"] {
+        assert_eq!(found["record_bytes"][field].as_f64(), Some(70_001.0), "{field}");
+        assert_eq!(found["batch_bytes"][field].as_f64(), batch_bytes, "{field}");
+    }
+}

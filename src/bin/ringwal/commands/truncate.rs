@@ -140,9 +140,14 @@ fn retained_from(
     let mut total = other_bytes + stats.segments.iter().map(disk_bytes).sum::<u64>();
     let mut first_kept = stats.first_seq;
     for segment in &stats.segments {
-        let age = history.age_of(segment.last_seq, segment.last_time_nanos);
+        // Only the times of a clock that the log has recorded are in order; an import's are not.
+        let newest_nanos = match history.wall_time_of(segment.last_seq, segment.last_time_nanos) {
+            Some(_) => segment.last_time_nanos,
+            None => segment.max_time_nanos,
+        };
+        let age = history.age_of(segment.last_seq, newest_nanos);
         if total <= bytes_max && limits.retain_age.is_none_or(|limit| age < limit) {
-            let by_wall = UNIX_EPOCH + Duration::from_nanos(segment.last_time_nanos);
+            let by_wall = UNIX_EPOCH + Duration::from_nanos(newest_nanos);
             let is_disputed = |wall: Duration| {
                 wall > age + Duration::from_secs(2) && limits.retain_age <= Some(wall)
             };

@@ -161,6 +161,8 @@ impl ByTime {
     fn includes(&mut self, records: RangeInclusive<u64>, stamped: u64) -> bool {
         let (first, last) = records.into_inner();
         let known = self.history.wall_time_of(Seq::new(first), stamped);
+        // A time without a recorded clock, such as an import's, says nothing about later records.
+        let is_in_order = known.is_some();
         let (time, possible) = known.unwrap_or((stamped, stamped..=stamped));
         let (earliest, latest) = possible.into_inner();
         let bounds = [self.times.start, self.times.end];
@@ -168,7 +170,7 @@ impl ByTime {
             let doubt = self.doubt.get_or_insert(Doubt { first, last, nanos: 0 });
             (doubt.last, doubt.nanos) = (last, doubt.nanos.max(latest - earliest));
         }
-        if time < self.times.end {
+        if time < self.times.end || !is_in_order {
             self.late_from = None;
         } else {
             self.late_from.get_or_insert(first);

@@ -13,6 +13,7 @@ use serde_json::json;
 
 use crate::output::exit::Failure;
 use crate::output::json::exact;
+use crate::output::reading::time_span;
 use crate::output::stdio::print;
 use crate::output::view::View;
 
@@ -23,7 +24,7 @@ const BAR_COLUMNS: f64 = 30.0;
 const NANOS_PER_SECOND: f64 = 1e9;
 
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
-    let mut record_bytes = histogram();
+    let mut record_bytes = Sizes::new();
     let failure = read_record_sizes(View::open(dir, shard)?, &mut record_bytes).err();
     // The headers come last, so that they count no segment that was freed while the log was read.
     let log = || Log::builder(dir).shard(shard);
@@ -40,15 +41,15 @@ pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode
 }
 
 /// Adds the size of each record up to the first failure.
-fn read_record_sizes(mut view: View, sizes: &mut Histogram<u64>) -> Result<(), Failure> {
+fn read_record_sizes(mut view: View, sizes: &mut Sizes) -> Result<(), Failure> {
     while let Some(read) = view.reader.next() {
         match read {
-            Ok(record) => add_size(sizes, record.data().len() as u64),
+            Ok(record) => sizes.add(record.data().len() as u64),
             Err(error @ Error::Truncated { seq, .. }) => {
                 if !view.restart_if_overtaken(seq)? {
                     return Err(view.overtaken(error));
                 }
-                sizes.reset();
+                *sizes = Sizes::new();
             }
             Err(error) => return Err(error.into()),
         }
@@ -56,25 +57,49 @@ fn read_record_sizes(mut view: View, sizes: &mut Histogram<u64>) -> Result<(), F
     Ok(())
 }
 
-fn histogram() -> Histogram<u64> {
-    // The valid range is 0 to 5.
-    Histogram::new(3).expect("a precision that the histogram has")
+/// A distribution of sizes. The histogram rounds each to three digits, so the maximum and the sum
+/// are kept as well.
+struct Sizes {
+    histogram: Histogram<u64>,
+    max: u64,
+    sum: u64,
 }
 
-/// Adds a value. The histogram resizes itself, so this cannot fail; `saturating_record` would not
-/// resize.
-fn add_size(sizes: &mut Histogram<u64>, value: u64) {
-    let _ = sizes.record(value);
+impl Sizes {
+    fn new() -> Sizes {
+        // The valid range is 0 to 5.
+        let histogram = Histogram::new(3).expect("a precision that the histogram has");
+        Sizes { histogram, max: 0, sum: 0 }
+    }
+
+    fn add(&mut self, value: u64) {
+        // The histogram resizes itself, so this cannot fail; `saturating_record` would not resize.
+        let _ = self.histogram.record(value);
+        self.max = self.max.max(value);
+        self.sum += value;
+    }
+
+    fn count(&self) -> u64 {
+        self.histogram.len()
+    }
+
+    fn mean(&self) -> f64 {
+        self.sum as f64 / self.count().max(1) as f64
+    }
+
+    fn at(&self, quantile: f64) -> u64 {
+        self.histogram.value_at_quantile(quantile).min(self.max)
+    }
 }
 
 struct Workload {
-    /// The time of the first batch.
+    /// The earliest time of a batch.
     start: u64,
     part_nanos: u64,
     parts: [Part; PARTS],
-    record_bytes: Histogram<u64>,
-    batch_bytes: Histogram<u64>,
-    batch_records: Histogram<u64>,
+    record_bytes: Sizes,
+    batch_bytes: Sizes,
+    batch_records: Sizes,
 }
 
 /// The totals of one interval.
@@ -86,12 +111,10 @@ struct Part {
 }
 
 impl Workload {
-    fn of(stats: &LogStats, record_bytes: Histogram<u64>) -> Workload {
-        let written = stats.segments.iter().filter(|segment| segment.batches > 0);
-        let start = written.clone().map(|segment| segment.first_time_nanos).min().unwrap_or(0);
-        let end = written.map(|segment| segment.last_time_nanos).max().unwrap_or(0);
+    fn of(stats: &LogStats, record_bytes: Sizes) -> Workload {
+        let (start, end) = time_span(stats);
         let part_nanos = end.saturating_sub(start) / PARTS as u64 + 1;
-        let (batch_bytes, batch_records) = (histogram(), histogram());
+        let (batch_bytes, batch_records) = (Sizes::new(), Sizes::new());
         let parts = [Part::default(); PARTS];
         Workload { start, part_nanos, parts, record_bytes, batch_bytes, batch_records }
     }
@@ -102,21 +125,21 @@ impl Workload {
         part.records += records;
         part.batches += 1;
         part.bytes += bytes;
-        add_size(&mut self.batch_records, records);
-        add_size(&mut self.batch_bytes, bytes);
+        self.batch_records.add(records);
+        self.batch_bytes.add(bytes);
     }
 }
 
 impl Workload {
     fn to_json(&self) -> String {
-        let sizes = |sizes: &Histogram<u64>| {
+        let sizes = |sizes: &Sizes| {
             json!({
-                "count": sizes.len(),
+                "count": sizes.count(),
                 "mean": sizes.mean(),
-                "p50": sizes.value_at_quantile(0.5),
-                "p90": sizes.value_at_quantile(0.9),
-                "p99": sizes.value_at_quantile(0.99),
-                "max": sizes.max(),
+                "p50": sizes.at(0.5),
+                "p90": sizes.at(0.9),
+                "p99": sizes.at(0.99),
+                "max": sizes.max,
             })
         };
         let part = |(part, from): (&Part, u64)| {
@@ -139,7 +162,7 @@ impl Workload {
 
     /// Returns the start time of each interval.
     fn starts(&self) -> impl Iterator<Item = u64> {
-        (0..).map(|index| self.start + index * self.part_nanos)
+        (0..).map(|index| self.start.saturating_add(index * self.part_nanos))
     }
 }
 
@@ -155,9 +178,8 @@ impl fmt::Display for Workload {
             ("records per batch", &self.batch_records),
             ("bytes per batch", &self.batch_bytes),
         ] {
-            let at = |quantile| sizes.value_at_quantile(quantile);
-            let (count, most) = (HumanCount(sizes.len()).to_string(), sizes.max());
-            let (median, p90, p99) = (at(0.5), at(0.9), at(0.99));
+            let (count, most) = (HumanCount(sizes.count()).to_string(), sizes.max);
+            let (median, p90, p99) = (sizes.at(0.5), sizes.at(0.9), sizes.at(0.99));
             writeln!(f, "{name:<20} {count:>12} {median:>10} {p90:>10} {p99:>10} {most:>10}")?;
         }
         if self.part_nanos == 1 {

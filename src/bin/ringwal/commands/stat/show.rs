@@ -12,6 +12,7 @@ use crate::options::log_dir::knows_what_it_needs;
 use crate::output::advice::log_arguments;
 use crate::output::json::{exact, kind_name};
 use crate::output::machine::MachineStats;
+use crate::output::reading::time_span;
 use crate::util::text::{count, span};
 
 /// With more segments than this, only the first and last ones are listed.
@@ -62,7 +63,7 @@ impl Page<'_> {
         if stats.records() == 0 {
             return Ok(());
         }
-        let (oldest, newest) = times(stats);
+        let (oldest, newest) = time_span(stats);
         writeln!(f, "written:    {} to {}", time::show(oldest), time::show(newest))?;
         let sum = |of: fn(&SegmentStats) -> u64| stats.segments.iter().map(of).sum::<u64>();
         let (files, used) = (sum(|it| it.file_bytes), sum(|it| it.bytes));
@@ -193,11 +194,11 @@ fn fmt_segment(f: &mut fmt::Formatter<'_>, segment: &SegmentStats) -> fmt::Resul
     )
 }
 
-/// The times of the oldest and of the newest batch.
+/// The times of the first and of the last batch.
 fn times(stats: &LogStats) -> (u64, u64) {
     let mut written = stats.segments.iter().filter(|segment| segment.batches > 0);
-    let oldest = written.clone().next().map_or(0, |segment| segment.first_time_nanos);
-    (oldest, written.next_back().map_or(0, |segment| segment.last_time_nanos))
+    let first = written.clone().next().map_or(0, |segment| segment.first_time_nanos);
+    (first, written.next_back().map_or(0, |segment| segment.last_time_nanos))
 }
 
 /// The statistics as a line of JSON.
@@ -207,7 +208,7 @@ pub(super) fn to_json(
     machine: Option<MachineStats>,
 ) -> String {
     let checkpoint = stats.checkpoint.as_ref();
-    let (oldest, newest) = times(stats);
+    let (first_nanos, last_nanos) = times(stats);
     let value = json!({
         "kind": stats.kind.and_then(kind_name),
         "writer_pid": writer,
@@ -217,8 +218,8 @@ pub(super) fn to_json(
         }).collect::<Vec<_>>(),
         "first_seq": stats.first_seq.get(),
         "last_seq": stats.last_seq.get(),
-        "first_time_nanos": oldest,
-        "last_time_nanos": newest,
+        "first_time_nanos": first_nanos,
+        "last_time_nanos": last_nanos,
         "checkpoint": checkpoint.map(|last| {
             json!({ "seq": last.seq.get(), "time_nanos": last.time_nanos })
         }),
