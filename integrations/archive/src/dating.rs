@@ -1,13 +1,18 @@
 //! Compares batches with the time of a restore, by the clocks that the log has recorded.
+//!
+//! The oldest batches may be *undated*: no recorded clock gave them their times, as in an import.
+//! Those times can be in any order, so a bisection alone could end anywhere among them.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use ringwal::replication::History as LogHistory;
+use futures_util::StreamExt;
+use ringwal::replication::{Batches, History as LogHistory};
 use ringwal::{Position, Seq};
 
+use crate::clock::skew;
 use crate::download::Dated;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::history::History;
 use crate::request::Archive;
 
@@ -18,6 +23,9 @@ pub(crate) struct Dating {
     pub(crate) is_lenient: bool,
     /// Histories of the log, newest first.
     histories: Vec<LogHistory>,
+    /// The undated batches from this record on count as later than the target. Until it is known,
+    /// none does.
+    late_from: Option<Seq>,
     /// The largest uncertainty of a batch that may be on either side of the target.
     doubt_nanos: AtomicU64,
 }
@@ -42,14 +50,74 @@ impl Dating {
                 histories.push(older);
             }
         }
-        Ok(Dating { target_nanos, is_lenient: true, histories, doubt_nanos: AtomicU64::new(0) })
+        let doubt_nanos = AtomicU64::new(0);
+        Ok(Dating { target_nanos, is_lenient: true, histories, late_from: None, doubt_nanos })
+    }
+
+    /// Whether the log has recorded the clock of record `seq`.
+    pub(crate) fn has_clock(&self, seq: Seq) -> bool {
+        self.histories.iter().any(|it| it.wall_time_of(seq, 0).is_some())
+    }
+
+    /// Whether the store had the entry well before the target. Whatever the log's clock says, a
+    /// record existed before the store received it.
+    pub(crate) fn was_stored(&self, entry: &Dated) -> bool {
+        skew(entry.stored_nanos, self.target_nanos).is_some()
+    }
+
+    /// Reads the undated batches up to the first that is later than the target, so that a bisection
+    /// ends before that one. Returns false if there are no undated batches.
+    pub(crate) async fn order_undated(&mut self, history: &History) -> Result<bool> {
+        if self.has_clock(history.spans[0].begin.after.seq().next()) {
+            return Ok(false);
+        }
+        self.late_from = Some(self.first_late(history).await?.unwrap_or(Seq::new(u64::MAX)));
+        Ok(true)
+    }
+
+    async fn first_late(&self, history: &History) -> Result<Option<Seq>> {
+        let archive = &history.archive;
+        for span in &history.spans {
+            let is_open = |entry: &Dated| Ok(!self.was_stored(entry));
+            let (_, first) = archive.bisect(span.entries.clone(), is_open).await?;
+            let Some(first) = first else { continue };
+            let mut entries = archive.entries(first.header.number..=*span.entries.end());
+            while let Some((_, entry)) = entries.next().await {
+                let entry = match entry {
+                    // The restore fails later if it needs this entry.
+                    Err(Error::Damaged { .. }) => continue,
+                    entry => entry?,
+                };
+                let headers = entry.batches.iter().flat_map(Batches::iter).map(|it| *it.header());
+                let late = headers
+                    .filter(|it| it.time_nanos > self.target_nanos)
+                    .map(|it| Seq::new(it.first_seq))
+                    .find(|seq| *seq <= span.limit);
+                let last = entry.header.last.seq();
+                if late.is_some() || self.has_clock(last.min(span.limit)) {
+                    return Ok(late);
+                } else if last >= span.limit {
+                    break;
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// The wall-clock time of the batch that has record `seq` and `time_nanos`.
     pub(crate) fn time(&self, seq: Seq, time_nanos: u64) -> u64 {
         let known = self.histories.iter().find_map(|it| it.wall_time_of(seq, time_nanos));
+        let Some((time, possible)) = known else {
+            return match self.late_from {
+                None => time_nanos.min(self.target_nanos),
+                Some(late) if seq < late => time_nanos,
+                Some(_) => time_nanos.max(self.target_nanos.saturating_add(1)),
+            };
+        };
         // The position before a timeline's first record may have no time.
-        let Some((time, possible)) = known.filter(|_| time_nanos != 0) else { return time_nanos };
+        if time_nanos == 0 {
+            return 0;
+        }
         let (earliest, latest) = possible.into_inner();
         if (earliest..latest).contains(&self.target_nanos) {
             self.doubt_nanos.fetch_max(latest - earliest, Relaxed);

@@ -29,6 +29,9 @@ pub enum Target {
     /// [notice](Archive::on_notice) says if that is in doubt. If the log's clock was set back across
     /// that time, the restore ends at one of the crossings.
     /// A batch that the store had received a minute before this time is never later than it.
+    ///
+    /// The times of an import can be in any order, so finding an end among them downloads the
+    /// entries before it.
     TimeNanos(u64),
 }
 
@@ -228,6 +231,15 @@ async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
     dating.is_lenient = false;
     if is_in_doubt {
         found = search(history, floor, &dating).await;
+    }
+    // So far, the search has passed the batches without a clock, which precede all others. They
+    // matter only if it has found no end after them.
+    if !found.as_ref().is_ok_and(|(end, _)| dating.has_clock(end.seq))
+        && dating.order_undated(history).await?
+    {
+        found = search(history, floor, &dating).await;
+    }
+    if is_in_doubt {
         dating.warn(&history.archive);
     }
     let (end, entry) = found?;
@@ -245,8 +257,7 @@ async fn search(history: &History, floor: u64, dating: &Dating) -> Result<(End, 
     } else if time == last_time {
         return Ok((latest(history, floor).await?, None));
     }
-    // Whatever the log's clock says, a record existed before the store received it.
-    let was_stored = |it: &Dated| skew(it.stored_nanos, time).is_some();
+    let was_stored = |it: &Dated| dating.was_stored(it);
     let is_later = |it: &Dated| dating.time_at(it.header.last) > time;
     for (at, span) in history.spans.iter().enumerate() {
         let is_past =
@@ -334,6 +345,9 @@ impl Plan {
     /// error, or dropping the future, leaves none. `progress` receives the number of entries done
     /// and their total. Disk writes block the calling task.
     ///
+    /// An archive does not record who may read its log. So on Unix, a new directory gets mode 0700,
+    /// and an existing one keeps its owner and mode.
+    ///
     /// An empty directory that cannot be replaced, such as a mount point, receives the finished files
     /// one by one. The log does not open before the last has arrived.
     ///
@@ -370,6 +384,7 @@ impl Plan {
         mut log: Rebuild,
         mut progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
+        log.make_private();
         log.restores(self.identity, self.log_history.clone());
         let mut loader = Loader::new(log);
         let mut done = 0;

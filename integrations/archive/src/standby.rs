@@ -41,7 +41,8 @@ enum Overlap {
 }
 
 impl Archive {
-    /// Returns a standby that writes `replica`. A new replica starts at the newest retention point.
+    /// Returns a standby that writes `replica`. A new replica starts at the newest retention point,
+    /// and is [private](Replica::create_private).
     pub fn standby(&self, replica: Replica) -> Standby {
         Standby { archive: self.clone(), replica, head: None, process_id: std::process::id() }
     }
@@ -126,7 +127,7 @@ impl Standby {
     async fn advance_to(&mut self, end: Header, floor: u64) -> Result<()> {
         if self.replica.position().is_none() {
             let first_seq = end.point.as_ref().map_or(end.start_seq, |point| point.first_seq);
-            self.replica.create(end.identity, first_seq)?;
+            self.replica.create_private(end.identity, first_seq)?;
         }
         let position = self.replica.sync()?;
         let oldest = Seq::new(self.replica.consumers().state()?.first_seq).prev();

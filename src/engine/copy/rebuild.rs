@@ -257,6 +257,13 @@ impl Rebuild {
         }
     }
 
+    /// Gives the new log's directory mode 0700 unless it already exists, for records that have no
+    /// source with permissions. This has no effect outside Unix.
+    pub fn make_private(&mut self) {
+        // No file has this path, so it counts as a pipe does.
+        self.permissions_from("");
+    }
+
     /// Declares that the records are those of the log `source`, with their numbers and times. The
     /// new log then continues that log's `history`, which may be empty, so that the followers,
     /// consumers and archives of the old log can be compared with it.

@@ -13,4 +13,5 @@ mod released;
 mod sample;
 mod schedules;
 mod simulation;
+mod unordered;
 mod waits;

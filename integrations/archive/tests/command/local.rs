@@ -245,3 +245,23 @@ async fn an_archiver_gives_notice_of_a_file_that_appears_later() {
     archiver.close().await.unwrap();
     assert!(notices.try_recv().is_err());
 }
+
+#[test]
+#[cfg(unix)]
+fn a_restored_log_and_a_standby_are_private() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let events = Fixture::local();
+    let config = WalConfig { dir: events.path("log"), ..WalConfig::default() };
+    WalHandle::open(config).unwrap().0.shutdown().unwrap();
+    events.json("run log URL --once");
+    for it in [Fixture::archived(), events] {
+        let mode = |name| it.path(name).metadata().unwrap().permissions().mode() & 0o777;
+        std::fs::create_dir(it.path("prepared")).unwrap();
+        std::fs::set_permissions(it.path("prepared"), PermissionsExt::from_mode(0o750)).unwrap();
+        it.json("restore URL new");
+        it.json("restore URL prepared");
+        Running::start(&mut it.command("restore URL standby --follow")).wait_for("caught up");
+        assert_eq!(["new", "standby", "prepared"].map(mode), [0o700, 0o700, 0o750]);
+    }
+}

@@ -108,9 +108,14 @@ pub(crate) async fn follow(
     let archive = store::open(&options.url, args)?;
     let identity = signals.cancel(archive.status()).await?.identity;
     let is_events = identity.kind == Some(Kind::Events);
-    let dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
+    let mut dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
     if is_events && !dir.exists() {
         require_empty(&options.dir)?;
+        // A replica makes the directory that it is given private, and adds `wal` unless that is
+        // its name.
+        if !options.dir.ends_with("wal") {
+            dir.pop();
+        }
     }
     let mut standby = None;
     let mut shown = None;
