@@ -162,6 +162,10 @@ fn a_tail_finds_a_segment_that_one_listing_has_missed() {
     for nth in 0..3 {
         let (log, storage) = missing_a_new_segment(nth);
         let mut tail = Tail::of_files(storage, ShardId::SINGLE, TailFrom::First).unwrap();
+        // A consumer checks its position in this way.
+        for seq in 1..=tail.written_seq().get() {
+            assert!(tail.record_at(Seq::new(seq)).unwrap().is_some(), "listing {nth}");
+        }
         let mut seqs = Vec::new();
         for _ in 0..2 {
             log.checkpoint(log.durable_seq(), "").unwrap();
