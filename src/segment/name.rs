@@ -30,6 +30,9 @@ use crate::shard::ShardId;
 /// The subdirectory in which an event log keeps its files.
 pub(crate) const EVENTS_DIR: &str = "wal";
 
+/// The empty file that exists while a router has yet to create some of its shards.
+pub(crate) const SHARDS_INCOMPLETE: &str = "shards.incomplete";
+
 /// The name of the segment that begins with record `first_seq`.
 pub(crate) fn segment_filename(shard: ShardId, first_seq: u64) -> String {
     format!("{}wal-{first_seq:020}.seg", prefix(shard))
@@ -301,6 +304,7 @@ pub(crate) fn is_expected(name: &str) -> bool {
     let is_deleted = [".nfs", ".fuse_hidden"].iter().any(|start| name.starts_with(start));
     is_harmless(name)
         || is_deleted
+        || name == SHARDS_INCOMPLETE
         || name.strip_suffix(UNSHARE_SUFFIX).is_some_and(is_expected)
         || is_auxiliary(shard, name)
         || is_spare(shard, name)

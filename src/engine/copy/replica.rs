@@ -297,6 +297,16 @@ impl Replica {
         self.create_as(identity, first_seq, false)
     }
 
+    /// Like [`create`](Self::create), for a log that not everybody may read. On Unix, a new
+    /// directory gets mode 0700, and an existing one that admits every user is closed to them.
+    ///
+    /// # Errors
+    ///
+    /// As [`create`](Self::create).
+    pub fn create_private(&mut self, identity: LogIdentity, first_seq: Seq) -> Result<()> {
+        self.create_as(identity, first_seq, true)
+    }
+
     /// Like [`create`](Self::create). With `is_private`, other users cannot enter the directory.
     pub(crate) fn create_as(
         &mut self,

@@ -102,6 +102,11 @@ impl LogClock {
         is_stored
     }
 
+    /// See [`LogTime::is_in_order`].
+    pub(crate) fn is_in_order(&self, seq: Seq) -> bool {
+        self.time.lock().is_in_order(seq)
+    }
+
     /// The age of record `seq`, whose batch has `time_nanos`.
     pub(crate) fn age(&self, seq: Seq, time_nanos: u64) -> Duration {
         self.time.lock().age(seq, time_nanos, self.clock.now_nanos())
