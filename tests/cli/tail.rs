@@ -47,6 +47,20 @@ fn a_follower_shows_what_a_live_writer_appends_and_outlives_its_death() {
 }
 
 #[test]
+fn a_tail_from_the_checkpoint_fails_if_records_after_it_were_freed() {
+    let (_parent, dir) = new_dir();
+    for input in ["1\n2\n", "3\n"] {
+        assert_exit(&run_with(&["append"], &dir, input.as_bytes()), 0);
+    }
+    assert_exit(&run(&["checkpoint", "--set", "1"], &dir), 0);
+    assert_exit(&run(&["truncate", "--before", "3", "--beyond-checkpoint", "--execute"], &dir), 0);
+    let refused = run(&["tail", "--from", "checkpoint"], &dir);
+    assert_exit(&refused, 1);
+    assert!(refused.stdout.is_empty() && stderr(&refused).contains("record 2 was truncated"));
+    assert_eq!(run(&["tail", "--from", "first"], &dir).stdout, b"3\n");
+}
+
+#[test]
 fn a_tail_begins_where_it_is_told_to() {
     let (_parent, dir) = new_dir();
     let input: String = (1..=30).map(|n| format!("{n}\n")).collect();

@@ -1,10 +1,10 @@
-//! `open_restoring` refuses a log that lacks records which no checkpoint covers.
+//! Whatever starts at the checkpoint refuses a log that lacks records which no checkpoint covers.
 
 use std::fs;
 use std::path::Path;
 
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{Builder, Error, Log, Restore, Result, Retention, Seq};
+use ringwal::{Builder, ConsumerOptions, Error, Log, Restore, Result, Retention, Seq, TailFrom};
 use support::{files, snapshot};
 
 /// Deposits 1 twenty times, five to a segment, with an optional checkpoint, and truncates the log.
@@ -100,6 +100,32 @@ fn every_other_way_to_open_reports_the_gap() {
     for report in [verified, read_only, fast, replayed, accepted] {
         assert_eq!(report.checkpoint_gap(), Some(Seq::new(4)..=Seq::new(15)));
         assert!(report.to_string().contains("gap:      records 4 to 15"), "{report}");
+    }
+}
+
+#[test]
+fn tails_and_consumers_from_the_checkpoint_skip_no_record() {
+    for (checkpoint, expected) in [(Some(14), Err(15)), (Some(15), Ok(16)), (None, Ok(16))] {
+        let dir = tempfile::tempdir().unwrap();
+        fill(&Log::open(dir.path()).unwrap(), checkpoint, 16);
+        let log = Log::open(dir.path()).unwrap();
+        let from = TailFrom::Checkpoint;
+        let consumers = log.consumers();
+        drop(consumers.open("old").unwrap());
+        for start in [
+            log.tail(from).map(|it| it.next_seq()),
+            Log::builder(dir.path()).tail(from).map(|it| it.next_seq()),
+            consumers.open_with("new", ConsumerOptions::new().start(from)).map(|it| it.next_seq()),
+            consumers.reset("old", from),
+        ] {
+            let start = start.map(Seq::get).map_err(|error| match error {
+                Error::Truncated { seq, first_seq } if first_seq.get() == 16 => seq.get(),
+                other => panic!("{other}"),
+            });
+            assert_eq!(start, expected);
+        }
+        assert_eq!(consumers.list().unwrap().len(), 1 + usize::from(expected.is_ok()));
+        assert_eq!(log.tail(TailFrom::First).unwrap().next_seq().get(), 16);
     }
 }
 

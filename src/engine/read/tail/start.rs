@@ -23,8 +23,8 @@ use crate::seq::Seq;
 pub enum TailFrom {
     /// At the first record that is not truncated.
     First,
-    /// After the last checkpoint, or at the first record if there is none. It also begins at the
-    /// first record, without an error, if records after the checkpoint were freed.
+    /// After the last checkpoint, or at the first record if there is none. If records after the
+    /// checkpoint were freed, the tail fails with [`Error::Truncated`].
     Checkpoint,
     /// At the last N durable records.
     Last(
@@ -58,7 +58,9 @@ pub(super) fn begin(
 ) -> Result<Seq> {
     match from {
         TailFrom::First => Ok(first),
-        TailFrom::Checkpoint => Ok(checkpoint.map_or(first, Seq::next).max(first)),
+        TailFrom::Checkpoint => {
+            begin(checkpoint.map_or(first, Seq::next).into(), first, None, durable)
+        }
         TailFrom::Last(count) => {
             Ok(Seq::new(durable.next().get().saturating_sub(count)).max(first))
         }
