@@ -168,6 +168,7 @@ fn a_consumer_fails_once_it_has_committed() {
     drop(log.consumer("audit").unwrap());
     let seq = log.append("one").unwrap();
     let mut tail = Writer::spawn(command(parent.path(), "tail log --consumer audit --follow"));
+    assert_eq!(tail.read_acks(1), b"one\n");
     let committed = || log.consumers().list().unwrap()[0].committed.map(|it| it.seq());
     support::poll_until(|| committed() == Some(seq));
     tail.signal(libc::SIGSTOP);
@@ -176,7 +177,6 @@ fn a_consumer_fails_once_it_has_committed() {
     log.close().unwrap();
     chmod(support::segments(&dir).last().unwrap(), 0o000);
     tail.signal(libc::SIGCONT);
-    assert_eq!(tail.read_acks(1), b"one\n");
     assert_fails(tail, &dir);
 }
 

@@ -14,6 +14,8 @@ mod crash;
 mod daemons;
 mod damage_reports;
 #[cfg(target_os = "linux")]
+mod delivery;
+#[cfg(target_os = "linux")]
 mod encrypted;
 mod events;
 #[cfg(target_os = "linux")]

@@ -58,6 +58,14 @@ pub(crate) fn print_each(
     records: impl Iterator<Item = Result<Record>>,
     mut show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
 ) -> Result<bool, Failure> {
+    print_through(records, |out, record| show(out, record))
+}
+
+/// [`print_each`] for a caller that needs the writer's offset.
+pub(crate) fn print_through(
+    records: impl Iterator<Item = Result<Record>>,
+    mut show: impl FnMut(&mut RecordWriter, &Record) -> Result<io::Result<()>, Failure>,
+) -> Result<bool, Failure> {
     let mut out = RecordWriter::new();
     for record in records {
         match record.map_err(Failure::from).and_then(|record| show(&mut out, &record)) {

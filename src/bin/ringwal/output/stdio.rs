@@ -13,6 +13,7 @@
 
 use std::fmt;
 use std::io::{self, Read, StderrLock, StdinLock, StdoutLock, Write};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ pub(crate) const LAST_LINES_WAIT: Duration = Duration::from_secs(2);
 
 /// Prints the messages of a long-running command.
 static MESSAGES: OnceLock<Arc<Printer<Failure>>> = OnceLock::new();
+
+static HAS_FAILED_WRITE: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug)]
 pub(crate) struct Stdout(StdoutLock<'static>);
@@ -77,6 +80,11 @@ pub(crate) enum Sink {
     Terminal,
     /// A file, or anything else.
     File,
+}
+
+/// Whether a write to standard output or error has failed, on Unix. They can be one socket.
+pub(crate) fn has_failed_write() -> bool {
+    HAS_FAILED_WRITE.load(SeqCst)
 }
 
 pub(crate) fn stdout_sink() -> Sink {
@@ -209,9 +217,11 @@ fn when_writable(
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 system::wait_until(fd, Ready::ToWrite)?;
             }
-            // That is how a blocked write learns that its reader has closed a Unix socket.
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset && is_unix(fd) => {
-                return Err(io::ErrorKind::BrokenPipe.into());
+            Err(error) if error.kind() != io::ErrorKind::Interrupted => {
+                HAS_FAILED_WRITE.store(true, SeqCst);
+                // That is how a blocked write learns that its reader has closed a Unix socket.
+                let is_closed = error.kind() == io::ErrorKind::ConnectionReset && is_unix(fd);
+                return Err(if is_closed { io::ErrorKind::BrokenPipe.into() } else { error });
             }
             other => return other,
         }

@@ -8,13 +8,15 @@
 //!    that append to one file do not split each other's records.
 //! 5. The only writer of a pipe, or of a socket with default buffers, blocks inside a record only
 //!    if that exceeds [`ATOMIC_WRITE_BYTES`]. So among smaller ones, a stop waits for no reader.
+//! 6. While the writer [delays signals](delay_signals), it stops as if its reader had gone, and the
+//!    process has another two seconds to end by itself.
 //!
 //! One thread writes. Without [`end_between_records`], a signal ends the process wherever it is.
 
 use std::io::{self, Write};
 use std::sync::OnceLock;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
 
 use crate::output::stdio::{Sink, Stdout, stdout, stdout_sink};
 #[cfg(unix)]
@@ -27,12 +29,14 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// The signal that is ending the process, or 0.
 static SIGNAL: AtomicUsize = AtomicUsize::new(0);
 static IS_INSIDE: AtomicBool = AtomicBool::new(false);
-/// The number of writes that standard output has taken bytes from.
-static WRITES: AtomicUsize = AtomicUsize::new(0);
+static IS_DELAYED: AtomicBool = AtomicBool::new(false);
+/// Set when a signal has waited long enough for the end of a record.
+static MAY_TEAR: AtomicBool = AtomicBool::new(false);
+static WRITTEN_BYTES: AtomicU64 = AtomicU64::new(0);
 static SINK: OnceLock<Sink> = OnceLock::new();
 
 /// Outside [`end_between_records`], no stop waits for a reader, so any output is treated as a file.
-fn sink() -> Sink {
+pub(crate) fn sink() -> Sink {
     SINK.get().copied().unwrap_or(Sink::File)
 }
 
@@ -62,7 +66,26 @@ pub(crate) fn end_between_records<T>(print: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Ends the process once the record is whole, its reader has stalled, or another signal arrives.
+/// Whether a signal leaves the writer time for last work, such as a commit. When that ends, a
+/// signal that has come ends the process.
+pub(crate) fn delay_signals(is_delayed: bool) {
+    IS_DELAYED.store(is_delayed, SeqCst);
+    if !is_delayed {
+        end_if_signalled();
+    }
+}
+
+pub(crate) fn is_signalled() -> bool {
+    SIGNAL.load(SeqCst) != 0
+}
+
+/// The bytes of records that standard output has taken.
+pub(crate) fn written_bytes() -> u64 {
+    WRITTEN_BYTES.load(SeqCst)
+}
+
+/// Ends the process once the record is whole or its reader has stalled, and any delay is over.
+/// Another signal ends it at once.
 #[cfg(unix)]
 fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
     use std::os::fd::AsFd;
@@ -74,21 +97,28 @@ fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
         _ => system::unread_bytes(io::stdout().as_fd()),
     };
     // A pipe accepts more only once a whole page was read, which can take a slow reader long.
-    let progress = || (WRITES.load(SeqCst), unread_bytes());
-    let mut seen = progress();
-    let mut idle_ticks = 0;
+    let progress = || (written_bytes(), unread_bytes());
     let mut is_first_tick = true;
-    while IS_INSIDE.load(SeqCst) && idle_ticks < STOP_TICKS_MAX {
+    let mut tick = || {
         system::interrupt();
         std::thread::park_timeout(STOP_TICK);
         // `timeout` sends its one signal twice. Asking comes first, because it consumes the repeat.
         if has_another() && !is_first_tick {
-            break;
+            die_of(signal);
         }
         is_first_tick = false;
+    };
+    let mut seen = progress();
+    let mut idle_ticks = 0;
+    while IS_INSIDE.load(SeqCst) && idle_ticks < STOP_TICKS_MAX {
+        tick();
         let now = progress();
         idle_ticks = if now == seen { idle_ticks + 1 } else { 0 };
         seen = now;
+    }
+    MAY_TEAR.store(true, SeqCst);
+    for _ in (0..STOP_TICKS_MAX).take_while(|_| IS_DELAYED.load(SeqCst)) {
+        tick();
     }
     die_of(signal)
 }
@@ -98,6 +128,14 @@ fn end_if_signalled() {
     if let signal @ 1.. = SIGNAL.load(SeqCst) {
         die_of(signal as i32);
     }
+}
+
+/// After a signal, ends the process, or only its output if signals are delayed.
+fn stop_if_signalled() -> io::Result<()> {
+    if !IS_DELAYED.load(SeqCst) {
+        end_if_signalled();
+    }
+    if is_signalled() { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
 }
 
 /// Standard output with a buffer. Dropping it discards what is not flushed.
@@ -114,6 +152,11 @@ impl RecordWriter {
     pub(crate) fn new() -> RecordWriter {
         let buffer = Vec::with_capacity(BUFFER_BYTES);
         RecordWriter { out: stdout(), buffer, ends: Vec::new(), is_torn: false }
+    }
+
+    /// The value of [`written_bytes`] once the buffer is written.
+    pub(crate) fn offset(&self) -> u64 {
+        written_bytes() + self.buffer.len() as u64
     }
 
     /// Marks the end of a record.
@@ -133,14 +176,14 @@ impl RecordWriter {
         // After an error, there is nothing that a signal could wait for.
         if !self.is_torn || written.is_err() {
             IS_INSIDE.store(false, SeqCst);
-            end_if_signalled();
+            stop_if_signalled()?;
         }
         written.and_then(|()| self.out.flush())
     }
 
     /// The end of the last record that fits in a write from `start`, or else of the first one.
     fn end_of_write(&self, start: usize) -> Option<usize> {
-        let bytes_max = if SIGNAL.load(SeqCst) == 0 { whole_write_bytes() } else { 0 };
+        let bytes_max = if is_signalled() { 0 } else { whole_write_bytes() };
         let ends = &self.ends[self.ends.partition_point(|&end| end <= start)..];
         let fitting = ends.partition_point(|&end| end - start <= bytes_max);
         ends.get(fitting.saturating_sub(1)).copied()
@@ -150,17 +193,18 @@ impl RecordWriter {
         let mut done = 0;
         while done < limit {
             IS_INSIDE.store(true, SeqCst);
-            if !self.is_torn {
-                end_if_signalled();
+            if !self.is_torn || MAY_TEAR.load(SeqCst) {
+                stop_if_signalled()?;
             }
             let end = self.end_of_write(done).unwrap_or(limit);
-            match self.out.write_once(&self.buffer[done..end], sink()) {
+            let bytes = match self.out.write_once(&self.buffer[done..end], sink()) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
-                Ok(bytes) => done += bytes,
+                Ok(bytes) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
-            }
-            WRITES.fetch_add(1, SeqCst);
+            };
+            done += bytes;
+            WRITTEN_BYTES.fetch_add(bytes as u64, SeqCst);
             self.is_torn = self.ends.binary_search(&done).is_err();
         }
         Ok(())

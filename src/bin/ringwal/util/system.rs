@@ -149,6 +149,41 @@ pub(crate) fn enlarge_filling_stdout_socket(bytes: i32) {
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn enlarge_filling_stdout_socket(_bytes: i32) {}
 
+/// What `poll` reports of the other end of a pipe or a socket.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux is asked"))]
+pub(crate) enum Peer {
+    Open,
+    /// It has closed the socket, and no error is pending.
+    Closed,
+    /// It has closed the pipe, or has closed the socket and discarded bytes.
+    Broken,
+}
+
+/// At least the number of bytes that the reader of standard output has yet to take, and its state
+/// after that count. Other systems than Linux do not count those bytes for the writer.
+pub(crate) fn stdout_backlog() -> Option<(u64, Peer)> {
+    #[cfg(target_os = "linux")]
+    {
+        let bytes = unread_bytes(std::os::fd::AsFd::as_fd(&std::io::stdout()))?;
+        let mut asked = libc::pollfd { fd: libc::STDOUT_FILENO, events: 0, revents: 0 };
+        // SAFETY: `asked` is one valid `pollfd`.
+        while unsafe { libc::poll(&raw mut asked, 1, 0) } < 0 {
+            if !has_errno(&std::io::Error::last_os_error(), Some(libc::EINTR)) {
+                return None;
+            }
+        }
+        let peer = match asked.revents {
+            0 => Peer::Open,
+            libc::POLLHUP => Peer::Closed,
+            _ => Peer::Broken,
+        };
+        Some((u64::try_from(bytes).ok()?, peer))
+    }
+    #[cfg(not(target_os = "linux"))]
+    None
+}
+
 pub(crate) use interruption::{interrupt, interruptible};
 
 /// Lets one thread end a read or write in which another is blocked. Making the stream non-blocking

@@ -4,8 +4,9 @@
 //! that is in use or whose writer was killed.
 //!
 //! The records are its work, so it waits for their reader. A signal ends it at the end of a
-//! record, without a commit. That is safe, because a consumer commits only what is written.
+//! record. A consumer commits only what that reader has taken ([`delivery`]).
 
+mod delivery;
 mod source;
 
 use std::path::{Path, PathBuf};
@@ -13,17 +14,19 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use ringwal::replication::ShardId;
-use ringwal::{Builder, Error, Log, Position, Seq, TailFrom, Witness};
+use ringwal::{Builder, Error, Log, Seq, TailFrom, Witness};
 
-use crate::commands::tail::source::Source;
+use crate::commands::tail::delivery::Delivery;
+use crate::commands::tail::source::{Printed, Source};
 use crate::options::format::{Format, Framing};
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
-use crate::output::records::print_records;
+use crate::output::records::write_formatted;
 use crate::output::stdio::{say, say_also};
-use crate::output::whole_records::end_between_records;
+use crate::output::whole_records::{delay_signals, end_between_records};
+use crate::util::signal::STOP_TICK;
 
 /// The number of records printed without `--from`.
 const LAST: u64 = 10;
@@ -54,9 +57,10 @@ records, use a consumer (see `ringwal help consumers`).
 With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. A lack of
 threads or descriptors only delays the records.
 
-With --consumer, records are committed once they are written to standard output. A file is synced
-first; a pipe cannot tell whether the next program has read them. After a crash, some may be printed
-again.
+With --consumer, a record is committed once it is synced to a file, or has been read from a pipe or
+a Unix socket. Before it exits, tail waits until all are read, the reader closes its end, or a
+signal arrives. What a program such as `head` reads and discards is committed too. Outside Linux, so
+is all that was written to a pipe or a socket. After a crash, some records may be printed again.
 
 SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
 for 2 seconds or a second signal arrives over 50 ms later. A kill or a crash can tear the last
@@ -146,29 +150,29 @@ fn reopen(
     args: &TailArgs,
     dir: &Path,
     start: Seq,
-    printed: Option<Position>,
+    printed: &mut Printed,
 ) -> Result<Source, Failure> {
     let log = Log::builder(dir).shard(ShardId::new(args.shard));
     let Some(name) = &args.consumer else {
-        let tail = match printed {
+        let tail = match printed.last {
             Some(printed) => log.tail_after(printed)?,
             None => log.tail(start)?,
         };
         return Ok(Source::of_tail(tail));
     };
     let mut source = Source::open_consumer(&log, name)?;
-    // The shortage may have prevented the last commit. Make up for it, unless a cut has replaced
-    // the records since.
-    if let Some(printed) = printed
-        && source.next_seq() <= printed.seq()
-        && log.consumers().position(printed.seq())? == Some(printed)
+    // Pass the records that are printed but not committed, unless a cut has replaced them since.
+    if let Some(last) = printed.last
+        && source.next_seq() <= last.seq()
+        && log.consumers().position(last.seq())? == Some(last)
     {
         while let Some(record) = source.next_within(Duration::MAX) {
-            if record?.seq() == printed.seq() {
-                source.commit(printed)?;
+            if record?.seq() == last.seq() {
                 break;
             }
         }
+    } else {
+        printed.delivery = Delivery::default();
     }
     Ok(source)
 }
@@ -209,25 +213,35 @@ fn last_records(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, 
 /// lack of descriptors.
 fn print_tail(args: &TailArgs, dir: &Path, source: Source, end: End) -> Result<(), Failure> {
     let start = source.next_seq();
-    let mut printed = None;
+    let mut printed = Printed::default();
     let mut reported_at = None;
     let mut opened = Ok(source);
+    let is_temporary = |failure: &Failure| args.follow && failure.lacks_threads_or_descriptors();
     loop {
-        let ended = opened.and_then(|it| print_source(args, dir, it, start, end, &mut printed));
+        let ended = opened.and_then(|mut source| {
+            match print_source(args, dir, &mut source, start, end, &mut printed) {
+                // A second sync of a file could succeed although its records are lost.
+                Err(failure @ Failure::Output(_)) => Err(failure),
+                Err(failure) if is_temporary(&failure) => Err(failure),
+                ended => ended.and(source.finish(&mut printed.delivery)),
+            }
+        });
         let failure = match ended {
-            Err(failure) if args.follow && failure.lacks_threads_or_descriptors() => failure,
+            Err(failure) if is_temporary(&failure) => failure,
             // No consumer would have kept the records that a cut removes.
             Err(Failure::Log(error @ Error::Truncated { seq, first_seq })) if seq < first_seq => {
                 return Err(overtaken(&error, &args.dir));
             }
             ended => return ended,
         };
-        if reported_at != Some(printed) {
+        if reported_at != Some(printed.last) {
             say_also(format_args!("ringwal: {failure}; trying again until it succeeds"));
-            reported_at = Some(printed);
+            reported_at = Some(printed.last);
         }
+        // Without its consumer, a stop has nothing to commit with.
+        delay_signals(false);
         std::thread::park_timeout(RETRY_INTERVAL);
-        opened = reopen(args, dir, start, printed);
+        opened = reopen(args, dir, start, &mut printed);
     }
 }
 
@@ -246,17 +260,24 @@ fn overtaken(error: &Error, dir: &Path) -> Failure {
 fn print_source(
     args: &TailArgs,
     dir: &Path,
-    mut tail: Source,
+    tail: &mut Source,
     start: Seq,
     end: End,
-    printed: &mut Option<Position>,
+    printed: &mut Printed,
 ) -> Result<(), Failure> {
     let format = Format::chosen(args.format, args.framing, tail.kind());
     let framing = args.framing.unwrap_or(Framing::Lines);
     let mut has_explained = None;
     loop {
-        if !tail.print_available(end.last, printed, |it| print_records(it, dir, format, framing))? {
+        if !tail.print_available(end.last, printed, |out, it| {
+            write_formatted(out, it, dir, format, framing)
+        })? {
             return Ok(());
+        }
+        if args.follow && printed.delivery.is_awaited() && !tail.is_over() {
+            // The next round commits what the reader has taken by then.
+            tail.wait(STOP_TICK);
+            continue;
         }
         if args.follow && tail.wait(EXPLAIN_AFTER) {
             continue;

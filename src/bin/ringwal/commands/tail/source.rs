@@ -1,5 +1,6 @@
 //! Opens and reads the tail or the consumer that `ringwal tail` prints.
 
+use std::io;
 use std::iter::from_fn;
 use std::time::Duration;
 
@@ -8,13 +9,29 @@ use ringwal::{
     Builder, Consumer, ConsumerError, Error, Kind, Position, Record, Seq, Tail, TailFrom,
 };
 
+use crate::commands::tail::delivery::Delivery;
 use crate::output::exit::Failure;
+use crate::output::records::print_through;
 use crate::output::shortage::lacks_threads_or_descriptors;
 use crate::output::stdio::{say, sync_stdout};
 use crate::output::view::RESTARTS_MAX;
+use crate::output::whole_records::{RecordWriter, is_signalled};
+use crate::util::signal::STOP_TICK;
 
 /// A consumer that is catching up commits after this many bytes of records.
 const COMMIT_BYTES: usize = 16 << 20;
+
+/// The first pause of the wait for a reader. It doubles up to [`STOP_TICK`].
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+
+/// What has been printed. It outlives a source that must be opened again.
+#[derive(Default)]
+pub(super) struct Printed {
+    /// The last record that was flushed.
+    pub(super) last: Option<Position>,
+    /// Empty without a consumer.
+    pub(super) delivery: Delivery,
+}
 
 enum Handle {
     Tail(Box<Tail>),
@@ -124,31 +141,47 @@ impl Source {
         self.ahead.is_some()
     }
 
-    pub(super) fn commit(&mut self, printed: Position) -> Result<(), Failure> {
-        if let Handle::Consumer(consumer) = &mut self.handle {
+    /// Commits the records that have reached their reader.
+    fn commit(&mut self, delivery: &mut Delivery) -> Result<(), Failure> {
+        let Handle::Consumer(consumer) = &mut self.handle else { return Ok(()) };
+        delivery.commit(|read| {
             sync_stdout()?;
-            consumer.commit(printed)?;
-        }
-        Ok(())
+            Ok(consumer.commit(read)?)
+        })
     }
 
-    /// Prints the available records up to `end`. A consumer commits them once they are flushed.
-    /// Returns whether standard output still has a reader. `printed` is the last flushed record.
+    /// Waits until the reader has taken every record or has gone, and commits what it has taken.
+    pub(super) fn finish(&mut self, delivery: &mut Delivery) -> Result<(), Failure> {
+        let mut pause = FIRST_PAUSE;
+        loop {
+            self.commit(delivery)?;
+            if !delivery.is_awaited() {
+                return Ok(());
+            }
+            // The kernel wakes no writer when a pipe becomes empty.
+            std::thread::park_timeout(pause);
+            pause = STOP_TICK.min(2 * pause);
+        }
+    }
+
+    /// Prints the available records up to `end` with `show`. A consumer commits those that have
+    /// been read. Returns whether standard output still has a reader.
     pub(super) fn print_available(
         &mut self,
         end: Seq,
-        printed: &mut Option<Position>,
-        print: impl Fn(&mut dyn Iterator<Item = ringwal::Result<Record>>) -> Result<bool, Failure>,
+        printed: &mut Printed,
+        show: impl Fn(&mut RecordWriter, &Record) -> Result<io::Result<()>, Failure>,
     ) -> Result<bool, Failure> {
         if let Some(Err(error)) = self.ahead.take_if(|read| read.is_err()) {
             return Err(error.into());
         }
+        let is_consumer = matches!(self.handle, Handle::Consumer(_));
         loop {
             let (mut last, mut bytes) = (None, 0);
             let mut shortage = None;
-            let mut chunk = from_fn(|| {
+            let chunk = from_fn(|| {
                 // Before the read, so that a freed record beyond the end fails no complete output.
-                if bytes >= COMMIT_BYTES || self.next_seq() > end {
+                if bytes >= COMMIT_BYTES || self.next_seq() > end || is_signalled() {
                     return None;
                 }
                 let next = self.next_within(Duration::ZERO)?;
@@ -161,12 +194,21 @@ impl Source {
                 bytes += last.as_ref().map_or(0, |it| RECORD_HEAD_SIZE + it.data().len());
                 Some(next)
             });
-            if !print(&mut chunk)? {
+            let has_reader = print_through(chunk, |out, record| {
+                let written = show(out, record)?;
+                if is_consumer && written.is_ok() {
+                    printed.delivery.add(record, out.offset());
+                }
+                Ok(written)
+            })?;
+            if !has_reader {
+                printed.delivery.end();
                 return Ok(false);
             }
-            if let Some(last) = last {
-                *printed = Some(last.position());
-                self.commit(last.position())?;
+            printed.last = last.map(|it| it.position()).or(printed.last);
+            self.commit(&mut printed.delivery)?;
+            if printed.delivery.is_over() {
+                return Ok(false);
             }
             if let Some(error) = shortage {
                 return Err(error.into());

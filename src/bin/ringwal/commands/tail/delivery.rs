@@ -1,0 +1,104 @@
+//! Finds out which of a consumer's printed records have reached their reader.
+//!
+//! A write to a pipe or a socket only fills a buffer of the kernel. If the reader dies, as one does
+//! that cannot connect to its server, the records in that buffer are gone. So a record counts as
+//! read only once the bytes that the kernel still holds all come after it.
+//!
+//! 1. Every doubt errs towards printing a record again. The kernel's count includes the bytes of
+//!    other writers, and for a Unix socket its own overhead and all of a partly read write.
+//! 2. A pipe keeps its count when its reader closes it. A socket's count falls to zero, and only a
+//!    pending error shows that bytes were discarded. A write that fails can consume that error.
+//! 3. Signals are delayed while a record is not committed, so that a stop repeats none that was
+//!    read.
+
+use std::collections::VecDeque;
+
+use ringwal::{Position, Record};
+
+use crate::output::stdio::{Sink, has_failed_write};
+use crate::output::whole_records::{delay_signals, is_signalled, sink, written_bytes};
+use crate::util::system::{Peer, stdout_backlog};
+
+/// The output between two looks at the reader, which bounds the list of unread records.
+const LOOK_BYTES: u64 = 64 << 10;
+
+/// The records that a consumer has printed and not committed.
+#[derive(Default)]
+pub(super) struct Delivery {
+    /// The offset in the output at which each unread record ends, oldest first.
+    unread: VecDeque<(u64, Position)>,
+    /// The last record that was read.
+    read: Option<Position>,
+    next_look: u64,
+    /// No further record will count as read.
+    is_over: bool,
+}
+
+impl Delivery {
+    /// Adds a record that ends at `offset` of the output, and that may still be in its buffer.
+    pub(super) fn add(&mut self, record: &Record, offset: u64) {
+        if self.unread.is_empty() {
+            delay_signals(true);
+        }
+        self.unread.push_back((offset, record.position()));
+        if offset >= self.next_look {
+            self.next_look = offset + LOOK_BYTES;
+            self.look();
+        }
+    }
+
+    /// Whether the reader may still take a record that was printed.
+    pub(super) fn is_awaited(&self) -> bool {
+        !self.unread.is_empty() && !self.is_over
+    }
+
+    /// Whether the reader has gone or a signal has come, as of the last commit.
+    pub(super) fn is_over(&self) -> bool {
+        self.is_over
+    }
+
+    /// Ends the wait for the reader, because nothing can be written to it.
+    pub(super) fn end(&mut self) {
+        self.is_over = true;
+    }
+
+    /// Calls `commit` with the last record that was read, unless that is committed already. After a
+    /// signal, it then ends the process.
+    pub(super) fn commit<E>(
+        &mut self,
+        commit: impl FnOnce(Position) -> Result<(), E>,
+    ) -> Result<(), E> {
+        // First, so that the look sees all that was read before the signal.
+        self.is_over |= is_signalled();
+        self.look();
+        self.read.map_or(Ok(()), commit)?;
+        self.read = None;
+        delay_signals(self.is_awaited());
+        Ok(())
+    }
+
+    fn look(&mut self) {
+        if self.unread.is_empty() {
+            return;
+        }
+        let Some(unread_bytes) = self.unread_bytes() else { return };
+        let read_bytes = written_bytes().saturating_sub(unread_bytes);
+        while let Some((_, position)) = self.unread.pop_front_if(|(end, _)| *end <= read_bytes) {
+            self.read = Some(position);
+        }
+    }
+
+    /// At least the bytes that the reader has not taken; `None` if it may have discarded any.
+    fn unread_bytes(&mut self) -> Option<u64> {
+        let mut backlog =
+            matches!(sink(), Sink::Pipe | Sink::Socket).then(stdout_backlog).flatten();
+        if backlog.is_some_and(|(_, peer)| peer != Peer::Open) {
+            self.is_over = true;
+            // The reader may have taken more between the count and its close.
+            backlog = Some(stdout_backlog()?);
+        }
+        let Some((bytes, peer)) = backlog else { return Some(0) };
+        let may_be_reset = peer == Peer::Broken || peer == Peer::Closed && has_failed_write();
+        (sink() != Sink::Socket || !may_be_reset).then_some(bytes)
+    }
+}

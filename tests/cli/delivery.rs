@@ -1,0 +1,139 @@
+//! `tail --consumer` commits a record only once it has left its pipe or its socket.
+
+use std::fs::File;
+use std::io::Read;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::ExitStatusExt;
+use std::path::PathBuf;
+use std::process::{Child, ExitStatus};
+
+use ringwal::{Batch, Log};
+use support::poll_until;
+use tempfile::TempDir;
+
+use crate::command::{assert_exit, memory_dir, ringwal, run, signal};
+
+const LINE_BYTES: usize = 100;
+/// Any pipe holds so many lines.
+const FEW: usize = 20;
+/// No pipe or socket holds so many.
+const MANY: usize = 20_000;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Stream {
+    Pipe,
+    Socket,
+}
+
+/// Each stream, without and with `--follow`.
+const CASES: [(Stream, bool); 4] =
+    [(Stream::Pipe, false), (Stream::Pipe, true), (Stream::Socket, false), (Stream::Socket, true)];
+
+fn lines(numbers: std::ops::Range<usize>) -> String {
+    numbers.map(|number| format!("{number:099}\n")).collect()
+}
+
+/// A running `tail --consumer`, and its log.
+struct Tail {
+    _parent: TempDir,
+    dir: PathBuf,
+    records: usize,
+    stream: Stream,
+    child: Child,
+    reader: Option<File>,
+}
+
+impl Tail {
+    fn start(records: usize, (stream, follows): (Stream, bool)) -> Tail {
+        let parent = memory_dir();
+        let dir = parent.path().join("log");
+        let mut batch = Batch::new();
+        for line in lines(0..records).lines() {
+            batch.push(line).unwrap();
+        }
+        Log::open(&dir).unwrap().append(&batch).unwrap();
+        let (reader, writer): (OwnedFd, OwnedFd) = match stream {
+            Stream::Pipe => std::io::pipe().map(|(a, b)| (a.into(), b.into())).unwrap(),
+            Stream::Socket => UnixStream::pair().map(|(a, b)| (a.into(), b.into())).unwrap(),
+        };
+        let mut command = ringwal(&["tail", "--consumer", "sink"], &dir);
+        let child = command.args(follows.then_some("--follow")).stdout(writer).spawn().unwrap();
+        Tail { _parent: parent, dir, records, stream, child, reader: Some(reader.into()) }
+    }
+
+    fn read(&mut self, bytes: usize) {
+        self.reader.as_ref().unwrap().read_exact(&mut vec![0; bytes]).unwrap();
+    }
+
+    fn committed(&self) -> usize {
+        let consumers = Log::builder(&self.dir).consumers().list().unwrap();
+        consumers[0].committed.map_or(0, |it| it.seq().get() as usize)
+    }
+
+    fn wait(&mut self) -> ExitStatus {
+        poll_until(|| self.child.try_wait().unwrap().is_some());
+        self.child.wait().unwrap()
+    }
+
+    /// Checks that the next run continues after `read` records, or earlier with a socket, which
+    /// does not count single bytes.
+    #[track_caller]
+    fn assert_continues_after(&self, read: usize) {
+        let committed = self.committed();
+        assert!(
+            committed == read || self.stream == Stream::Socket && committed < read,
+            "{committed}"
+        );
+        let again = run(&["tail", "--consumer", "sink"], &self.dir);
+        assert_exit(&again, 0);
+        assert!(again.stdout == lines(committed..self.records).as_bytes());
+    }
+}
+
+impl Drop for Tail {
+    fn drop(&mut self) {
+        let _ended = self.child.kill().and_then(|()| self.child.wait());
+    }
+}
+
+#[test]
+fn a_reader_that_closes_gets_again_what_it_has_not_read_whole() {
+    for case in CASES {
+        for (records, read) in [(FEW, 0), (FEW, 3), (MANY, 1500)] {
+            let mut tail = Tail::start(records, case);
+            tail.read(read * LINE_BYTES + 1);
+            tail.reader = None;
+            assert!(tail.wait().success(), "{case:?}");
+            tail.assert_continues_after(read);
+        }
+    }
+}
+
+#[test]
+fn a_signal_ends_the_wait_and_commits_what_was_read() {
+    for case in CASES {
+        for (records, read) in [(FEW, 3), (MANY, 1500)] {
+            let mut tail = Tail::start(records, case);
+            tail.read(read * LINE_BYTES + 1);
+            signal(tail.child.id(), "-TERM");
+            assert_eq!(tail.wait().signal(), Some(libc::SIGTERM), "{case:?}");
+            tail.assert_continues_after(read);
+        }
+    }
+}
+
+#[test]
+fn tail_waits_for_a_slow_reader_and_then_commits_every_record() {
+    for case @ (stream, follows) in CASES {
+        let mut tail = Tail::start(FEW, case);
+        tail.read(3 * LINE_BYTES);
+        poll_until(|| stream == Stream::Socket || tail.committed() == 3);
+        assert!(tail.child.try_wait().unwrap().is_none(), "{case:?}");
+        tail.read((FEW - 3) * LINE_BYTES);
+        // A close after the last byte discards nothing.
+        tail.reader = None;
+        poll_until(|| tail.committed() == FEW);
+        assert!(follows || tail.wait().success(), "{case:?}");
+    }
+}
