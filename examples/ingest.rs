@@ -32,9 +32,6 @@ const PRODUCERS: u64 = 4;
 const EVENTS_PER_PRODUCER: u64 = 300;
 /// The number of events between two snapshots.
 const SNAPSHOT_EVERY: u64 = 100;
-/// The log does not detect duplicates of truncated events after a restart. So it keeps the last
-/// events, which the producers may resend.
-const KEEP_EVENTS: u64 = 500;
 /// Acknowledgements before each kill. One more child then runs to completion.
 const KILL_AFTER: [usize; 4] = [1, 100, 400, 200];
 
@@ -159,8 +156,8 @@ fn apply(
             totals.apply(totals.seq + 1, &event);
             if totals.seq.is_multiple_of(SNAPSHOT_EVERY) {
                 totals.save(snapshot)?;
-                wal.checkpoint(totals.seq)?;
-                wal.truncate_before(totals.seq.saturating_sub(KEEP_EVENTS))?;
+                // The log keeps the events of the last `dedup_window`, which may be resent.
+                wal.checkpoint_and_truncate(totals.seq)?;
             }
         }
     }
@@ -240,7 +237,8 @@ mod tests {
         };
         let totals = supervise(dir.path(), command).unwrap();
         assert_eq!(totals, expected());
-        let first = ringwal::wal::segment::list_segments(&dir.path().join("wal")).unwrap()[0].0;
-        assert!(first > 1, "it truncated what it had in its snapshots");
+        let found = ringwal::wal::reader::recover(&dir.path().join("wal")).unwrap();
+        assert!(found.after_checkpoint().len() < found.events.len(), "it set checkpoints");
+        assert_eq!(found.first_seq, 1, "every event is still in the window");
     }
 }

@@ -98,25 +98,26 @@ fn map(bytes: usize, is_huge: bool) -> Option<NonNull<u8>> {
     NonNull::new(start.cast())
 }
 
-/// Frees `bytes` and returns its whole pages to the system. The allocator alone would keep them
+/// Frees `items` and returns its whole pages to the system. The allocator alone would keep them
 /// resident if they lie between live allocations.
-pub(crate) fn free_pages(bytes: Vec<u8>) {
+pub(crate) fn free_pages<T: Copy>(items: Vec<T>) {
     #[cfg(all(target_os = "linux", not(miri)))]
-    let bytes = {
-        let mut bytes = bytes;
+    let items = {
+        let mut items = items;
+        let bytes = items.as_mut_ptr().cast::<u8>();
         // SAFETY: `sysconf` takes no pointer, and this name is always valid.
         let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
-        let skipped = bytes.as_ptr().align_offset(page);
-        let len = bytes.capacity().saturating_sub(skipped) / page * page;
+        let skipped = bytes.align_offset(page);
+        let len = (items.capacity() * size_of::<T>()).saturating_sub(skipped) / page * page;
         if len > 0 {
-            let start = bytes.as_mut_ptr().wrapping_add(skipped);
+            let start = bytes.wrapping_add(skipped);
             // SAFETY: these whole pages lie within the vector's allocation, which this function
-            // owns and never reads again.
+            // owns and never reads again. The items have no destructor that could.
             unsafe { libc::madvise(start.cast(), len, libc::MADV_DONTNEED) };
         }
-        bytes
+        items
     };
-    drop(bytes);
+    drop(items);
 }
 
 // SAFETY: the allocation itself reads and writes no byte; its buffers do, each its own.

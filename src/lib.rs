@@ -140,6 +140,7 @@ pub use seq::Seq;
 // Private items for the facades, which may not import the engine's modules directly.
 pub(crate) use engine::append::admission::{Admission, Admitted, Attempted, Purpose, Queued};
 pub(crate) use engine::append::records::Payload;
+pub(crate) use engine::commit::shared_state::RecentWindow;
 #[cfg(feature = "datawal")]
 pub(crate) use engine::dir::log_dir::create_all;
 pub(crate) use engine::dir::partial_dir::{PartialDir, with_temporary_name};

@@ -33,7 +33,9 @@ fn write(name: &str, frees: bool, numbers: RangeInclusive<u64>) {
     match name {
         "events" => {
             let (dir, segment_size) = (name.into(), SEGMENT_BYTES);
-            let config = WalConfig { dir, segment_size, ..WalConfig::default() };
+            // The default window would keep the segments for a minute.
+            let dedup_window = std::time::Duration::ZERO;
+            let config = WalConfig { dir, segment_size, dedup_window, ..WalConfig::default() };
             let (wal, _, _) = WalHandle::open(config).unwrap();
             let last = wal.durable_seq();
             for entity_id in numbers {

@@ -1,7 +1,10 @@
 //! What the facades need of a log, beyond its public methods.
 
+use std::sync::Weak;
+
 use crate::engine::Log;
 use crate::engine::append::ticket::Commit;
+use crate::engine::commit::shared_state::RecentWindow;
 use crate::engine::options::Durability;
 use crate::error::Result;
 use crate::seq::Seq;
@@ -14,6 +17,11 @@ impl Log {
             Durability::Written => self.written_seq(),
             Durability::Synced => self.durable_seq(),
         }
+    }
+
+    /// Makes truncations keep the records of `window`, and the housekeeping thread sweep it.
+    pub(crate) fn set_window(&self, window: Weak<dyn RecentWindow>) {
+        assert!(self.shared().window.set(window).is_ok(), "a log has one window");
     }
 
     /// The largest payload, including record headers, that one more batch in the active segment

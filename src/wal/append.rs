@@ -56,14 +56,15 @@ pub struct Permit<'a> {
 
 impl WalHandle {
     /// Appends one event or several ([`Events`]), blocks until they and all earlier events are
-    /// durable, and returns their sequence numbers. A duplicate is not written; it gets 0 once its
-    /// original is durable.
+    /// durable, and returns their sequence numbers. A duplicate is not written; it gets 0 once all
+    /// earlier events, and so its original, are durable.
     ///
     /// # Errors
     ///
-    /// After [`Error::NoSpace`], [`Error::LogFull`] or [`Error::BatchTooLarge`], nothing was
-    /// written and no event is remembered. [`Error::Poisoned`] carries the log's first failure; a
-    /// duplicate fails if its original does. [`Error::InWaker`] in a waker or a callback.
+    /// After [`Error::NoSpace`], [`Error::LogFull`], [`Error::DedupWindowFull`] or
+    /// [`Error::BatchTooLarge`], nothing was written and no event is remembered.
+    /// [`Error::Poisoned`] carries the log's first failure; a duplicate fails if an earlier event
+    /// does. [`Error::InWaker`] in a waker or a callback.
     pub fn append<E: Events>(&self, events: E) -> Result<E::Seqs> {
         self.at_its_own().append(events)
     }
@@ -242,7 +243,8 @@ impl Permit<'_> {
     /// # Errors
     ///
     /// [`Error::RecordTooLarge`], with sizes in bytes, if there are more new events than were
-    /// reserved; the capacity is released. Otherwise as [`WalHandle::submit`].
+    /// reserved; the capacity is released. Otherwise as [`WalHandle::submit`]: a permit reserves no
+    /// room in the deduplication window.
     pub fn submit<E: Events>(self, events: E) -> Result<E::Tickets> {
         self.at.submit_in(self.capacity.admission(), &events)
     }

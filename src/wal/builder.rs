@@ -6,7 +6,7 @@ use std::path::Path;
 #[cfg(any(test, feature = "sim"))]
 use crate::SimDisk;
 use crate::shard::ShardId;
-use crate::wal::dedup::{DedupWindow, ENTRIES_DEFAULT, ENTRIES_MAX};
+use crate::wal::dedup::{Bound, DedupWindow, ENTRIES_DEFAULT, ENTRIES_MAX};
 use crate::wal::format::{EVENT_BATCH_BYTES, EVENT_SIZE};
 use crate::wal::replay::EventReplay;
 use crate::wal::{LOG_DIR, Opened, WalConfig, WalHandle};
@@ -42,40 +42,56 @@ const QUEUE_BYTES_MIN: usize = 16 << 20;
 pub struct WalBuilder {
     config: WalConfig,
     engine: Builder,
-    dedup_entries: usize,
+    dedup_bound: Bound,
 }
 
 impl WalBuilder {
     pub(crate) fn new(config: WalConfig) -> WalBuilder {
         let events = config.batch_size.min(*BATCH_SIZES.end() as usize);
         let batch_bytes = BATCH_BYTES_MIN.max(events * EVENT_BATCH_BYTES);
-        let engine = Log::builder(config.log_dir())
+        let mut engine = Log::builder(config.log_dir())
             .batch_bytes(batch_bytes)
             .queue_bytes(QUEUE_BYTES_MIN.max(2 * batch_bytes))
             .kind(Some(Kind::Events))
             .recovery(RecoveryPolicy::TolerateTail);
-        WalBuilder { config, engine, dedup_entries: ENTRIES_DEFAULT }
+        // The checkpoint is in `state`. Without it, events would be applied a second time.
+        engine.options.identity.needs_state = true;
+        WalBuilder { config, engine, dedup_bound: Bound::Refusing(ENTRIES_DEFAULT) }
     }
 
-    /// The capacity of the deduplication window, 1 to 268,435,456 events; [`ENTRIES_DEFAULT`] by
-    /// default. Each event takes about 48 bytes of memory until a later append finds it expired. If
-    /// more events arrive within `dedup_window`, the oldest are evicted early, and their duplicates
-    /// are accepted as new; [`WalHandle::dedup_forgotten_early`] counts the evictions.
+    /// Limits the deduplication window to `count` events, 1 to 268,435,456. If more arrive within
+    /// `dedup_window`, the oldest are evicted early, and their duplicates are accepted as new;
+    /// [`WalHandle::dedup_forgotten_early`] counts the evictions.
+    ///
+    /// By default, the window grows to [`ENTRIES_DEFAULT`] events, and then refuses new ones with
+    /// [`Error::DedupWindowFull`]. Each event takes about 48 bytes of memory until it expires.
     pub fn dedup_entries(mut self, count: usize) -> WalBuilder {
-        self.dedup_entries = count;
+        self.dedup_bound = Bound::Forgetting(count);
         self
+    }
+
+    /// Lowers the default limit of the window, which a test could not afford to reach.
+    #[cfg(test)]
+    pub(super) fn refusing_beyond(self, count: usize) -> WalBuilder {
+        WalBuilder { dedup_bound: Bound::Refusing(count), ..self }
+    }
+
+    /// How opening treats damage to acknowledged events. By default, it cuts off damaged events at
+    /// the end of the log, saves the removed bytes in the log's directory, and reports the loss
+    /// until [`acknowledge_loss`](WalHandle::acknowledge_loss).
+    ///
+    /// With [`RecoveryPolicy::Strict`], damage is an error and nothing changes.
+    /// [`RecoveryPolicy::TolerateTail`] is like the default, but also opens a log that has lost its
+    /// `state` file. The checkpoint is lost with it, so every event in the log is replayed.
+    pub fn recovery(mut self, policy: RecoveryPolicy) -> WalBuilder {
+        self.engine.options.identity.needs_state = false;
+        self.engine(|engine| engine.recovery(policy))
     }
 
     engine_setters! {
         /// The durability of an acknowledged event; [`WalHandle::at`] overrides it for one call.
         /// The level also selects how the log writes, and its format.
         durability(durability: Durability);
-        /// How opening treats damage to acknowledged events. The default,
-        /// [`RecoveryPolicy::TolerateTail`], cuts off damaged events at the end of the log, saves
-        /// the removed bytes in the log's directory, and reports the loss until
-        /// [`acknowledge_loss`](WalHandle::acknowledge_loss). With [`RecoveryPolicy::Strict`],
-        /// damage is an error and nothing changes.
-        recovery(policy: RecoveryPolicy);
         /// Opening reads only the segments with events after the checkpoint or within the
         /// deduplication window.
         fast_open(fast: bool);
@@ -198,7 +214,7 @@ impl WalBuilder {
             .replaying_recent(self.config.dedup_window);
         let detects_duplicates = !self.config.dedup_window.is_zero();
         let window = detects_duplicates
-            .then(|| DedupWindow::new(self.config.dedup_window, self.dedup_entries));
+            .then(|| DedupWindow::bounded(self.config.dedup_window, self.dedup_bound));
         let mut replay = EventReplay::new(engine.options.dir.clone(), window);
         let log = open(engine, &mut |record| replay.take(record))?;
         Ok(WalHandle::from_replay(log, replay))
@@ -243,6 +259,6 @@ impl WalBuilder {
         }
         between("segment_size", self.config.segment_size, SEGMENT_SIZES)?;
         between("batch_size", self.config.batch_size as u64, BATCH_SIZES)?;
-        between("dedup_entries", self.dedup_entries as u64, 1..=ENTRIES_MAX as u64)
+        between("dedup_entries", self.dedup_bound.entries() as u64, 1..=ENTRIES_MAX as u64)
     }
 }

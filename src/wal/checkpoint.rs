@@ -5,8 +5,7 @@ use std::path::Path;
 use crate::shard::ShardId;
 use crate::{Checkpoint, Result};
 
-/// Reads checkpoints. [`WalHandle::checkpoint`](crate::wal::WalHandle::checkpoint) alternates
-/// between two slots, so one is always intact.
+/// Reads the checkpoint that [`WalHandle::checkpoint`](crate::wal::WalHandle::checkpoint) has set.
 ///
 /// ```
 /// use ringwal::wal::checkpoint::CheckpointManager;

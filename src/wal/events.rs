@@ -12,15 +12,14 @@ use crate::wal::format::EventRecord;
 use crate::wal::ticket::DUPLICATE;
 use crate::wal::{EventCommit, SignalEvent, WalHandle};
 use crate::{Admission, Admitted, Attempted, Batch, Commit, Durability, Purpose, Queued};
-use crate::{Records, Result, Seq};
+use crate::{Records, Result};
 
 /// The argument of an append to an event log.
 ///
 /// - A [`SignalEvent`] gets one sequence number or one ticket.
 /// - A reference to a slice, array or vector of events is appended atomically, in one batch even if
 ///   it exceeds `batch_size`. The result is a vector with one number or ticket per event. An event
-///   may be a duplicate of an earlier one in the same call. A duplicate's ticket covers only its
-///   original, so wait for every ticket and not just the last.
+///   may be a duplicate of an earlier one in the same call.
 ///
 /// This trait is sealed.
 ///
@@ -107,14 +106,15 @@ impl<'a> Attempt<'_, 'a> {
     fn one(mut self, event: SignalEvent) -> Result<Step<'a, EventCommit>> {
         let event = EventRecord::from(event).to_bytes();
         let mut window = self.lock_window();
-        let new = match window.as_mut().map(|window| window.look_up(&event)) {
-            Some(Found::Equal(seq, commit)) => {
-                return Ok(Step::Taken(self.duplicate_of(seq, commit)?, None));
+        let new = match window.as_mut().map(|window| (window.look_up(&event), window)) {
+            Some((Found::Duplicate, window)) => {
+                let commit = self.commit_of_duplicates(window)?;
+                return Ok(Step::Taken(EventCommit::new(DUPLICATE, commit), None));
             }
-            Some(Found::New(new)) => Some(new),
+            Some((Found::New(new), _)) => Some(new),
             None => None,
         };
-        let admitted = match self.append(event)? {
+        let admitted = match self.append(event, window.as_deref(), 1)? {
             Attempted::Taken(admitted) => admitted,
             Attempted::NotYet(queued) => return Ok(Step::NotYet(queued)),
         };
@@ -128,19 +128,14 @@ impl<'a> Attempt<'_, 'a> {
 
     fn batch(mut self, events: &[SignalEvent]) -> Result<Step<'a, Vec<EventCommit>>> {
         let mut batch = Batch::new();
-        let mut tickets = Vec::with_capacity(events.len());
         let mut news = Vec::new();
         let mut seen = HashSet::with_capacity(events.len());
-        // The tickets that depend on this batch, and whether each has its own record in it.
-        let mut waiting = Vec::with_capacity(events.len());
+        let mut are_new = Vec::with_capacity(events.len());
         let mut window = self.lock_window();
         for &event in events {
             let event = EventRecord::from(event).to_bytes();
             let is_new = match window.as_mut().map(|window| window.look_up(&event)) {
-                Some(Found::Equal(seq, commit)) => {
-                    tickets.push(self.duplicate_of(seq, commit)?);
-                    continue;
-                }
+                Some(Found::Duplicate) => false,
                 Some(Found::New(_)) if !seen.insert(event) => false,
                 Some(Found::New(new)) => {
                     news.push(new);
@@ -151,13 +146,17 @@ impl<'a> Attempt<'_, 'a> {
             if is_new {
                 batch.push(event)?;
             }
-            waiting.push((tickets.len(), is_new));
-            tickets.push(EventCommit::new(DUPLICATE, None));
+            are_new.push(is_new);
         }
         if batch.is_empty() {
-            return Ok(Step::Taken(tickets, None));
+            let commit = match window.filter(|_| !events.is_empty()) {
+                Some(window) => self.commit_of_duplicates(&window)?,
+                None => None,
+            };
+            let tickets = events.iter().map(|_| EventCommit::new(DUPLICATE, commit.clone()));
+            return Ok(Step::Taken(tickets.collect(), None));
         }
-        let admitted = match self.append(&batch)? {
+        let admitted = match self.append(&batch, window.as_deref(), news.len())? {
             Attempted::Taken(admitted) => admitted,
             Attempted::NotYet(queued) => return Ok(Step::NotYet(queued)),
         };
@@ -166,9 +165,10 @@ impl<'a> Attempt<'_, 'a> {
             window.appended(news, commit);
         }
         let mut next = commit.seqs().start().get();
-        for (at, is_new) in waiting {
+        let mut tickets = Vec::with_capacity(events.len());
+        for is_new in are_new {
             let seq = if is_new { next } else { DUPLICATE };
-            tickets[at] = EventCommit::new(seq, Some(commit.clone()));
+            tickets.push(EventCommit::new(seq, Some(commit.clone())));
             next += u64::from(is_new);
         }
         Ok(Step::Taken(tickets, Some(admitted)))
@@ -176,15 +176,30 @@ impl<'a> Attempt<'_, 'a> {
 
     /// `None` if deduplication is off.
     fn lock_window(&self) -> Option<MutexGuard<'a, WindowState>> {
-        self.wal.window.as_ref().map(|window| window.lock_at(self.wal.clock.now_nanos()))
+        self.wal.window.as_ref().map(|window| window.lock())
     }
 
-    fn append(&mut self, records: impl Records) -> Result<Attempted<'a>> {
-        self.admission.attempt(&self.wal.log.payload(&records, Purpose::Keep)?, self.waits)
+    /// Appends the records of `count` new events.
+    fn append(
+        &mut self,
+        records: impl Records,
+        window: Option<&WindowState>,
+        count: usize,
+    ) -> Result<Attempted<'a>> {
+        let payload = self.wal.log.payload(&records, Purpose::Keep)?;
+        if let Some(Err(full)) = window.map(|window| window.require_room(count)) {
+            // A caller would retry for a whole window before it learns that the log has failed.
+            self.wal.log.check()?;
+            return Err(full);
+        }
+        self.admission.attempt(&payload, self.waits)
     }
 
-    /// The ticket for a duplicate of event `seq`, whose append may have requested less durability.
-    fn duplicate_of(&self, seq: Seq, commit: Option<Commit>) -> Result<EventCommit> {
+    /// What a duplicate waits for: the log's last event, whose append may have requested less
+    /// durability. The original would not do, because a caller that waits only for its newest
+    /// ticket would then take the events in between for durable.
+    fn commit_of_duplicates(&self, window: &WindowState) -> Result<Option<Commit>> {
+        let (seq, commit) = window.newest();
         if self.wal.log.durable_seq() < seq {
             // If the log has failed, the original may be lost.
             self.wal.log.check()?;
@@ -196,6 +211,6 @@ impl<'a> Attempt<'_, 'a> {
         } else {
             self.wal.log.sync_through(seq)?
         };
-        Ok(EventCommit::new(DUPLICATE, commit))
+        Ok(commit)
     }
 }

@@ -1,9 +1,10 @@
 //! The handle of an open event log.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use crate::clock::Clock;
-use crate::wal::dedup::DedupWindow;
+use crate::wal::dedup::LiveWindow;
 use crate::wal::replay::EventReplay;
 use crate::wal::ticket::DUPLICATE;
 use crate::wal::{LOG_DIR, SignalEvent, WalBuilder, WalConfig, WalReport};
@@ -39,9 +40,7 @@ pub type Opened = (WalHandle, Vec<SignalEvent>, WalReport);
 pub struct WalHandle {
     pub(super) log: Log,
     /// `None` if deduplication is off.
-    pub(super) window: Option<DedupWindow>,
-    /// The clock of the window, which shows log time.
-    pub(super) clock: Clock,
+    pub(super) window: Option<Arc<LiveWindow>>,
 }
 
 impl WalHandle {
@@ -52,7 +51,8 @@ impl WalHandle {
     ///
     /// [`Error::Option`] naming the field that is out of its range; [`Error::Locked`] while
     /// another handle has it open; [`Error::NotALog`] when a record is not an event, or when
-    /// `config.dir` itself holds the files of an event log or of a format 1 log; otherwise as
+    /// `config.dir` itself holds the files of an event log or of a format 1 log; [`Error::Corrupt`]
+    /// when the log has lost its `state` file ([`WalBuilder::recovery`]); otherwise as
     /// [`Builder::open`](crate::Builder::open).
     pub fn open(config: WalConfig) -> Result<Opened> {
         WalHandle::builder(config).open()
@@ -66,21 +66,24 @@ impl WalHandle {
     /// The handle of an open log, with the result of its replay.
     pub(crate) fn from_replay(log: Log, replay: EventReplay) -> Opened {
         let EventReplay { window, events, .. } = replay;
-        let now_nanos = log.log_nanos();
-        let restored = window.as_ref().map(|it| it.restored(log.appended_seq(), now_nanos));
-        let clock = Clock::start_at(restored.unwrap_or(now_nanos));
+        let window = window.map(|events| {
+            let clock = Clock::start_at(events.restored(log.appended_seq(), log.log_nanos()));
+            let window = Arc::new(LiveWindow { events, clock });
+            log.set_window(Arc::<LiveWindow>::downgrade(&window));
+            window
+        });
         let checkpoint_seq = log.last_checkpoint().map_or(Seq::NONE, |last| last.seq);
         let recovery = log.recovery().clone();
         let report = WalReport {
             checkpoint_seq: checkpoint_seq.get(),
             replayed_from: log.first_seq().max(checkpoint_seq.next()).get(),
             events_replayed: events.len() as u64,
-            events_remembered: window.as_ref().map_or(0, |window| window.len() as u64),
+            events_remembered: window.as_ref().map_or(0, |window| window.events.len() as u64),
             bytes_cut: recovery.bytes_cut,
             events_lost: recovery.losses.iter().map(Loss::records).fold(0, u64::saturating_add),
             recovery,
         };
-        (WalHandle { log, window, clock }, events, report)
+        (WalHandle { log, window }, events, report)
     }
 
     /// Blocks until every event appended so far is durable, whatever
@@ -180,8 +183,9 @@ impl WalHandle {
     /// Frees the segments that contain only events before `seq`, oldest first. Events after the
     /// checkpoint and the active segment are kept.
     ///
-    /// Duplicates of freed events are detected only until the log is closed. Keep every event that
-    /// a producer may send again after a restart.
+    /// So are the segments with events in the deduplication window, unless the disk is full,
+    /// because the next open needs them to detect duplicates. [`Truncated::held_segments`] counts
+    /// them, and a later call frees them.
     ///
     /// # Errors
     ///
@@ -214,13 +218,14 @@ impl WalHandle {
     }
 
     /// Like [`truncate_before`](Self::truncate_before), but also frees events after the checkpoint,
-    /// which are then never replayed.
+    /// which are then never replayed, and events in the deduplication window, whose duplicates are
+    /// then detected only until the log is closed.
     ///
     /// # Errors
     ///
     /// As [`truncate_before`](Self::truncate_before).
     pub fn discard_before(&self, seq: u64) -> Result<Truncated> {
-        self.log.truncate_before(Seq::new(seq)).map_err(|error| match error {
+        self.log.discard_before(Seq::new(seq)).map_err(|error| match error {
             // Name the method that the caller used.
             Error::OutOfRange { seq, min, max, .. } => {
                 Error::OutOfRange { op: "discard_before", seq, min, max }
@@ -285,15 +290,16 @@ impl WalHandle {
     }
 
     /// The number of events evicted before their `dedup_window` expired, because the window
-    /// exceeded [`dedup_entries`](WalBuilder::dedup_entries).
+    /// exceeded [`dedup_entries`](WalBuilder::dedup_entries). Without that option, only an open
+    /// evicts any, if the log has more recent events than the window holds.
     #[doc(alias = "evictions")]
     pub fn dedup_forgotten_early(&self) -> u64 {
-        self.window.as_ref().map_or(0, DedupWindow::forgotten_early)
+        self.window.as_ref().map_or(0, |window| window.events.forgotten_early())
     }
 
     /// The number of events that the log remembers to detect duplicates.
     pub fn dedup_entries(&self) -> usize {
-        self.window.as_ref().map_or(0, DedupWindow::len)
+        self.window.as_ref().map_or(0, |window| window.events.len())
     }
 
     /// Opens or creates a named consumer of the underlying log. Each record is one event;

@@ -25,7 +25,8 @@ pub struct RecoveredEvents {
 }
 
 impl RecoveredEvents {
-    /// The events after the checkpoint, which opening the log would return.
+    /// The events after the checkpoint, which opening the log would return. If the log has lost its
+    /// `state` ([`Recovery::state_missing`]), the checkpoint is unknown, and these are all events.
     pub fn after_checkpoint(&self) -> &[SignalEvent] {
         let (checkpoint, _) = self.checkpoint.unwrap_or_default();
         let before = checkpoint.saturating_add(1).saturating_sub(self.first_seq);

@@ -45,7 +45,7 @@ impl EventReplay {
             if time.gap_max().is_some() {
                 *now_nanos = log_nanos.max(*now_nanos);
             }
-            window.restore(bytes, log_nanos, *now_nanos);
+            window.restore(record.seq(), bytes, log_nanos, *now_nanos);
         }
         if !record.is_checkpointed() {
             self.events.push(EventRecord::from_bytes(*bytes).into());

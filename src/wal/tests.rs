@@ -1,5 +1,7 @@
 //! The event log under I/O faults, with minimal queue capacity, and on a stepped simulated disk.
 
+mod window;
+
 use crate::sync::plain::Mutex;
 use std::io;
 use std::sync::{Arc, Barrier};
@@ -205,9 +207,28 @@ fn waiting_for_the_number_of_a_duplicate_waits_for_the_original() {
 }
 
 #[test]
+fn the_ticket_of_a_duplicate_covers_every_earlier_event() {
+    let wal = simulated(&SimDisk::new(1), 10);
+    wal.append(event(1)).unwrap();
+    assert!(wal.submit(event(1)).unwrap().is_done());
+    let calls: [&[&[u64]]; 3] = [&[&[2], &[1]], &[&[3, 1]], &[&[4], &[2, 1]]];
+    for (last_seq, calls) in (2..).zip(calls) {
+        let submit = |numbers: &&[u64]| match numbers {
+            [one] => vec![wal.submit(event(*one)).unwrap()],
+            _ => wal.submit(&numbers.iter().copied().map(event).collect::<Vec<_>>()).unwrap(),
+        };
+        let newest = calls.iter().flat_map(submit).collect::<Vec<_>>().pop().unwrap();
+        assert!(newest.is_duplicate() && !newest.is_done());
+        wal.log.run_until(|| newest.is_done());
+        assert_eq!(wal.durable_seq(), last_seq);
+    }
+}
+
+#[test]
 fn one_call_makes_a_checkpoint_and_frees_what_it_covers() {
     let dir = tempfile::tempdir().unwrap();
     let config = WalConfig { dir: dir.path().into(), segment_size: 128, ..WalConfig::default() };
+    let config = WalConfig { dedup_window: Duration::ZERO, ..config };
     let (wal, _, _) = WalHandle::open(config.clone()).unwrap();
     (1..=6).for_each(|n| assert_eq!(wal.append(event(n)).unwrap(), n));
     assert!(matches!(wal.checkpoint_and_truncate(7), Err(Error::OutOfRange { .. })));
@@ -241,7 +262,6 @@ fn events_in_flight_exceed_the_window_and_their_duplicates_fail_with_them() {
     let wal = simulated(&disk, 2);
     wal.append(event(0)).unwrap();
     let _first = wal.submit(event(1)).unwrap();
-    assert!(wal.submit(event(0)).unwrap().is_done(), "it waits for no later event");
     let events: Vec<_> = (1..20_000).chain([7]).map(event).collect();
     let twin = wal.submit(&events).unwrap().pop();
     let mut duplicates = wal.submit(&events).unwrap();

@@ -34,8 +34,8 @@ pub(super) const DUPLICATE: u64 = 0;
 #[must_use = "the event is acknowledged only when the ticket is waited for"]
 pub struct EventCommit {
     pub(super) seq: u64,
-    /// The commit of the event, or of a duplicate's original. `None` if the original already has
-    /// the requested durability.
+    /// The commit of the event, or for a duplicate one that covers all earlier events. `None` if
+    /// those already have the requested durability.
     pub(super) commit: Option<Commit>,
     yield_point: YieldPoint,
 }
@@ -59,8 +59,8 @@ impl EventCommit {
     ///
     /// # Errors
     ///
-    /// [`Error::Poisoned`] with the root cause if a write or sync failed. A duplicate fails with
-    /// its original's error.
+    /// [`Error::Poisoned`] with the root cause if a write or sync failed. A duplicate fails if an
+    /// earlier event does.
     pub fn wait(&self) -> Result<u64> {
         self.commit.as_ref().map(Commit::wait).transpose().map(|_| self.seq)
     }
@@ -86,7 +86,7 @@ impl EventCommit {
         }
     }
 
-    /// Whether the event, or a duplicate's original, is acknowledged. Stays false after a failure.
+    /// Whether the event, and every earlier one, is acknowledged. Stays false after a failure.
     pub fn is_done(&self) -> bool {
         self.commit.as_ref().is_none_or(Commit::is_done)
     }

@@ -350,6 +350,10 @@ impl<'a> Checker<'a> {
             ..WalConfig::default()
         };
         let builder = WalHandle::builder(config).backend(BackendKind::Std).spare_segments(0);
+        // The default differs from this policy only in refusing a lost `state`.
+        let has_state = files.iter().any(|(name, _)| name == "state");
+        let builder =
+            if has_state { builder } else { builder.recovery(RecoveryPolicy::TolerateTail) };
         match (builder.strategy(Some(Strategy::WriteThenSync)).open(), shown) {
             (Ok((_, replayed, report)), Some(shown)) => {
                 ensure(all == *shown, || format!("recover shows other events: {report}"))?;

@@ -3,6 +3,7 @@
 mod damage;
 mod dedup;
 mod files;
+mod lost_state;
 mod model;
 #[cfg(feature = "sim")]
 mod replay;
@@ -271,7 +272,8 @@ fn a_checkpoint_torn_by_a_crash_leaves_the_one_before() {
 fn truncation_frees_whole_segments_but_nothing_after_the_checkpoint() {
     for variant in few_variants("truncation") {
         let dir = tempfile::tempdir().unwrap();
-        let config = WalConfig { segment_size: 256, ..config(dir.path()) };
+        let dedup_window = Duration::ZERO;
+        let config = WalConfig { segment_size: 256, dedup_window, ..config(dir.path()) };
         let (wal, _, _) = builder(variant, config.clone()).open().unwrap();
         for n in 0..20 {
             wal.append(event(n)).unwrap();

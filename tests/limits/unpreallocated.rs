@@ -258,7 +258,9 @@ fn an_event_log_frees_space_on_btrfs() {
 }
 
 fn events_free_space(dir: &Path, backend: BackendKind) {
-    let config = WalConfig { dir: dir.to_path_buf(), ..WalConfig::default() };
+    // At a quota, a window would hold its segments until the log has been refused a spare.
+    let dedup_window = std::time::Duration::ZERO;
+    let config = WalConfig { dir: dir.to_path_buf(), dedup_window, ..WalConfig::default() };
     let open = || WalHandle::builder(config.clone()).backend(backend).open().unwrap();
     let event =
         |entity_id| SignalEvent { entity_id, signal_type: 1, weight: 0.5, timestamp_nanos: 9 };

@@ -227,7 +227,7 @@ fn every_copy_of_a_running_event_log_opens_with_what_was_acknowledged() {
         }
         last.store(seq, Ordering::Relaxed);
         wal.checkpoint(seq.saturating_sub(TIDY_EVERY)).unwrap();
-        wal.truncate_before(seq.saturating_sub(KEPT)).unwrap();
+        wal.discard_before(seq.saturating_sub(KEPT)).unwrap();
     };
     let mut copies = Vec::new();
     beside(&[&append, &append, &tidy], || {

@@ -64,7 +64,8 @@ fn a_task_truncates_a_log_and_keeps_the_events_after_the_checkpoint() {
     assert_eq!(block_on(log.truncate_before_async(Seq::new(2))).unwrap().segments, 1);
     assert_eq!(support::contents(&log), [b"two"]);
 
-    let config = WalConfig { dir: dir.path().join("events"), ..WalConfig::default() };
+    let dedup_window = std::time::Duration::ZERO;
+    let config = WalConfig { dir: dir.path().join("events"), dedup_window, ..WalConfig::default() };
     let event = SignalEvent { entity_id: 1, signal_type: 1, weight: 1.0, timestamp_nanos: 5 };
     WalHandle::open(config.clone()).unwrap().0.append(event).unwrap();
     let (wal, _, _) = WalHandle::open(config).unwrap();

@@ -48,7 +48,7 @@ impl Log {
     ///
     /// As [`truncate_before`](Self::truncate_before).
     pub async fn truncate_before_async(&self, seq: Seq) -> Result<Truncated> {
-        self.on_a_thread(move |log, file| log.truncate_before_in(file, seq)).await
+        self.on_a_thread(move |log, file| log.truncate_keeping_window(file, seq)).await
     }
 
     /// The async version of [`save_vote`](Self::save_vote). It cancels like

@@ -37,6 +37,8 @@ pub(crate) struct Identity {
     pub(crate) is_replica: bool,
     /// The caller writes dense segments, which a new `state` then says from the start.
     pub(crate) is_dense: bool,
+    /// A log that has lost its `state` is refused under any recovery policy.
+    pub(crate) needs_state: bool,
 }
 
 impl Identity {

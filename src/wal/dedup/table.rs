@@ -13,6 +13,8 @@
 //! 4. The low bits of the tag select one of many sub-tables, which grow and shrink
 //!    independently. So a resize is short, however large the table is.
 
+use crate::buf::free_pages;
+
 /// Log2 of a sub-table's size in cells when the window is full (256 KiB). Copying that takes a
 /// fraction of a millisecond.
 const BITS_WHEN_FULL: u32 = 15;
@@ -149,13 +151,14 @@ impl SubTable {
         assert!(bits <= self.bits_max, "fewer events in flight than memory could hold");
         self.bits = bits;
         let cells = std::mem::replace(&mut self.cells, vec![0; 1 << self.bits]);
-        for cell in cells.into_iter().filter(|&cell| cell != 0) {
+        for &cell in cells.iter().filter(|&&cell| cell != 0) {
             let mut at = self.home((cell >> 32) as u32);
             while self.cells[at] != 0 {
                 at = self.after(at);
             }
             self.cells[at] = cell;
         }
+        free_pages(cells);
     }
 
     fn home(&self, tag: u32) -> usize {

@@ -49,8 +49,8 @@ fn at_the_bound_the_oldest_are_forgotten_and_counted() {
 #[test]
 fn a_restored_time_in_the_future_counts_as_now() {
     let window = window(10, 100);
-    window.restore(&event(1), u64::MAX, 50);
-    window.restore(&event(2), 39, 50);
+    window.restore(Seq::FIRST, &event(1), u64::MAX, 50);
+    window.restore(Seq::new(2), &event(2), 39, 50);
     assert_eq!(window.len(), 1);
     assert!(!window.remember(&event(1), 60));
     assert!(window.remember(&event(1), 61));
@@ -76,8 +76,20 @@ fn a_time_in_the_future_lasts_no_longer_than_the_window() {
     let right = Clock::start();
     let window = window(1_000_000_000, 10);
     // A restored timestamp one day ahead is clamped to now, so it expires after one second.
-    window.restore(&event(1), right.now_nanos() + DAY, right.now_nanos());
+    window.restore(Seq::FIRST, &event(1), right.now_nanos() + DAY, right.now_nanos());
     assert!(window.remember(&event(1), right.now_nanos() + 2_000_000_000));
+}
+
+#[test]
+fn no_restored_event_is_released_early_if_expired_ones_lie_between() {
+    let window = window(10, 100);
+    for (seq, time_nanos) in (1..).zip([5, 95, 5, 5, 99, 5]) {
+        window.restore(Seq::new(seq), &event(seq as u8), time_nanos, 100);
+    }
+    window.restored(Seq::new(6), 100);
+    assert_eq!(window.lock_at(105).first_needed().get(), 2);
+    assert!((3..=5).contains(&window.lock_at(109).first_needed().get()));
+    assert_eq!(window.lock_at(110).first_needed().get(), 7);
 }
 
 #[test]

@@ -79,7 +79,10 @@ fn an_export_never_mixes_a_log_with_one_that_takes_its_place() {
 }
 
 fn events(dir: &Path) -> (WalHandle, Vec<SignalEvent>) {
-    let config = WalConfig { dir: dir.parent().unwrap().into(), ..WalConfig::default() };
+    // A window would keep the truncation from freeing a segment.
+    let dedup_window = std::time::Duration::ZERO;
+    let config =
+        WalConfig { dir: dir.parent().unwrap().into(), dedup_window, ..WalConfig::default() };
     let (wal, replayed, _) = WalHandle::open(config).unwrap();
     (wal, replayed)
 }

@@ -65,7 +65,9 @@ impl Writer {
             Kind::Events => {
                 let config =
                     WalConfig { dir: "sim".into(), segment_size: bytes, ..WalConfig::default() };
-                let (wal, _, report) = WalHandle::builder(config).open_sim(disk)?;
+                // A larger window would keep the truncations from freeing segments.
+                let (wal, _, report) =
+                    WalHandle::builder(config).dedup_entries(1).open_sim(disk)?;
                 (Writer::Events(wal), report.recovery)
             }
             Kind::Store => {

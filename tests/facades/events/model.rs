@@ -58,7 +58,7 @@ impl Model {
         self.accepted[self.checkpoint as usize..].to_vec()
     }
 
-    /// Truncated events are no longer known after a reopen.
+    /// Discarded events are no longer known after a reopen.
     fn forget_truncated(&mut self) {
         let live = &self.accepted[self.first_seq.saturating_sub(1) as usize..];
         self.known = live.iter().copied().collect();
@@ -100,7 +100,10 @@ fn run(steps: &[Step], segment_size: u64, uring: bool) {
             }
             Step::Truncate(index) => {
                 let seq = index.index(model.accepted.len() + 1) as u64;
-                let first_seq = log.truncate_before(seq).unwrap().first_seq.get();
+                let kept = log.truncate_before(seq).unwrap();
+                assert_eq!(kept.segments, 0, "the window needs every event");
+                let covered = seq.min(model.checkpoint + 1);
+                let first_seq = log.discard_before(covered).unwrap().first_seq.get();
                 assert!(first_seq <= model.checkpoint.max(model.first_seq) + 1);
                 model.first_seq = first_seq;
             }

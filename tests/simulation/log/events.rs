@@ -399,6 +399,14 @@ impl Events {
                 let first = freed.first_seq.get();
                 let limit = if discards { seq } else { seq.min(self.model.checkpoint + 1) };
                 ensure!(first <= limit, "truncated to {first}, not to {limit}");
+                let times = &self.model.times[self.model.first as usize - 1..first as usize - 1];
+                let is_recent = |time: &u64| self.clocks.now - time <= WINDOW_TICKS.into();
+                // A fault can look like a full disk.
+                let may_take = discards || self.faulty;
+                ensure!(
+                    may_take || !times.iter().any(is_recent),
+                    "the window needs more than {first}"
+                );
                 self.model.first = first;
             }
             Ok(_) => {}
