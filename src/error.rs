@@ -5,6 +5,7 @@
 
 pub(crate) mod calls;
 mod consumer;
+mod conversions;
 mod corruption;
 mod machine;
 mod predicates;
@@ -72,6 +73,12 @@ pub enum Error {
     Corrupt(Corruption),
     /// A named consumer cannot be used, or prevents the operation.
     Consumer(ConsumerError),
+    /// The deduplication window of an event log is full. Nothing was written, and the same call
+    /// succeeds once enough events have expired.
+    DedupWindowFull {
+        /// The number of events that the window holds.
+        limit: u64,
+    },
     /// The log no longer has the record of a [`Position`](crate::Position), because the log was
     /// rewound or restored from a backup.
     Diverged {
@@ -362,6 +369,12 @@ impl fmt::Display for Error {
             Error::Consumer(error) => error.fmt(f),
             Error::Replication(error) => error.fmt(f),
             Error::Machine(error) => error.fmt(f),
+            Error::DedupWindowFull { limit } => write!(
+                f,
+                "an append was refused, because more than {limit} events would be within \
+                 dedup_window; retry when older ones have expired, shorten dedup_window, or set \
+                 dedup_entries, beyond which the oldest events are forgotten early"
+            ),
             Error::Diverged { consumer, seq, last_common } => write!(
                 f,
                 "the log was rewound or restored after record {seq} was read, and the histories \
@@ -562,24 +575,6 @@ impl fmt::Display for Error {
                 write!(f, "a value of {bytes} bytes is over the limit of {limit}; split it")
             }
         }
-    }
-}
-
-impl From<ConsumerError> for Error {
-    fn from(error: ConsumerError) -> Error {
-        Error::Consumer(error)
-    }
-}
-
-impl From<MachineError> for Error {
-    fn from(error: MachineError) -> Error {
-        Error::Machine(error)
-    }
-}
-
-impl From<ReplicationError> for Error {
-    fn from(error: ReplicationError) -> Error {
-        Error::Replication(error)
     }
 }
 
