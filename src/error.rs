@@ -10,7 +10,6 @@ mod corruption;
 mod machine;
 mod predicates;
 mod replication;
-pub(crate) mod shell_word;
 pub(crate) mod shortage;
 
 use std::fmt;
@@ -282,6 +281,14 @@ pub enum Error {
         /// The byte at which the record was expected.
         offset: u64,
     },
+    /// The log is being replaced, as by [`Log::restore`](crate::Log::restore), or that was
+    /// interrupted. Repeat the call or the command, which finishes the work.
+    Replacing {
+        /// The log's directory.
+        path: PathBuf,
+        /// The command that does the same as the call.
+        command: String,
+    },
     /// The requested record was truncated.
     Truncated {
         /// The sequence number that was asked for.
@@ -461,6 +468,12 @@ impl fmt::Display for Error {
             Error::Poisoned(cause) => {
                 write!(f, "the log has failed and must be closed, then reopened: {cause}")
             }
+            Error::Replacing { path, command } => write!(
+                f,
+                "the log in {} is being replaced; if that was interrupted, nothing is lost, and \
+                 this command finishes it: {command}",
+                path.display()
+            ),
             Error::ReadOnly => write!(f, "the log was opened read-only"),
             Error::UnsupportedVersion { path, version, newest } => {
                 let advice = match version > newest {

@@ -86,6 +86,7 @@ mod random;
 mod segment;
 mod seq;
 mod shard;
+mod shell;
 mod sync;
 mod sys;
 mod wakers;
@@ -104,6 +105,7 @@ pub use engine::consumer::options::ConsumerOptions;
 pub use engine::consumer::registry::{ConsumerInfo, Consumers};
 pub use engine::copy::backup::BackupReport;
 pub use engine::copy::rebuild::Rebuild;
+pub use engine::copy::replace::Replaced;
 pub use engine::copy::salvage::{BadBlock, Island, LostRecords, Salvage};
 #[cfg(feature = "internals")]
 #[doc(hidden)]

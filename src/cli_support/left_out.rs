@@ -1,6 +1,6 @@
 //! Words the lists of what a command leaves out.
 
-use crate::replication::shard_set::ShardSet;
+use crate::engine::copy::shard_set::ShardSet;
 use crate::shard::ShardId;
 
 /// The most files or shards that a message lists.

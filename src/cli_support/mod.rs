@@ -13,14 +13,18 @@ pub mod parse;
 #[cfg(feature = "cli-support")]
 pub mod printer;
 #[cfg(feature = "cli-support")]
+pub mod replaced;
+#[cfg(feature = "cli-support")]
 pub mod time;
 
 // These need no feature: they have no dependencies, and the archive's library uses some.
 pub use crate::changes::{has_made_change, note_change};
 pub use crate::engine::consumer::directory::may_hold_state;
-pub use crate::error::shell_word::shell_word;
+pub use crate::engine::copy::replace::Replacement;
+pub use crate::engine::copy::shard_set::ShardSet;
+pub use crate::engine::dir::log_dir::log_dir;
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;
-pub use crate::replication::shard_set::ShardSet;
 pub use crate::segment::name::is_harmless;
+pub use crate::shell::{absolute_word, argument_word, shell_word};

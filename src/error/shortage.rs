@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
 
-use crate::error::shell_word::shell_word;
+use crate::shell::shell_word;
 use crate::sys::SHORTAGES;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

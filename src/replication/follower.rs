@@ -12,6 +12,7 @@ mod cursors;
 mod link;
 mod phase;
 mod reconcile;
+mod replacing;
 mod retention;
 #[cfg(test)]
 mod tests;
@@ -58,6 +59,8 @@ pub struct Follower {
     timeout: Duration,
     /// The replica has no position while a lack of descriptors keeps it from opening again.
     last_position: Option<Position>,
+    /// Set if the replica is to replace another one.
+    replaces: Option<Predecessor>,
 }
 
 /// How far a [`Follower`] has come.
@@ -79,6 +82,12 @@ impl Progress {
     pub fn lag_records(&self) -> u64 {
         self.leader_seq.max(self.leader_written_seq).get().saturating_sub(self.durable_seq.get())
     }
+}
+
+/// The replica that a new one is to replace.
+#[derive(Clone, Copy, Debug)]
+struct Predecessor {
+    has_used_name: bool,
 }
 
 type OnProgress<'a> = &'a mut dyn FnMut(Progress) -> ControlFlow<()>;
@@ -106,6 +115,7 @@ impl Follower {
             name: name.to_owned(),
             timeout: TIMEOUT_DEFAULT,
             last_position: None,
+            replaces: None,
         })
     }
 
@@ -203,7 +213,8 @@ impl Follower {
         let written = if self.position().is_some() { Some(self.replica.sync()?) } else { None };
         let mut link = Link::new(transport, self.timeout);
         let is_known = written.is_some() && self.replica.is_named(&self.name)?;
-        let hello = Request::Hello { name: self.name.clone(), is_known };
+        let is_inherited = self.replaces.is_some_and(|old| old.has_used_name);
+        let hello = Request::Hello { name: self.name.clone(), is_known: is_known || is_inherited };
         let welcome = link.call(&hello)?;
         let Reply::Welcome { identity: leader, is_extended, is_private, origin } = welcome else {
             return Err(unexpected());
@@ -230,6 +241,7 @@ impl Follower {
             is_extended,
             is_private,
             is_adopted: false,
+            is_in_place: self.replaces.is_none(),
             unstored: None,
             written,
             unsynced_bytes: 0,
@@ -278,6 +290,8 @@ struct Session<'a> {
     is_extended: bool,
     is_private: bool,
     is_adopted: bool,
+    /// Whether a promotion would find this replica, and not the one that it is to replace.
+    is_in_place: bool,
     /// The leader's history, while the replica's disk refuses it.
     unstored: Option<History>,
     /// The last record that was received; `None` until the replica is created.
@@ -318,7 +332,7 @@ impl Session<'_> {
                 Phase::Written => {
                     let event = self.report(&mut on_progress);
                     if event == Event::Continue {
-                        self.link.open_window(self.durable(), self.replica.is_complete())?;
+                        self.link.open_window(self.durable(), self.may_confirm())?;
                     }
                     event
                 }
@@ -350,6 +364,7 @@ impl Session<'_> {
             self.resume()?;
             return Ok(Event::Rewound);
         };
+        self.require_unconfirmed_stream()?;
         let last = self.accept(start, &update)?;
         let Update { end_seq, written_seq, .. } = update;
         self.latest = Latest { end_seq, written_seq, is_idle: update.batches.is_none() };
@@ -409,7 +424,7 @@ impl Session<'_> {
         if self.link.next() == Next::OnRequest {
             self.fetch(if self.latest.is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES })
         } else {
-            self.link.acknowledge(self.durable(), self.replica.is_complete())
+            self.link.acknowledge(self.durable(), self.may_confirm())
         }
     }
 
@@ -417,7 +432,7 @@ impl Session<'_> {
         // Everything is stored first, so that the leader sees a clean end only after a success.
         self.sync()?;
         self.retention.finish(self.replica)?;
-        match self.link.close(self.durable(), self.replica.is_complete())? {
+        match self.link.close(self.durable(), self.may_confirm())? {
             Reply::Closed => Ok(self.progress()),
             _ => Err(unexpected()),
         }

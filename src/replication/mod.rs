@@ -47,7 +47,6 @@ mod protocol;
 mod router;
 mod session;
 mod shard_creation;
-pub(crate) mod shard_set;
 mod shipper;
 mod stream;
 mod transport;

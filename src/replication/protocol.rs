@@ -107,7 +107,7 @@ impl Stage {
 pub(super) enum Request {
     Hello {
         name: String,
-        /// Whether the replica has used this name before.
+        /// Whether the replica, or the one that it is to replace, has used this name before.
         is_known: bool,
     },
     /// Asks for the batches after `after`, and acknowledges `durable`. A new replica has neither.

@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::Log;
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::copy::shard_set::{ShardSet, count_in, label_of};
 use crate::engine::options::between;
 use crate::error::{Error, ReplicationError, Result};
 use crate::kind::{LABEL_BYTES, NO_LABEL};
 use crate::replication::shard_creation::{self, Creation, places};
-use crate::replication::shard_set::{ShardSet, count_in, label_of};
 use crate::segment::name::{SHARDS_INCOMPLETE, state_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;

@@ -11,10 +11,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use crate::engine::copy::shard_set::ShardSet;
 use crate::engine::dir::log_dir::create_all;
 use crate::error::{Error, Result};
 use crate::io::{Access, StdStorage, Storage};
-use crate::replication::shard_set::ShardSet;
 use crate::segment::name::{EVENTS_DIR, SHARDS_INCOMPLETE};
 
 /// The directories that may have the shards of `dir`. An event log keeps them in a subdirectory.

@@ -33,6 +33,35 @@ pub(crate) const EVENTS_DIR: &str = "wal";
 /// The empty file that exists while a router has yet to create some of its shards.
 pub(crate) const SHARDS_INCOMPLETE: &str = "shards.incomplete";
 
+/// How the name of the subdirectory begins in which a replacement for a log is made.
+pub(crate) const REPLACEMENT: &str = "replacement";
+
+/// Whether `name` is that of a subdirectory in which a replacement is made.
+pub(crate) fn is_replacement(name: &str) -> bool {
+    name.strip_prefix(REPLACEMENT).is_some_and(|it| it.starts_with('.') && it.ends_with(".partial"))
+}
+
+/// The name of a subdirectory with the files of a log that was replaced at this Unix time.
+pub(crate) fn aside_name(seconds: u64) -> String {
+    format!("replaced-{seconds}")
+}
+
+/// Whether `name` is an [`aside_name`].
+pub(crate) fn is_aside(name: &str) -> bool {
+    let seconds = name.strip_prefix("replaced-").and_then(|seconds| seconds.parse().ok());
+    seconds.is_some_and(|seconds| aside_name(seconds) == name)
+}
+
+/// Whether the file is part of a log, and so leaves when that is replaced. Locks stay, because they
+/// are held meanwhile, and spares because they have no records.
+pub(crate) fn is_replaced_with_log(name: &str) -> bool {
+    let shard = ShardId::of_file(name);
+    let name = name.strip_suffix(UNSHARE_SUFFIX).unwrap_or(name);
+    let stays = [lock_name, replaced_history_name].iter().any(|own| own(shard) == name)
+        || ConsumerFile::Lock.parse(shard, name).is_some();
+    parse_segment(shard, name).is_some() || is_auxiliary(shard, name) && !stays
+}
+
 /// The name of the segment that begins with record `first_seq`.
 pub(crate) fn segment_filename(shard: ShardId, first_seq: u64) -> String {
     format!("{}wal-{first_seq:020}.seg", prefix(shard))
@@ -305,6 +334,8 @@ pub(crate) fn is_expected(name: &str) -> bool {
     is_harmless(name)
         || is_deleted
         || name == SHARDS_INCOMPLETE
+        || is_aside(name)
+        || is_replacement(name)
         || name.strip_suffix(UNSHARE_SUFFIX).is_some_and(is_expected)
         || is_auxiliary(shard, name)
         || is_spare(shard, name)

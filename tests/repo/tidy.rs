@@ -32,6 +32,7 @@ const LAYERS: [&[&str]; 8] = [
         "random",
         "seq",
         "shard",
+        "shell",
         "sync",
         "sys",
         "wakers",

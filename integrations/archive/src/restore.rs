@@ -2,18 +2,19 @@
 
 use std::path::Path;
 
+use ringwal::cli_support::{Replacement, absolute_word};
 use ringwal::replication::{Batches, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
-use ringwal::{BackupReport, Kind, Log, Rebuild, Seq};
+use ringwal::{BackupReport, Kind, Log, Rebuild, Replaced, Seq};
 
 use crate::begin::wall_nanos;
 use crate::clock::skew;
 use crate::dating::Dating;
-use crate::destination::{self, Loader};
 use crate::download::Dated;
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::history::{History, Run};
+use crate::loader::Loader;
 use crate::store::Archive;
 
 /// Where a restored log ends. It always ends with a whole batch.
@@ -65,6 +66,7 @@ pub struct Plan {
     log_history: ringwal::replication::History,
     runs: Vec<Run>,
     archive: Archive,
+    command: Option<String>,
 }
 
 /// The last record of a restore.
@@ -198,6 +200,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
                     log_history,
                     runs,
                     archive,
+                    command: None,
                 });
             }
         }
@@ -348,8 +351,8 @@ impl Plan {
     /// An archive does not record who may read its log. So on Unix, a new directory gets mode 0700,
     /// and an existing one keeps its owner and mode.
     ///
-    /// An empty directory that cannot be replaced, such as a mount point, receives the finished files
-    /// one by one. The log does not open before the last has arrived.
+    /// An empty directory that cannot be replaced, such as a mount point, is filled as by
+    /// [`replace`](Self::replace).
     ///
     /// # Errors
     ///
@@ -360,22 +363,69 @@ impl Plan {
         dir: impl AsRef<Path>,
         progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
-        let dir = dir.as_ref().to_owned();
-        let LogIdentity { shard, kind, label, .. } = self.identity;
-        let rebuild = |dir| {
-            if kind == Some(Kind::Events) {
-                let builder = WalHandle::builder(WalConfig { dir, ..WalConfig::default() });
-                builder.shard(shard).label(label).rebuild(self.first_seq)
-            } else {
-                Log::builder(dir).kind(kind).shard(shard).label(label).rebuild(self.first_seq)
+        let dir = dir.as_ref();
+        match self.rebuild(dir) {
+            Ok(log) => self.write(log, progress).await,
+            Err(error) if !dir.is_dir() => Err(error.into()),
+            Err(_) => {
+                Replacement::require_vacant(dir)?;
+                Ok(self.put_in_place(dir, progress).await?.0)
             }
-        };
-        let inner = match rebuild(dir.clone()) {
-            Ok(log) => return self.write(log, progress).await,
-            Err(error) => destination::inside(&dir, error)?,
-        };
-        let report = self.write(rebuild(inner)?, progress).await?;
-        destination::move_up(&dir).map(|()| report)
+        }
+    }
+
+    /// Like [`run`](Self::run), for a directory that may have a log or other shards. The archived
+    /// shard is replaced as [`Log::restore`] describes: its old files move to a subdirectory, and
+    /// all else stays. If the call is interrupted, repeat it.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run), and [`Error::Log`] with the errors of [`Log::restore`].
+    pub async fn replace(
+        &self,
+        dir: impl AsRef<Path>,
+        progress: impl FnMut(u64, u64),
+    ) -> Result<Replaced> {
+        let dir = dir.as_ref();
+        match Replacement::resume(dir, &self.command(dir))? {
+            Some(done) => Ok(done),
+            None => Ok(self.put_in_place(dir, progress).await?.1),
+        }
+    }
+
+    /// Sets the command that finishes an interrupted replacement. For `ringwal-archive`; not stable.
+    #[doc(hidden)]
+    pub fn set_command(&mut self, command: String) {
+        self.command = Some(command);
+    }
+
+    fn command(&self, dir: &Path) -> String {
+        let Plan { timeline, last_seq, .. } = self;
+        let dir = absolute_word(dir);
+        let options = format!("--replace --timeline {timeline} --to-seq {last_seq}");
+        self.command.clone().unwrap_or(format!("ringwal-archive restore URL {dir} {options}"))
+    }
+
+    async fn put_in_place(
+        &self,
+        dir: &Path,
+        progress: impl FnMut(u64, u64),
+    ) -> Result<(BackupReport, Replaced)> {
+        let LogIdentity { shard, kind, .. } = self.identity;
+        let replacement = Replacement::begin(dir, [shard].into(), kind, &self.command(dir))?;
+        replacement.require_fit(self.identity)?;
+        let report = self.write(self.rebuild(&replacement.new_dir())?, progress).await?;
+        Ok((report, replacement.finish()?))
+    }
+
+    fn rebuild(&self, dir: &Path) -> ringwal::Result<Rebuild> {
+        let LogIdentity { shard, kind, label, .. } = self.identity;
+        if kind == Some(Kind::Events) {
+            let builder = WalHandle::builder(WalConfig { dir: dir.into(), ..WalConfig::default() });
+            builder.shard(shard).label(label).rebuild(self.first_seq)
+        } else {
+            Log::builder(dir).kind(kind).shard(shard).label(label).rebuild(self.first_seq)
+        }
     }
 
     /// Fills and finishes a new log.

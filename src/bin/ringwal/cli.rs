@@ -17,6 +17,7 @@ use crate::commands::import::ImportArgs;
 use crate::commands::inspect::InspectArgs;
 use crate::commands::promote::PromoteArgs;
 use crate::commands::recover::RecoverArgs;
+use crate::commands::restore::RestoreArgs;
 use crate::commands::salvage::SalvageArgs;
 use crate::commands::shell_files::{CompletionsArgs, ManArgs};
 use crate::commands::ship::ShipArgs;
@@ -26,7 +27,7 @@ use crate::commands::truncate::TruncateArgs;
 use crate::commands::verify::VerifyArgs;
 use crate::commands::{
     append, backup, checkpoint, consumers, demote, dump, export, follow, history, import, inspect,
-    promote, recover, salvage, shell_files, ship, stat, tail, truncate, verify,
+    promote, recover, restore, salvage, shell_files, ship, stat, tail, truncate, verify,
 };
 use crate::lab::bench::BenchArgs;
 use crate::lab::probe::ProbeArgs;
@@ -86,7 +87,7 @@ pub(crate) enum Command {
     Stat(StatArgs),
     /// Decode one batch, diagnose damage, or summarize the workload (read-only).
     Inspect(InspectArgs),
-    /// Copy the intact records of a damaged log into a new log.
+    /// Copy the intact records of a damaged log into a new log, which can replace it.
     Salvage(SalvageArgs),
     /// Print records as JSON lines, for `import` and other programs (read-only).
     Export(ExportArgs),
@@ -100,6 +101,8 @@ pub(crate) enum Command {
     Truncate(TruncateArgs),
     /// Copy a log into a new directory, even while it is being written.
     Backup(BackupArgs),
+    /// Replace a log, or some of its shards, with a copy of a backup.
+    Restore(RestoreArgs),
     /// Serve a log to `follow` on standard input and output.
     Ship(ShipArgs),
     /// Keep a replica of a log up to date, through a command such as ssh.
@@ -156,6 +159,7 @@ impl Command {
             Command::Consumers(args) => consumers::run(args),
             Command::Truncate(args) => truncate::run(args),
             Command::Backup(args) => backup::run(args),
+            Command::Restore(args) => restore::run(args),
             Command::Ship(args) => ship::run(args),
             Command::Follow(args) => follow::run(args),
             Command::Promote(args) => promote::run(args),

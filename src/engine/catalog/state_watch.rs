@@ -14,10 +14,11 @@
 use std::sync::Arc;
 
 use crate::engine::manifest::cuts_file;
+use crate::engine::manifest::state_file::refusal;
 use crate::engine::recovery::list;
 use crate::engine::recovery::live::is_successor;
 use crate::error::{Error, Result};
-use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, dense, newest};
+use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, newest};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::state_name;
 use crate::seq::Seq;
@@ -60,8 +61,7 @@ impl StateWatch {
         let mut state = match newest(&slots) {
             Ok((state, _)) => state,
             Err(StateError::OtherVersion(version)) => {
-                let path = storage.dir().join(name);
-                return Err(Error::UnsupportedVersion { path, version, newest: dense::VERSION });
+                return Err(refusal(storage, shard, &slots, version));
             }
             Err(_) => return Ok(None),
         };

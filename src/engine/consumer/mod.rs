@@ -8,6 +8,7 @@
 //! | `confirmed` | what the cursor of a copy confirms |
 //! | `directory` | what a copy must know about the directory of a log |
 //! | `handover` | moves cursors between a leader and its replica |
+//! | `replaced` | locks and keeps the consumers of a log that is being replaced |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `full_disk` | finds the consumer to name when the disk is full |
 //! | `view` | compares a cursor with the log |
@@ -42,5 +43,6 @@ pub(crate) mod handover;
 pub(crate) mod hold;
 pub(crate) mod options;
 pub(crate) mod registry;
+mod replaced;
 pub(crate) mod unlimited;
 pub(crate) mod view;

@@ -234,7 +234,6 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
 }
 
 /// Copies a log into a directory that exists: on a simulated disk, or one with other shards.
-#[cfg(any(test, feature = "internals"))]
 pub(crate) fn copy_on(
     storage: Arc<dyn Storage>,
     shard: ShardId,

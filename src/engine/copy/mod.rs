@@ -4,6 +4,9 @@
 //! |---|---|
 //! | `backup` | a consistent copy of a log that may be in use |
 //! | `shards_backup` | such copies of several shards in one directory |
+//! | `shard_set` | which shards a directory has, and which it should have |
+//! | `restore` | puts a copy of a backup in place of a log |
+//! | `replace` | exchanges a log for a new one inside its directory |
 //! | `salvage` | copies the intact records of a damaged log, or truncates its damage away |
 //! | `rebuild` | a log from records that already have sequence numbers and times |
 //! | `replica` | a log that takes another log's batches |
@@ -12,7 +15,9 @@
 pub(crate) mod backup;
 mod new_log;
 pub(crate) mod rebuild;
+pub(crate) mod replace;
 pub(crate) mod replica;
+mod restore;
 pub(crate) mod salvage;
-#[cfg(feature = "internals")]
+pub(crate) mod shard_set;
 pub(crate) mod shards_backup;

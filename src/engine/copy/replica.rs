@@ -60,6 +60,8 @@ use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::Process;
 
+pub(crate) use marker::has_followed_as;
+
 /// The writer of a replica. A [`Follower`](crate::replication::Follower) drives it from a leader;
 /// use it directly to apply a [`Feed`](crate::replication::Feed) that arrives some other way.
 ///

@@ -1,9 +1,11 @@
-//! A backup of several shards into one directory, for the command.
+//! A backup of several shards into one directory, for the command and for a restore.
 //!
 //! Each shard is copied as [`backup`](super::backup) describes, one after the other. The directory
 //! gets its name only after the last one.
 //!
 //! Threading: one thread.
+
+#![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the command uses it"))]
 
 use std::path::Path;
 use std::sync::Arc;

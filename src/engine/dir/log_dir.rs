@@ -5,15 +5,34 @@
 
 use std::fs;
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::engine::dir::target_dir::found;
+use crate::engine::manifest::state_file::read_guard;
 use crate::engine::options::LogOptions;
 use crate::engine::recovery;
 use crate::error::{Error, Result};
 use crate::filesystem::encryption::no_log_in;
 use crate::io::{Access, IS_LINK, StdStorage, Storage};
 use crate::segment::name;
+use crate::shard::ShardId;
+
+/// The directory with the files of the log in `dir`: its subdirectory `wal` for an event log, or
+/// else `dir`. A directory that has a segment, or the guard of a replacement, is always the log
+/// itself. A file named `state` proves nothing, because it may be the program's own.
+pub fn log_dir(dir: &Path) -> PathBuf {
+    let inner = dir.join(name::EVENTS_DIR);
+    if !inner.is_dir() {
+        return dir.to_path_buf();
+    }
+    let storage = StdStorage::new(dir);
+    let is_of_log = |name: &String| {
+        let shard = ShardId::of_file(name);
+        let is_guard = || matches!(read_guard(&storage, shard), Ok(Some(_)));
+        name::parse_segment(shard, name).is_some() || *name == name::state_name(shard) && is_guard()
+    };
+    if storage.list().unwrap_or_default().iter().any(is_of_log) { dir.to_path_buf() } else { inner }
+}
 
 /// Fails if the log does not exist and must not be created.
 pub(crate) fn require_existing(options: &LogOptions, storage: &dyn Storage) -> Result<()> {

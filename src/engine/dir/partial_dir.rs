@@ -28,6 +28,7 @@ use crate::engine::dir::target_dir;
 use crate::engine::dir::target_dir::{found, parent_of, require_empty};
 use crate::error::{Error, Result};
 use crate::io::{Access, OpenMode, StdStorage, Storage};
+use crate::segment::name::is_replacement;
 use crate::sync::Process;
 use crate::sync::plain::Mutex;
 use crate::sys::{PerProcess, ProcessFile, is_encrypted};
@@ -126,14 +127,24 @@ impl PartialDir {
         target_dir::permissions::CopyPermissions::new(source, &self.target, replaced.as_ref())
             .apply_to_dir(&content)
             .map_err(failed("set the permissions of"))?;
+        self.move_out(&content, &self.target)?;
+        StdStorage::new(&self.target).sync_parent()
+    }
+
+    /// Renames the content, or a directory in it, unless a signal handler has begun to remove it.
+    pub(crate) fn move_out(&self, made: &Path, target: &Path) -> Result<()> {
         let unfinished = UNFINISHED.get().lock();
         if !unfinished.contains(&self.partial) {
-            return Err(failed("make")(io::Error::other("a signal has ended this process")));
+            let reason = io::Error::other("a signal has ended this process");
+            return Err(Error::io("make", &self.given, reason));
         }
-        target_dir::replace(&content, &self.target, given)?;
+        target_dir::replace(made, target, &self.given)?;
         drop(unfinished);
-        crate::changes::note_change();
-        StdStorage::new(&self.target).sync_parent()
+        // A copy that is to replace a log has changed nothing yet.
+        if !target.iter().filter_map(|name| name.to_str()).any(is_replacement) {
+            crate::changes::note_change();
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,8 @@
 //! Checks the target directory of a copy, and replaces it.
 
 #[cfg(unix)]
+pub(crate) mod moved;
+#[cfg(unix)]
 pub(crate) mod permissions;
 
 use std::fs;
@@ -8,6 +10,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
+use crate::segment::name::is_replacement;
 
 /// Resolves symbolic links in `dir`. Fails unless it is missing, or is an empty directory that a
 /// rename can replace.
@@ -91,12 +94,13 @@ pub(crate) fn parent_of(path: &Path) -> &Path {
     }
 }
 
-/// Fails if the target is inside the log's directory.
+/// Fails if the target is inside the log's directory, unless it is to replace the log.
 pub(crate) fn require_outside(log: &Path, target: &Path) -> Result<()> {
     let real = |path: &Path| fs::canonicalize(path).ok();
     // A missing directory is reported by the next call that opens it.
     let (Some(parent), Some(log)) = (real(parent_of(target)), real(log)) else { return Ok(()) };
-    if !parent.starts_with(&log) {
+    let Ok(inner) = parent.strip_prefix(&log) else { return Ok(()) };
+    if inner.iter().next().and_then(|name| name.to_str()).is_some_and(is_replacement) {
         return Ok(());
     }
     let source =

@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::known_slots::KnownSlots;
 use crate::error::{Error, Result};
+use crate::format::guard::Guard;
 use crate::format::{
     SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, dense, newest, slot_distance,
     slot_of, state_file, v1,
@@ -123,11 +124,7 @@ impl StateFile {
                     lock,
                 }))
             }
-            Err(StateError::OtherVersion(version)) => Err(Error::UnsupportedVersion {
-                path: storage.dir().join(&name),
-                version,
-                newest: dense::VERSION,
-            }),
+            Err(StateError::OtherVersion(version)) => Err(refusal(storage, shard, &bytes, version)),
             Err(_) => Ok(StateOnDisk::Unreadable),
         }
     }
@@ -346,6 +343,25 @@ impl StateFile {
             Err(Error::NoSpace { .. }) => Ok(()),
             settled => settled,
         }
+    }
+}
+
+/// The error for a `state` with these bytes, which has an unknown version.
+pub(crate) fn refusal(storage: &dyn Storage, shard: ShardId, bytes: &[u8], version: u8) -> Error {
+    if let Some(Guard { command, .. }) = Guard::decode(bytes) {
+        return Error::Replacing { path: storage.dir().to_path_buf(), command };
+    }
+    let path = storage.dir().join(state_name(shard));
+    Error::UnsupportedVersion { path, version, newest: dense::VERSION }
+}
+
+/// The guard that stands in place of the shard's `state`, if any. A file that the disk cannot read
+/// is none, so that such a log can be replaced.
+pub(crate) fn read_guard(storage: &dyn Storage, shard: ShardId) -> Result<Option<Guard>> {
+    match storage.open(&state_name(shard), Access::Read) {
+        Ok(file) => Ok(read(&*file).ok().and_then(|bytes| Guard::decode(&bytes))),
+        Err(error) if error.is_missing() => Ok(None),
+        Err(error) => Err(error),
     }
 }
 

@@ -26,6 +26,7 @@ use crate::segment::name::{
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
 use crate::shard::ShardId;
+use crate::shell::absolute_word;
 
 /// The copies of one shard, by the names of their originals.
 pub(super) struct Copies<'a> {
@@ -196,17 +197,7 @@ fn remedy(dir: &Path, name: &str) -> String {
     format!(
         "a writer was interrupted while it replaced the file with a copy; nothing was changed: to \
          repair the log, run `mv {} {}`",
-        shell_word(&dir.join(copy_name(name))),
-        shell_word(&dir.join(name))
+        absolute_word(&dir.join(copy_name(name))),
+        absolute_word(&dir.join(name))
     )
-}
-
-/// An operator runs the command in a directory of their own, so the path is made absolute.
-fn shell_word(path: &Path) -> String {
-    let path = std::path::absolute(path).unwrap_or_else(|_| Path::new(".").join(path));
-    let path = path.to_string_lossy();
-    if path.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
-        return path.into_owned();
-    }
-    format!("'{}'", path.replace('\'', r"'\''"))
 }

@@ -45,7 +45,7 @@ impl Session<'_> {
             }
         } else if after.is_some() {
             let own = self.replica.consumers();
-            let is_complete = self.replica.is_complete();
+            let is_complete = self.may_confirm();
             let first_seq = Seq::new(own.state()?.first_seq);
             replica = Some(Standing { first_seq, is_complete, lock_id: own.lock_id(), history });
         }

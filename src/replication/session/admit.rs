@@ -54,7 +54,7 @@ impl Session {
         after: Option<Position>,
         replica: Option<&Standing>,
     ) -> Result<Feed> {
-        self.require_unused(name, after, after.is_some() && self.is_name_known)?;
+        self.require_unused(name, after, self.is_name_known)?;
         let history = replica.map(|it| it.history.clone()).unwrap_or_default();
         let mut feed = self.consumers.feed_for_follower(name, self.options, after, &history)?;
         if let Some(replica) = replica {
@@ -64,7 +64,7 @@ impl Session {
     }
 
     /// Fails if the replica, which ends at `after`, would move a consumer that may be another's.
-    /// `is_own` says that it has followed this leader or another under that name.
+    /// `is_own` says that it, or the replica that it replaces, has followed under that name.
     fn require_unused(&self, name: &str, after: Option<Position>, is_own: bool) -> Result<()> {
         let cursor = match self.consumers.cursor(name) {
             // The feed replaces a damaged cursor, and reports any other error.

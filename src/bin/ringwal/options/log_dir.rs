@@ -2,25 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use ringwal::cli_support::left_out::list;
+pub(crate) use ringwal::cli_support::log_dir;
 use ringwal::cli_support::{ShardSet, is_harmless, no_log_in};
 use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{Error, Kind, Recovery};
-
-/// Returns `dir`, or `dir/wal` for an event log. A directory that contains segments is always the
-/// log itself.
-pub(crate) fn log_dir(dir: &Path) -> PathBuf {
-    let inner = dir.join("wal");
-    let is_segment = |entry: io::Result<fs::DirEntry>| {
-        entry.is_ok_and(|entry| entry.path().extension().is_some_and(|end| end == "seg"))
-    };
-    let is_log = fs::read_dir(dir).is_ok_and(|mut entries| entries.any(is_segment));
-    if inner.is_dir() && !is_log { inner } else { dir.to_path_buf() }
-}
 
 /// Like [`log_dir`] if that log has segments. Otherwise returns `dir`, where a new log is created.
 pub(crate) fn existing_or(dir: &Path) -> PathBuf {

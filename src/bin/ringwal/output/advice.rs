@@ -5,9 +5,8 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU16, Ordering};
 
 use clap::ArgMatches;
+use ringwal::cli_support::shell_word;
 use ringwal::replication::ShardId;
-
-use crate::util::text::shell_word;
 
 /// A process works on one shard at a time. It is kept here because errors give advice too, and most
 /// of them do not know it.

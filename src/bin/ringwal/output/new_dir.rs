@@ -15,9 +15,15 @@ pub(crate) fn begin(newdir: &Path) -> Result<(), Failure> {
     clean_up_on_signals().map_err(|error| Failure::Setup("signals", error))
 }
 
-/// Fails unless the new directory is missing or empty and its parent exists. The parent is not
+/// Like [`begin`], for a directory that may already have a log.
+pub(crate) fn begin_replacing(dir: &Path) -> Result<(), Failure> {
+    require_place(dir)?;
+    clean_up_on_signals().map_err(|error| Failure::Setup("signals", error))
+}
+
+/// Fails unless `newdir` is missing or a directory, and its parent exists. The parent is not
 /// created, because it may be on a file system that is not mounted.
-pub(crate) fn require_new(newdir: &Path) -> Result<(), Failure> {
+fn require_place(newdir: &Path) -> Result<(), Failure> {
     let parent = match newdir.parent() {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
@@ -34,6 +40,12 @@ pub(crate) fn require_new(newdir: &Path) -> Result<(), Failure> {
         let message = format!("{newdir} is not a directory; name a missing or empty directory");
         return Err(Failure::Request(message));
     }
+    Ok(())
+}
+
+/// Like [`require_place`], and fails if the directory is not empty.
+pub(crate) fn require_new(newdir: &Path) -> Result<(), Failure> {
+    require_place(newdir)?;
     // Creating the directory reports any other problem.
     match fs::read_dir(newdir).ok().and_then(|mut entries| entries.next()?.ok()) {
         Some(entry) => {

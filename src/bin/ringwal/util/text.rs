@@ -1,7 +1,6 @@
-//! Formats counts, ranges and paths for messages.
+//! Formats counts and ranges for messages.
 
 use indicatif::HumanCount;
-pub(crate) use ringwal::cli_support::shell_word;
 
 /// `1 record`, `1,204 records`.
 pub(crate) fn count(number: u64, thing: &str) -> String {

@@ -28,9 +28,10 @@
 use super::{LeaderEnd, Replica};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Result};
 use crate::format::history::{EpochReason, History};
-use crate::io::{Access, StorageFile};
-use crate::segment::name::{incomplete_name, replica_name};
+use crate::io::{Access, Storage, StorageFile};
+use crate::segment::name::{incomplete_name, promoted_name, replica_name};
 use crate::seq::Seq;
+use crate::shard::ShardId;
 
 const LEADER_END_AT: u64 = 4096;
 
@@ -46,6 +47,19 @@ fn marker_bytes(name: &str) -> Vec<u8> {
     let mut bytes = [&[1], name.as_bytes()].concat();
     bytes.resize(1 + CONSUMER_NAME_BYTES_MAX, 0);
     bytes
+}
+
+/// Whether the log in `storage`, which need not open, last followed a leader as `name`.
+pub(crate) fn has_followed_as(storage: &dyn Storage, shard: ShardId, name: &str) -> Result<bool> {
+    for marker in [replica_name, incomplete_name, promoted_name] {
+        let file = match storage.open(&marker(shard), Access::Read) {
+            Err(error) if error.is_missing() => continue,
+            opened => opened?,
+        };
+        let mut stored = [0; 1 + CONSUMER_NAME_BYTES_MAX];
+        return Ok(file.read_at(&mut stored, 0).is_ok() && stored == *marker_bytes(name));
+    }
+    Ok(false)
 }
 
 impl Replica {

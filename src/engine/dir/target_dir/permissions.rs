@@ -295,13 +295,13 @@ fn set_mode(file: &File, found: &Metadata, mode: u32) -> io::Result<bool> {
 
 /// Translates a mode to a file of the same group or of another one. With another group, a user may
 /// move between the classes "group" and "others", so both get only what both had.
-fn for_group(mode: u32, is_same_group: bool) -> u32 {
+pub(super) fn for_group(mode: u32, is_same_group: bool) -> u32 {
     let common = mode & (mode >> 3) & OTHERS;
     if is_same_group { mode } else { mode & !(GROUP | OTHERS) | common << 3 | common }
 }
 
 /// A mask that removes the classes "group" and "others" unless they have `permission` in `mode`.
-fn classes_with(permission: u32, mode: u32) -> u32 {
+pub(super) fn classes_with(permission: u32, mode: u32) -> u32 {
     let keep = |class: u32| if mode & class & (permission * 0o11) == 0 { 0 } else { class };
     0o7700 | keep(GROUP) | keep(OTHERS)
 }

@@ -70,7 +70,7 @@ pub(crate) enum Command {
         /// The archive.
         url: String,
     },
-    /// Create a log from the archive.
+    /// Create a log from the archive, or replace one.
     Restore(RestoreArgs),
     /// Make the running archiver stop. Afterwards only `run --take-over` can start one.
     Fence {
@@ -147,9 +147,13 @@ pub(crate) struct StatusArgs {
 pub(crate) struct RestoreArgs {
     /// The archive.
     pub(crate) url: String,
-    /// The new log's directory, which must be missing or empty.
+    /// The new log's directory, which must be missing or empty unless you pass --replace.
     #[arg(value_name = "NEWDIR")]
     pub(crate) dir: PathBuf,
+    /// Replace the archived shard in NEWDIR, and move its old files to a subdirectory. Other files
+    /// and shards stay. If the command is interrupted, repeat it.
+    #[arg(long, conflicts_with = "follow")]
+    pub(crate) replace: bool,
     /// End with the last batch at or before this time: 2026-12-18 03:00 (UTC), @1797562800, or an
     /// age such as 15m.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "to_seq")]

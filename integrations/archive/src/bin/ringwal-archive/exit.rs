@@ -58,6 +58,8 @@ fn is_bad_request(error: &ringwal::Error) -> bool {
         | Log::Replication(ringwal::ReplicationError::NotReplica { .. })
         | Log::NotALog { .. }
         | Log::NotEmpty { .. }
+        | Log::OtherKind { .. }
+        | Log::OtherLabel { .. }
         | Log::UnsupportedVersion { .. } => true,
         // Exit code 2 promises that nothing was changed.
         Log::Io { source, .. } => is_bad_path(source) && !has_made_change(),

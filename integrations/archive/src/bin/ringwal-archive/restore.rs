@@ -5,8 +5,9 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
-use ringwal::cli_support::{is_harmless, time};
-use ringwal::{Kind, Log, Seq};
+use ringwal::cli_support::replaced::{AFTER_RESTORE, describe, old_dir};
+use ringwal::cli_support::{Replacement, absolute_word, argument_word, is_harmless, time};
+use ringwal::{Kind, Log, Replaced, Seq};
 use ringwal_archive::{Error, Target};
 use serde_json::json;
 
@@ -26,6 +27,15 @@ const RETRIES_MAX: u32 = 2;
 
 pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Failure> {
     let archive = store::open(&options.url, args)?;
+    let command = this_command(&options.dir);
+    if !options.dry_run
+        && let Some(done) = Replacement::resume(&options.dir, &command)?
+    {
+        let json = json!({ "dir": options.dir.to_string_lossy(), "old_dir": old_dir(Some(&done)) });
+        output::report(args.json, json, "finished the interrupted restore")?;
+        report_replaced(&done);
+        return Ok(());
+    }
     let target = options.to_seq.map(|seq| Target::Seq(Seq::new(seq)));
     let target = target.or(options.to_time.map(Target::TimeNanos)).unwrap_or(Target::Latest);
     let mut restore = archive.restore().to(target);
@@ -35,7 +45,8 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     if let Some(entry) = options.last_entry {
         restore = restore.last_entry(entry);
     }
-    let plan = restore.plan().await?;
+    let mut plan = restore.plan().await?;
+    plan.set_command(command);
     let first = plan.first_seq;
     let last = plan.last_seq;
     let timeline = plan.timeline;
@@ -48,11 +59,17 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     if let Some(Err(error)) = parent.map(std::fs::metadata) {
         return Err(Failure::of_path("restore to", &options.dir, &error));
     }
-    if options.dry_run {
-        require_empty(&options.dir)?;
-    } else {
+    let mut replaced = None;
+    if !options.dry_run {
         let progress = Progress::of("entries");
-        plan.run(&options.dir, |done, total| progress.set(done, total)).await?;
+        let progress = |done, total| progress.set(done, total);
+        if options.replace {
+            replaced = Some(plan.replace(&options.dir, progress).await?);
+        } else {
+            plan.run(&options.dir, progress).await.map_err(suggest_replace)?;
+        }
+    } else if !options.replace {
+        require_empty(&options.dir)?;
     }
     let records = last.get().saturating_sub(first.get().saturating_sub(1));
     let json = json!({
@@ -64,6 +81,7 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         "last_time_nanos": nanos,
         "records": records,
         "entries": entries,
+        "old_dir": old_dir(replaced.as_ref()),
     });
     let range = match records {
         0 => String::new(),
@@ -82,7 +100,32 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     if !options.dry_run {
         output::say(&format!("the restored log has no consumers; {CREATE_CONSUMERS}"));
     }
-    output::report(args.json, json, &text)
+    output::report(args.json, json, &text)?;
+    replaced.iter().for_each(report_replaced);
+    Ok(())
+}
+
+/// The command line of this process, in a form that can be run in any directory.
+fn this_command(dir: &Path) -> String {
+    let mut command = "ringwal-archive".to_owned();
+    for argument in std::env::args_os().skip(1) {
+        let word = if argument == dir { absolute_word(dir) } else { argument_word(&argument) };
+        command += &format!(" {word}");
+    }
+    command
+}
+
+fn report_replaced(done: &Replaced) {
+    describe(done).lines().chain(AFTER_RESTORE.lines()).for_each(output::say_plain);
+}
+
+fn suggest_replace(error: Error) -> Failure {
+    match error {
+        Error::Log(ringwal::Error::NotEmpty { .. }) => {
+            Failure::request(format!("{error}, or replace the log in it with --replace"))
+        }
+        error => error.into(),
+    }
 }
 
 /// Fails as a restore would if `dir` is occupied.

@@ -12,12 +12,18 @@ use ringwal::cli_support::parse::parse_timeout;
 Examples:
   ringwal follow /srv/standby --name standby -- ssh -o BatchMode=yes db1 ringwal ship /srv/log
   ringwal follow /backup/copy --name copy --once -- ringwal ship /srv/log
-  ringwal follow /srv/standby --rewind-to 4711    # discard records after a divergence
+  ringwal follow /srv/standby --name standby --once --start-anew -- ssh db1 ringwal ship /srv/log
+  ringwal follow /srv/standby --rewind-to 4711
 
 COMMAND runs without a shell. If the connection is lost, the disk is full, or threads or \
 descriptors run out, it runs again after 0.1 to 10 seconds. \
 The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \
 stop the follower with exit code 0.
+
+With --start-anew, a replica is replaced if it is damaged, has diverged, lacks records that the leader \
+has freed, or is a copy of another log. Both replicas must fit on the disk. The new one confirms \
+nothing until it has caught up and is in place. Give the option to a single run, and not to a \
+service: it also replaces a sound replica if COMMAND reaches the wrong leader.
 
 The replica can be read like any log. It can be written after `ringwal promote`.")]
 pub(crate) struct FollowArgs {
@@ -29,8 +35,11 @@ pub(crate) struct FollowArgs {
     /// Exit after catching up, and do not reconnect. Fails if the leader withholds records.
     #[arg(long)]
     pub(super) once: bool,
+    /// If the replica cannot continue, make a new one, and move the old one to a subdirectory.
+    #[arg(long)]
+    pub(super) start_anew: bool,
     /// Remove the replica's records after SEQ, which must end a batch, and exit.
-    #[arg(long, value_name = "SEQ", conflicts_with_all = ["command", "once"])]
+    #[arg(long, value_name = "SEQ", conflicts_with_all = ["command", "once", "start_anew"])]
     pub(crate) rewind_to: Option<u64>,
     /// The longest time for one message, 1s to 24h. A bare number is in seconds.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]

@@ -1,7 +1,5 @@
 //! Decides when `--once` is done, and whether it has succeeded.
 
-use std::process::ExitCode;
-
 use ringwal::Seq;
 use ringwal::replication::Progress;
 
@@ -37,14 +35,14 @@ impl Goal {
         self.is_reached(progress) || self.idle_replies >= IDLE_REPLIES_MAX
     }
 
-    pub(super) fn check(&self, progress: Progress, stop: &Stop) -> Result<ExitCode, Failure> {
+    pub(super) fn check(&self, progress: Progress, stop: &Stop) -> Result<(), Failure> {
         let (first, last) = (progress.durable_seq.next(), progress.leader_written_seq);
         match stop.reason() {
-            _ if self.is_reached(progress) => Ok(ExitCode::SUCCESS),
+            _ if self.is_reached(progress) => Ok(()),
             Some(signal) => Err(Failure::Stopped(signal)),
             None if first > last => Err(Failure::Loss(
                 "the replica has caught up and is still incomplete, because its leader now begins \
-                 at an earlier record; start a new replica in an empty directory"
+                 at an earlier record; replace it with --start-anew"
                     .to_owned(),
             )),
             None => Err(Failure::Loss(format!(

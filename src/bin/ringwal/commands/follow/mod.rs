@@ -11,8 +11,10 @@
 //! | `child` | starts and reaps the command of a session |
 //! | `goal` | when `--once` is done |
 //! | `report` | prints the progress, and the warnings about the mount |
+//! | `anew` | `--start-anew` |
 //! | `rewind` | `--rewind-to` |
 
+mod anew;
 mod args;
 mod attempt;
 mod child;
@@ -28,7 +30,7 @@ use ringwal::replication::ShardId;
 
 use crate::commands::follow::child::TICK;
 use crate::commands::follow::report::Report;
-use crate::commands::follow::retry::follow_with_retries;
+use crate::commands::follow::retry::{Ended, Stage, follow_with_retries};
 use crate::commands::follow::rewind::rewind;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
@@ -41,19 +43,33 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
     if let Some(seq) = args.rewind_to {
         return rewind(args, Seq::new(seq));
     }
+    if args.start_anew {
+        anew::resume(args)?;
+    }
     if args.must_exist {
         require_log(&log_dir(&args.dir), ShardId::new(args.shard))?;
     }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
     let mut report = Report::new(args.json)?;
-    let followed = follow_with_retries(args, &stop, &mut report);
+    let followed = follow_or_replace(args, &stop, &mut report);
     let mut printed = report.printer.flush(LAST_LINES_WAIT);
     // The report of `--once` is its result, so only a signal ends the wait for its reader.
     while args.once && matches!(printed, Ok(false)) && !stop.is_stopped() {
         printed = report.printer.flush(TICK);
     }
-    let code = followed?;
+    followed?;
     printed?;
-    Ok(code)
+    Ok(ExitCode::SUCCESS)
+}
+
+fn follow_or_replace(args: &FollowArgs, stop: &Stop, report: &mut Report) -> Result<(), Failure> {
+    let mut follow = |stage: Stage<'_>| follow_with_retries(args, stage, stop, report);
+    let first = if args.start_anew { Stage::OnTrial } else { Stage::InPlace };
+    if follow(first)? == Ended::NeedsNewReplica
+        && anew::replace(args, |dir| Ok(follow(Stage::Beside(dir))? == Ended::CaughtUp))?
+    {
+        follow(Stage::InPlace)?;
+    }
+    Ok(())
 }

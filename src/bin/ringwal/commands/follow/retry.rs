@@ -1,17 +1,19 @@
 //! Runs one session after another, until the follower is done or an error is final.
 
 use std::ops::ControlFlow;
-use std::process::ExitCode;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use ringwal::replication::{Follower, ShardId};
 use ringwal::{Error, Log, ReplicationError};
 
+use crate::commands::follow::anew;
 use crate::commands::follow::args::FollowArgs;
 use crate::commands::follow::attempt::{Attempt, SSH_FAILED};
 use crate::commands::follow::child::{connected, wait_between_sessions};
 use crate::commands::follow::goal::Goal;
 use crate::commands::follow::report::Report;
+use crate::options::log_dir::log_dir;
 use crate::output::diverged;
 use crate::output::exit::{Failure, USAGE};
 use crate::output::relay::Relay;
@@ -23,15 +25,38 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// The exit codes of a bad request, and of a shell that cannot run or find the command.
 const HOPELESS: [i32; 3] = [USAGE as i32, 126, 127];
 
+/// Which replica follows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stage<'a> {
+    InPlace,
+    /// The same, but it is to be replaced if it cannot continue.
+    OnTrial,
+    /// Its replacement in this directory, until that has caught up.
+    Beside(&'a Path),
+}
+
+/// Why a follower has ended without an error.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ended {
+    CaughtUp,
+    Stopped,
+    NeedsNewReplica,
+}
+
 pub(super) fn follow_with_retries(
     args: &FollowArgs,
+    stage: Stage<'_>,
     stop: &Stop,
     report: &mut Report,
-) -> Result<ExitCode, Failure> {
+) -> Result<Ended, Failure> {
     let name = args.name.as_deref().unwrap_or_default();
-    let open = || {
-        let replica = Log::builder(&args.dir).shard(ShardId::new(args.shard)).replica()?;
+    let open_in = |dir: &Path| {
+        let replica = Log::builder(dir).shard(ShardId::new(args.shard)).replica()?;
         Follower::new(replica, name).map(|follower| follower.timeout(args.timeout))
+    };
+    let open = || match stage {
+        Stage::Beside(dir) => open_in(dir)?.replacing(&log_dir(&args.dir)),
+        Stage::InPlace | Stage::OnTrial => open_in(&args.dir),
     };
     let mut delay = Duration::ZERO;
     let mut has_worked = false;
@@ -40,11 +65,19 @@ pub(super) fn follow_with_retries(
     loop {
         let (error, attempt) = match &mut opened {
             Err(error) => (error.clone(), Attempt::default()),
-            Ok(follower) => match follow(args, follower, stop, &relay, report)? {
-                ControlFlow::Break(code) => return Ok(code),
+            Ok(follower) => match follow(args, stage, follower, stop, &relay, report)? {
+                ControlFlow::Break(ended) => return Ok(ended),
                 ControlFlow::Continue(failed) => failed,
             },
         };
+        match stage {
+            Stage::OnTrial if anew::is_needed(args, &error) => return Ok(Ended::NeedsNewReplica),
+            // Waiting would keep the disk full, and the old replica's consumers locked out.
+            Stage::Beside(_) if matches!(error.root_cause(), Error::NoSpace { .. }) => {
+                return Err(failure_of(error));
+            }
+            _ => {}
+        }
         if let Ok(follower) = &opened
             && let Some(failure) = diverged::explain(&error, follower.replica(), name)
         {
@@ -52,7 +85,7 @@ pub(super) fn follow_with_retries(
         }
         has_worked |= attempt.worked.is_some();
         let Some(cause) = passing_cause(args, stop, error.clone(), &attempt, has_worked)? else {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Ended::Stopped);
         };
         if lacks_resources(&error) {
             // A replica accepts nothing after a failed write, until it is reopened. That also
@@ -63,7 +96,7 @@ pub(super) fn follow_with_retries(
         delay = attempt.next_delay(delay);
         say_also(format_args!("ringwal: {cause}; next try in {delay:?}"));
         if wait_between_sessions(stop, delay) {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(Ended::Stopped);
         }
         opened = opened.or_else(|_| open());
     }
@@ -83,24 +116,26 @@ fn failure_of(error: Error) -> Failure {
     Failure::Advised(format!("{cause}, or see \"Full disks\" in the manual (docs/full-disks.md)"))
 }
 
-/// Runs one session. Returns the exit code if the follower is done.
+/// Runs one session. Breaks if the follower is done.
 fn follow(
     args: &FollowArgs,
+    stage: Stage<'_>,
     follower: &mut Follower,
     stop: &Stop,
     relay: &Relay,
     report: &mut Report,
-) -> Result<ControlFlow<ExitCode, (Error, Attempt)>, Failure> {
+) -> Result<ControlFlow<Ended, (Error, Attempt)>, Failure> {
     let mut goal = Goal::default();
     let mut first = None;
     let mut worked = None;
+    let is_beside = matches!(stage, Stage::Beside(_));
     let was_missing = follower.position().is_none();
     if !was_missing {
         report.warn_of_mount(&args.dir);
     }
     let ended = connected(&args.command, stop, relay, |transport| {
         follower.follow(transport, |progress| {
-            if was_missing && first.is_none() {
+            if was_missing && !is_beside && first.is_none() {
                 say_also(format_args!("created:  a new replica in {}", args.dir.display()));
                 report.warn_of_mount(&args.dir);
             }
@@ -109,7 +144,7 @@ fn follow(
             if !args.once {
                 report.show(progress, REPORT_INTERVAL);
             }
-            let is_over = stop.is_stopped() || args.once && is_reached;
+            let is_over = stop.is_stopped() || (args.once || is_beside) && is_reached;
             if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         })
     });
@@ -123,8 +158,18 @@ fn follow(
     match result {
         Ok(progress) => {
             report.show(progress, Duration::ZERO);
-            let code = if args.once { goal.check(progress, stop)? } else { ExitCode::SUCCESS };
-            Ok(ControlFlow::Break(code))
+            // Records that the leader withholds are no reason to keep the old replica.
+            if is_beside && progress.is_complete && !stop.is_stopped() {
+                return Ok(ControlFlow::Break(Ended::CaughtUp));
+            }
+            if !args.once && stop.is_stopped() {
+                return Ok(ControlFlow::Break(Ended::Stopped));
+            }
+            goal.check(progress, stop)?;
+            match stop.reason() {
+                Some(signal) if is_beside => Err(Failure::Stopped(signal)),
+                _ => Ok(ControlFlow::Break(Ended::CaughtUp)),
+            }
         }
         Err(error) => Ok(ControlFlow::Continue((error, Attempt { worked, ..attempt }))),
     }

@@ -4,21 +4,24 @@ mod effects;
 mod machine;
 mod report;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::ArgGroup;
-use ringwal::cli_support::ShardSet;
+use ringwal::cli_support::replaced::{AFTER_SALVAGE, describe, old_dir};
+use ringwal::cli_support::{Replacement, ShardSet, absolute_word};
 use ringwal::replication::ShardId;
 use ringwal::wal::{WalConfig, WalHandle};
-use ringwal::{Kind, Log, Salvage};
+use ringwal::{Kind, Log, Replaced, Salvage};
+use serde_json::json;
 
 use crate::commands::salvage::effects::Effects;
 use crate::commands::salvage::machine::{StateLeft, has_machine_records};
 use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
-use crate::output::advice::log_arguments;
+use crate::output::advice::{log_arguments, shard_option};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::losses::{CopyKind, report_encryption, report_left_out, report_losses};
 use crate::output::new_dir;
@@ -26,31 +29,37 @@ use crate::output::stdio::{print, say};
 use crate::util::text::count;
 
 /// At least one of these options is required.
-const WHAT: [&str; 2] = ["to", "dry_run"];
+const WHAT: [&str; 3] = ["replace", "to", "dry_run"];
 
 /// `ringwal salvage`.
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("what").required(true).multiple(true).args(WHAT)), after_help = "\
 Examples:
-  ringwal salvage /srv/log --dry-run                 # report what can be saved and what is lost
-  ringwal salvage /srv/log --to /srv/log.saved       # write the intact records to a new log
-  ringwal salvage /srv/log --to /srv/log.saved --max-loss 0   # only if nothing is lost
+  ringwal salvage /srv/log --dry-run
+  ringwal salvage /srv/log --replace --up-to-damage --max-loss 100
+  ringwal salvage /srv/log --to /srv/log.saved
 
-The damaged log is never changed. Keep it until you have checked the new one. If a backup has the
-lost records, restore that instead.
+If a backup has the lost records, restore that instead.
+
+--replace makes the new log inside DIR, and then moves the damaged one to a subdirectory, which it
+names. It deletes nothing, and leaves other files and shards as they are. It refuses while a writer,
+a follower or a consumer runs. If it is interrupted, repeat it. The other forms never change DIR.
 
 Sequence numbers have no gaps, so records before a gap get higher numbers, which the report lists.
-No number is reused: a consumer that resumes from a saved number may see some records twice, but
-misses none. Damaged records that the last checkpoint covers count as lost only if a consumer still
-needs them.
+No number is reused: a consumer may see some records twice, but misses none. Damaged records that
+the last checkpoint covers count as lost only if a consumer still needs them.
 
-The new log has no consumers. Each standby must start anew in an empty directory, and each archive
-under a new prefix. Keep the old ones, which may have the lost records.
+Each standby must then start anew, and each archive needs a new prefix. Keep the old ones, which may
+have the lost records.
 
-The exit code is 0 if nothing is lost. Otherwise it is 1, even if the new log was written.")]
+The exit code is 0 if nothing is lost, or if --replace has lost no more than a given --max-loss.
+Otherwise it is 1, even if the new log was written.")]
 pub(crate) struct SalvageArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
+    /// Put the new log in place of the damaged one.
+    #[arg(long, conflicts_with = "to")]
+    pub(crate) replace: bool,
     /// The directory of the new log, which must be missing or empty.
     #[arg(long, value_name = "NEWDIR")]
     pub(crate) to: Option<PathBuf>,
@@ -61,6 +70,10 @@ pub(crate) struct SalvageArgs {
     /// the service replays the log into its state and must not skip a change.
     #[arg(long)]
     pub(crate) up_to_damage: bool,
+    /// Keep the records on both sides of a gap. A raw log that has lost records needs this or
+    /// --up-to-damage with --replace.
+    #[arg(long, conflicts_with = "up_to_damage")]
+    pub(crate) skip_damage: bool,
     /// In a log of streams, write an empty record at each missing index. This keeps the intact
     /// records after a gap; by default a stream ends before its first gap.
     #[arg(long, conflicts_with = "up_to_damage")]
@@ -78,6 +91,22 @@ pub(crate) struct SalvageArgs {
 
 pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    let mut replacement = None;
+    if args.replace && !args.dry_run {
+        new_dir::begin_replacing(&args.dir)?;
+        let command = format!(
+            "ringwal salvage {}{} --replace{}",
+            absolute_word(&args.dir),
+            shard_option(),
+            options(args, args.max_loss)
+        );
+        if let Some(done) = Replacement::resume(&args.dir, &command)? {
+            return report_resumed(args, &done);
+        }
+        require_log(&dir, shard)?;
+        // Before the search, so that no writer changes the log after it.
+        replacement = Some(Replacement::begin(&args.dir, BTreeSet::from([shard]), None, &command)?);
+    }
     require_log(&dir, shard)?;
     match &args.to {
         Some(target) if args.dry_run => new_dir::require_new(target)?,
@@ -116,31 +145,54 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let effects = Effects::of(&found, kind)?;
     let has_others = ShardSet::of(&dir)?.expected().iter().any(|other| *other != shard);
     let shard = has_others.then_some(shard);
-    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine })
+    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine }, replacement)
+}
+
+/// Reports a replacement that an earlier run had begun. That run has printed the report.
+fn report_resumed(args: &SalvageArgs, done: &Replaced) -> Result<ExitCode, Failure> {
+    if args.json {
+        print(format_args!("{}\n", json!({ "old_dir": old_dir(Some(done)) })))?;
+    }
+    say(format_args!("{}\n{AFTER_SALVAGE}", describe(done)))?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Writes the new log if it is wanted and acceptable, and reports.
-fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> {
+fn conclude(
+    args: &SalvageArgs,
+    outcome: &Outcome,
+    replacement: Option<Replacement>,
+) -> Result<ExitCode, Failure> {
     let Outcome { found, kind, filled, machine, .. } = outcome;
     let lost = outcome.records_lost();
-    let is_gone = machine.as_ref().is_some_and(StateLeft::is_gone);
-    let is_refused = args.max_loss.is_some_and(|most| lost > most);
-    let target = args.to.as_deref().filter(|_| !args.dry_run && !is_refused && !is_gone);
+    let refusal = refusal(args, outcome);
+    // An undamaged log stays, so that the command is safe to repeat.
+    let replacement = replacement.filter(|_| refusal.is_none() && outcome.has_repair());
+    let target = match &replacement {
+        Some(replacement) => Some(replacement.new_dir()),
+        None => args.to.clone().filter(|_| !args.dry_run && refusal.is_none()),
+    };
     if !args.json {
         print(Report { outcome, dir: &args.dir })?;
     }
-    if let Some(target) = target {
+    if let Some(target) = &target {
         match (kind, machine) {
             (Some(Kind::Streams), _) => found.write_mended_to(target, filled)?,
             (_, Some(left)) => found.write_replacing_to(target, &|record| left.discard(record))?,
             _ => found.write_to(target)?,
         };
     }
+    let replaced = replacement.map(Replacement::finish).transpose()?;
+    let target = if replaced.is_some() { Some(&*args.dir) } else { target.as_deref() };
     match args.json {
-        true => print(to_json(outcome, target))?,
-        false => {
-            print(NextStep { outcome, dir: &args.dir, target, command: to_write(args, lost) })?
-        }
+        true => print(to_json(outcome, target, replaced.as_ref()))?,
+        false => print(NextStep {
+            outcome,
+            dir: &args.dir,
+            target,
+            replaced: replaced.as_ref(),
+            command: to_write(args, outcome),
+        })?,
     }
     if args.json
         && let Some(note) = outcome.needed_note()
@@ -148,34 +200,71 @@ fn conclude(args: &SalvageArgs, outcome: &Outcome) -> Result<ExitCode, Failure> 
         say(format_args!("lost:     {note}"))?;
     }
     report_losses(&found.recovery)?;
-    report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;
+    if !args.replace {
+        report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;
+    }
     if let Some(target) = target {
         report_encryption(&log_dir(&args.dir), target)?;
     }
-    if is_refused {
-        let most = args.max_loss.unwrap_or_default();
-        return Err(Failure::Loss(format!(
-            "{} lost, more than --max-loss {most}: nothing was written",
-            count(lost, "record")
-        )));
+    if let Some(refusal) = refusal {
+        return Err(refusal);
     }
-    if is_gone {
-        let message = "no state is left, so nothing was written; restore a copy of the log";
-        return Err(Failure::Loss(message.to_owned()));
-    }
-    let is_whole = lost == 0 && !found.is_state_lost && found.bad_blocks.is_empty();
-    Ok(if is_whole && outcome.cut.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+    // Without `state`, or behind a bad block, nobody can count the loss.
+    let is_counted = !found.is_state_lost && found.bad_blocks.is_empty();
+    let is_accepted = args.replace && args.max_loss.is_some();
+    let is_whole = lost == 0 && outcome.cut.is_empty();
+    Ok(if is_counted && (is_whole || is_accepted) {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(FAILED)
+    })
 }
 
-/// The command that writes the new log with the options of this one.
-fn to_write(args: &SalvageArgs, lost: u64) -> String {
-    let mut command = format!("ringwal salvage {}", log_arguments(&args.dir));
-    command.extend(args.up_to_damage.then_some(" --up-to-damage"));
-    command.extend(args.fill_gaps.then_some(" --fill-gaps"));
+/// Why nothing may be written, if so.
+fn refusal(args: &SalvageArgs, outcome: &Outcome) -> Option<Failure> {
+    let lost = outcome.records_lost();
+    if let Some(most) = args.max_loss.filter(|most| lost > *most) {
+        let lost = count(lost, "record");
+        let message = format!("{lost} lost, more than --max-loss {most}: nothing was written");
+        return Some(Failure::Loss(message));
+    }
+    if outcome.machine.as_ref().is_some_and(StateLeft::is_gone) {
+        let message = "no state is left, so nothing was written; restore a copy of the log";
+        return Some(Failure::Loss(message.to_owned()));
+    }
+    if args.replace && needs_choice(args, outcome) {
+        return Some(Failure::Request(
+            "records are missing, and nothing was changed; add --up-to-damage if the service \
+             replays the log and must not skip a change, or --skip-damage to keep the later records"
+                .to_owned(),
+        ));
+    }
+    None
+}
+
+/// Whether the user has yet to say what a gap means. Only a raw log does not tell.
+fn needs_choice(args: &SalvageArgs, outcome: &Outcome) -> bool {
+    let is_raw = matches!(outcome.kind, None | Some(Kind::Raw));
+    is_raw && !outcome.found.lost.is_empty() && !args.up_to_damage && !args.skip_damage
+}
+
+/// The options that decide what the new log has.
+fn options(args: &SalvageArgs, max_loss: Option<u64>) -> String {
+    let mut options = String::new();
+    options.extend(args.up_to_damage.then_some(" --up-to-damage"));
+    options.extend(args.skip_damage.then_some(" --skip-damage"));
+    options.extend(args.fill_gaps.then_some(" --fill-gaps"));
+    options.extend(max_loss.map(|most| format!(" --max-loss {most}")));
+    options
+}
+
+/// The command that replaces the log with the one that the report describes.
+fn to_write(args: &SalvageArgs, outcome: &Outcome) -> String {
     // A limit that the loss exceeds would only refuse again.
-    let limit = args.max_loss.filter(|most| lost <= *most);
-    command.extend(limit.map(|most| format!(" --max-loss {most}")));
-    command + " --to NEWDIR"
+    let limit = args.max_loss.filter(|most| outcome.records_lost() <= *most);
+    let choice = if needs_choice(args, outcome) { " --skip-damage" } else { "" };
+    let dir = log_arguments(&args.dir);
+    format!("ringwal salvage {dir}{}{choice} --replace", options(args, limit))
 }
 
 /// The log's kind. If records and the `state` file are lost, the saved records decide.

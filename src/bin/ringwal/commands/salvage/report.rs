@@ -4,7 +4,10 @@ use std::fmt;
 use std::ops::Range;
 use std::path::Path;
 
+use ringwal::Replaced;
 use ringwal::cli_support::left_out::list;
+use ringwal::cli_support::replaced::{AFTER_SALVAGE, describe, old_dir};
+use ringwal::cli_support::shell_word;
 use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamId};
@@ -31,6 +34,12 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
+    /// Whether the new log would differ from the old one.
+    pub(super) fn has_repair(&self) -> bool {
+        let is_mended = !self.cut.is_empty() || !self.filled.is_empty() || self.discarded() > 0;
+        self.found.recovery.corruption.is_some() || is_mended
+    }
+
     /// The number of intact records that streams lose because they follow a gap.
     fn after_gaps(&self) -> u64 {
         self.cut.iter().map(|stream| stream.records_lost).sum()
@@ -247,47 +256,35 @@ pub(super) struct NextStep<'a> {
     pub(super) outcome: &'a Outcome,
     pub(super) dir: &'a Path,
     pub(super) target: Option<&'a Path>,
+    pub(super) replaced: Option<&'a Replaced>,
     /// The command that writes what the report describes.
     pub(super) command: String,
 }
 
 impl fmt::Display for NextStep<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let NextStep { outcome, dir, target, command } = self;
-        let Outcome { found, shard, cut, machine, .. } = outcome;
-        let is_mended = !cut.is_empty() || outcome.discarded() > 0;
-        let dir = dir.display();
+        let NextStep { outcome, dir, target, replaced, command } = self;
+        let Outcome { found, shard, machine, .. } = outcome;
         // Records move up to close a gap, so a replay would continue past it.
         let closes_gap = spans(&found.islands).into_iter().any(|(first, _, new)| new != first);
-        if closes_gap && outcome.kind == Some(Kind::Raw) {
+        if closes_gap && outcome.kind == Some(Kind::Raw) && replaced.is_none() {
             writeln!(
                 f,
                 "replay:  if the service needs every record in order, salvage with --up-to-damage"
             )?;
         }
-        if target.is_some() {
-            writeln!(
-                f,
-                "copies:  start each standby anew in an empty directory, and each archive under a \
-                 new prefix.\n         Keep the old ones, which may have records that the new log \
-                 lacks."
-            )?;
-        }
         match target {
-            Some(target) if let Some(shard) = shard => writeln!(
-                f,
-                "next:    {} has only shard {shard}, so it cannot replace all of {dir}.\n         \
-                 To install it, see \"Replacing one shard\", under \"Shards\" in the manual.",
-                target.display()
-            ),
+            Some(_) if let Some(done) = replaced => {
+                writeln!(f, "{}\n{AFTER_SALVAGE}", describe(done))
+            }
             Some(target) => writeln!(
                 f,
-                "next:    create any consumers, start any copies, and only then start the service \
-                 on {}.\n         Keep {dir} until you have checked the data.",
-                target.display()
+                "install:  ringwal restore {} {}\n{AFTER_SALVAGE}",
+                shell_word(target),
+                shell_word(dir) + &shard.map_or(String::new(), |it| format!(" --shard {it}"))
             ),
             None if machine.as_ref().is_some_and(StateLeft::is_gone) => Ok(()),
-            None if found.recovery.corruption.is_none() && !is_mended => Ok(()),
+            None if !outcome.has_repair() => Ok(()),
             None => {
                 writeln!(f, "next:    restore a backup, or run: {command}")
             }
@@ -308,7 +305,11 @@ fn spans(islands: &[Island]) -> Vec<(u64, u64, u64)> {
     spans
 }
 
-pub(super) fn to_json(outcome: &Outcome, target: Option<&Path>) -> String {
+pub(super) fn to_json(
+    outcome: &Outcome,
+    target: Option<&Path>,
+    replaced: Option<&Replaced>,
+) -> String {
     let Outcome { found, cut, effects, .. } = outcome;
     let saved: Vec<_> = spans(&found.islands)
         .into_iter()
@@ -343,6 +344,7 @@ pub(super) fn to_json(outcome: &Outcome, target: Option<&Path>) -> String {
         "streams_cut": cut.iter().map(cut_stream_to_json).collect::<Vec<_>>(),
         "machine": outcome.machine.as_ref().map(StateLeft::to_json),
         "written_to": target.map(|target| target.display().to_string()),
+        "old_dir": old_dir(replaced),
     });
     format!("{}\n", exact(value))
 }

@@ -14,13 +14,13 @@ use crate::segment::name::{has_log, history_name};
 use crate::shard::ShardId;
 
 /// The label in which a router stores its number of shards.
-pub(super) fn label_of(count: u16) -> [u8; LABEL_BYTES] {
+pub(crate) fn label_of(count: u16) -> [u8; LABEL_BYTES] {
     let text = format!("of-{count:05}");
     std::array::from_fn(|at| text.as_bytes()[at])
 }
 
 /// The number of shards in a label, if it is a router's.
-pub(super) fn count_in(label: [u8; LABEL_BYTES]) -> Option<u16> {
+pub(crate) fn count_in(label: [u8; LABEL_BYTES]) -> Option<u16> {
     str::from_utf8(&label).ok()?.strip_prefix("of-")?.parse().ok()
 }
 

@@ -1,6 +1,7 @@
-//! Quotes a path for a command that a message suggests.
+//! Quotes paths in the commands that messages advise.
 
-use std::path::Path;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 
 /// Formats a path as one argument of a suggested command, quoted for the shell if necessary.
 pub fn shell_word(path: &Path) -> String {
@@ -16,8 +17,23 @@ pub fn shell_word(path: &Path) -> String {
     }
 }
 
-#[cfg(test)]
-#[cfg(unix)]
+/// Like [`shell_word`], for an argument that may be an option.
+pub fn argument_word(argument: &OsStr) -> String {
+    let argument = argument.to_string_lossy();
+    let rest = argument.trim_start_matches('-');
+    match &argument[..argument.len() - rest.len()] {
+        "" if rest.is_empty() => "''".to_owned(),
+        dashes => format!("{dashes}{}", shell_word(Path::new(rest))),
+    }
+}
+
+/// Like [`shell_word`], for a command that may be run later, in another directory.
+pub fn absolute_word(path: &Path) -> String {
+    let path = std::path::absolute(path).unwrap_or_else(|_| Path::new(".").join(path));
+    shell_word(&path.components().collect::<PathBuf>())
+}
+
+#[cfg(all(test, unix))]
 mod tests {
     use super::*;
 

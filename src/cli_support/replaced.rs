@@ -1,0 +1,34 @@
+//! Words what a command has replaced, and what remains to do.
+
+use crate::Replaced;
+use crate::cli_support::left_out::list;
+
+/// What the copies of a log need once it has gone back to an earlier state.
+pub const AFTER_RESTORE: &str = "\
+next:     Start the service. Run its archiver once with --take-over. If a standby's follower stops,
+          run it once with --start-anew.";
+
+/// What the copies of a log need once it has been salvaged.
+pub const AFTER_SALVAGE: &str = "\
+next:     Give the archiver, your monitoring and any later restore a new prefix, and keep the old
+          archive. Run each standby's follower once with --start-anew. Then start the service.";
+
+/// The lines that say where the new files and the old ones are.
+pub fn describe(done: &Replaced) -> String {
+    let shards = match &done.shards[..] {
+        [shard] if shard.get() == 0 => None,
+        shards => list(shards.iter().map(ToString::to_string)),
+    };
+    let shards = shards.map_or(String::new(), |shards| format!("shard {shards} of "));
+    let mut text = format!("in place: {shards}{}", done.dir.display());
+    if let Some(old_dir) = &done.old_dir {
+        let old_dir = old_dir.display();
+        text += &format!("\nold log:  {old_dir}; delete it once you have checked the data");
+    }
+    text
+}
+
+/// The value of the JSON field `old_dir`.
+pub fn old_dir(done: Option<&Replaced>) -> Option<String> {
+    Some(done?.old_dir.as_ref()?.display().to_string())
+}

@@ -1,0 +1,132 @@
+//! Restores a backup: copies it as a backup does, and puts the copy in place of the log.
+//!
+//! Threading: one thread.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use crate::engine::Log;
+use crate::engine::copy::backup::require_log;
+use crate::engine::copy::replace::{Replaced, Replacement};
+use crate::engine::copy::shard_set::ShardSet;
+use crate::engine::copy::shards_backup::ShardsBackup;
+use crate::engine::dir::log_dir::log_dir;
+use crate::engine::options::Builder;
+use crate::error::{Error, Result};
+use crate::io::StdStorage;
+use crate::kind::Kind;
+use crate::segment::name::EVENTS_DIR;
+use crate::shard::ShardId;
+use crate::shell::absolute_word;
+use crate::wakers::may_block;
+
+impl Log {
+    /// Replaces the log in `dir`, of any kind, with a copy of every shard of `backup`. `dir` may
+    /// also be missing or empty. The backup is not changed.
+    ///
+    /// The copy is made and verified inside `dir`, so both logs must fit on its disk. The old files
+    /// then move to a subdirectory ([`Replaced::old_dir`]), and nothing is deleted. Other files,
+    /// and the shards that the backup lacks, stay as they are.
+    ///
+    /// After a crash, `dir` has the old log or the new one, or an open fails with
+    /// [`Error::Replacing`]. Repeat the call then.
+    ///
+    /// ```
+    /// use ringwal::Log;
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let (path, backup) = (dir.path().join("log"), dir.path().join("monday"));
+    /// let log = Log::open(&path)?;
+    /// log.append("one")?;
+    /// log.backup_to(&backup)?;
+    /// log.append("a mistake")?;
+    /// log.close()?;
+    ///
+    /// Log::restore(&backup, &path)?;
+    /// assert_eq!(Log::open(&path)?.durable_seq().get(), 1);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// These errors change nothing:
+    ///
+    /// - [`Error::Locked`] or [`ConsumerError::InUse`](crate::ConsumerError::InUse) while a writer,
+    ///   a follower or a consumer has one of those shards open.
+    /// - [`Error::Corrupt`] if the backup is damaged. [`Error::NotALog`] if it is no log or lacks
+    ///   one of its shards, or if `dir` has only other files.
+    /// - [`Error::OtherKind`] or [`Error::OtherLabel`] if the two logs differ in that.
+    ///
+    /// After [`Error::NoSpace`] or [`Error::Io`], repeat the call.
+    pub fn restore(backup: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Replaced> {
+        restore(backup.as_ref(), dir.as_ref(), None)
+    }
+}
+
+impl Builder {
+    /// Like [`Log::restore`], for only this builder's [`shard`](Self::shard).
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::restore`].
+    pub fn restore_from(self, backup: impl AsRef<Path>) -> Result<Replaced> {
+        restore(backup.as_ref(), &self.options.dir, Some(self.options.shard))
+    }
+}
+
+fn restore(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<Replaced> {
+    may_block()?;
+    let mut command = format!("ringwal restore {} {}", absolute_word(backup), absolute_word(dir));
+    command.extend(shard.map(|shard| format!(" --shard {shard}")));
+    if let Some(done) = Replacement::resume(dir, &command)? {
+        return Ok(done);
+    }
+
+    let source = log_dir(backup);
+    if fs::canonicalize(&source).is_ok_and(|it| fs::canonicalize(log_dir(dir)).ok() == Some(it)) {
+        let reason = "it is the backup itself; name the log's directory";
+        return Err(Error::io(
+            "restore to",
+            dir,
+            io::Error::new(ErrorKind::InvalidFilename, reason),
+        ));
+    }
+    let shards = match shard {
+        Some(shard) => BTreeSet::from([shard]),
+        None => all_shards(&source)?,
+    };
+    let mut identities = Vec::new();
+    for &shard in &shards {
+        require_log(&StdStorage::new(&source), shard)?;
+        identities.push(Log::builder(&source).shard(shard).consumers().identity()?);
+    }
+    // An event log of format 1 shows its kind only by its subdirectory.
+    let is_events = source != backup || identities[0].kind == Some(Kind::Events);
+    let kind = if is_events { Some(Kind::Events) } else { None };
+
+    let replacement = Replacement::begin(dir, shards.clone(), kind, &command)?;
+    identities.into_iter().try_for_each(|identity| replacement.require_fit(identity))?;
+    let inner = (is_events && !dir.ends_with(EVENTS_DIR)).then_some(EVENTS_DIR);
+    let copy = ShardsBackup::begin(&source, &replacement.new_dir(), inner)?;
+    shards.into_iter().try_for_each(|shard| copy.add(shard).map(drop))?;
+    copy.finish()?;
+    replacement.finish()
+}
+
+/// The shards of a backup, which must have all that it shows to have existed.
+fn all_shards(backup: &Path) -> Result<BTreeSet<ShardId>> {
+    let found = ShardSet::of(backup)?;
+    if found.logs().is_empty() {
+        // The caller reports that it has no log.
+        return Ok(BTreeSet::from([ShardId::SINGLE]));
+    }
+    let shards = found.expected();
+    let Some(missing) = shards.iter().find(|shard| !found.has(**shard)) else { return Ok(shards) };
+    let reason = format!(
+        "it lacks shard {missing}; restore a complete backup, or select each shard that this one \
+         has (--shard, or `restore_from`)"
+    );
+    Err(Error::NotALog { path: backup.to_path_buf(), reason })
+}
