@@ -251,8 +251,8 @@ fn a_locked_log_is_said_to_be_encrypted() {
 }
 
 #[test]
-fn in_a_subdirectory_a_log_stays_encrypted_after_a_restore_and_a_salvage() {
-    const TEST: &str = "in_a_subdirectory_a_log_stays_encrypted_after_a_restore_and_a_salvage";
+fn a_log_stays_encrypted_after_a_restore_and_a_salvage() {
+    const TEST: &str = "a_log_stays_encrypted_after_a_restore_and_a_salvage";
     on_encrypting_disk(TEST, |disk| {
         disk.encrypted_dir("source");
         write_sources();

@@ -34,6 +34,8 @@ mod mounts;
 mod operator;
 mod probe;
 #[cfg(target_os = "linux")]
+#[cfg(unix)]
+mod replace;
 mod restarts;
 mod round_trip;
 mod shards;

@@ -9,6 +9,7 @@ mod fuzz;
 #[cfg(all(feature = "machine", feature = "sim"))]
 mod fuzz_corpus;
 mod golden;
+mod guard;
 mod history;
 #[cfg(feature = "machine")]
 mod machine;

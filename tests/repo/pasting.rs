@@ -56,3 +56,15 @@ fn a_rewind_needs_a_backup_and_only_a_follower_may_be_removed() {
     assert!(discards_data("ringwal consumers log --remove audit"));
     assert!(!discards_data("ringwal consumers log --remove db2"));
 }
+
+/// An interactive zsh takes such a comment for arguments.
+#[test]
+fn no_command_is_followed_by_a_comment() {
+    for file in markdown_files(Path::new(env!("CARGO_MANIFEST_DIR"))) {
+        for rest in std::fs::read_to_string(&file).unwrap().split("```sh").skip(1) {
+            for line in rest.split_once("```").unwrap().0.lines() {
+                assert!(line.starts_with('#') || !line.contains(" # "), "{file:?}: {line}");
+            }
+        }
+    }
+}

@@ -13,15 +13,15 @@ pub(crate) fn commands(page: &str, heading: &str) -> Vec<String> {
     let section = page.split_once(heading).unwrap().1.split("\n## ").next().unwrap();
     let blocks = section.split("```sh\n").skip(1);
     let lines: String = blocks.map(|block| block.split_once("```").unwrap().0).collect();
-    lines.replace("&&\n", "&& ").lines().map(str::to_owned).collect()
+    let lines = lines.replace("&&\n", "&& ");
+    lines.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect()
 }
 
 /// Runs a command with its paths in `root`, and returns its exit code.
 pub(crate) fn paste(command: &str, root: &Path) -> i32 {
     let line = command.replace("/srv/", "").replace("/backup/", "").replace("/var/lib/orders/", "");
     assert!(!line.contains(" /"), "{line} has a path outside the test's directory");
-    // `sync` would wait for the writes of every other test.
-    let script = format!("sync() {{ :; }}; {}", line.replace("ringwal ", "\"$0\" "));
+    let script = line.replace("ringwal ", "\"$0\" ");
     let mut shell = Command::new("sh");
     shell.args(["-c", &script, env!("CARGO_BIN_EXE_ringwal")]);
     shell.current_dir(root).output().unwrap().status.code().unwrap()
@@ -76,69 +76,6 @@ fn the_steps_for_a_restore_copy_a_backup_that_a_link_names() {
     std::os::unix::fs::symlink(&backup, link).unwrap();
     assert_eq!(follow(include_str!("../../../docs/backup.md"), "## Restoring", root.path()), [0]);
     assert!(!dir.is_symlink(), "the service would write to the backup");
-}
-
-#[test]
-fn the_steps_that_replace_a_log_stop_if_it_cannot_be_moved_aside() {
-    let restore = (include_str!("../../../docs/backup.md"), "## Restoring", "log.old");
-    let salvage =
-        (include_str!("../../../docs/recovery.md"), "## If the log does not open", "log.damaged");
-    let obstacles: [fn(&Path); 2] = [
-        // `mv` cannot replace this link, and so fails as it does at the root of a volume.
-        |aside| std::os::unix::fs::symlink("nowhere", aside).unwrap(),
-        // `mv` would hide the log inside the one that an earlier run has left.
-        |aside| std::fs::create_dir(aside).unwrap(),
-    ];
-    for (page, heading, aside) in [restore, salvage] {
-        for obstruct in obstacles {
-            let root = tempfile::tempdir().unwrap();
-            let dir = root.path().join("log");
-            raw_log(&dir, 3);
-            raw_log(&root.path().join("log-monday"), 1);
-            obstruct(&root.path().join(aside));
-            let before = support::tree(&dir);
-            assert_ne!(follow(page, heading, root.path()).last(), Some(&0), "{heading}");
-            assert_eq!(support::tree(&dir), before, "{heading}");
-        }
-    }
-}
-
-#[test]
-fn the_steps_for_a_corrupt_log_do_not_install_an_earlier_salvage() {
-    let root = tempfile::tempdir().unwrap();
-    let dir = root.path().join("log");
-    raw_log(&dir, 9);
-    damage_the_middle(&dir);
-    raw_log(&root.path().join("log.saved"), 2);
-    let before = support::snapshot(&dir);
-
-    let page = include_str!("../../../docs/recovery.md");
-    assert_ne!(follow(page, "## If the log does not open", root.path()).last(), Some(&0));
-    assert_eq!(support::snapshot(&dir), before);
-    std::fs::rename(root.path().join("log.saved"), root.path().join("earlier")).unwrap();
-    assert_eq!(follow(page, "## If the log does not open", root.path()).last(), Some(&0));
-    assert_eq!(json(&run(&["verify", "--json"], &dir))["last_seq"], 9);
-}
-
-#[test]
-fn with_the_real_path_the_steps_that_replace_a_log_keep_it_behind_its_link() {
-    for (page, heading) in [
-        (include_str!("../../../docs/backup.md"), "## Restoring"),
-        (include_str!("../../../docs/recovery.md"), "## If the log does not open"),
-    ] {
-        let root = tempfile::tempdir().unwrap();
-        let [link, volume] = ["log", "volume"].map(|name| root.path().join(name));
-        raw_log(&volume.join("log"), 9);
-        raw_log(&volume.join("log-monday"), 9);
-        damage_the_middle(&volume.join("log"));
-        std::os::unix::fs::symlink(volume.join("log"), &link).unwrap();
-
-        assert!(page.contains("its real path (`realpath /srv/log`) in every line"));
-        let real = link.canonicalize().unwrap();
-        assert_eq!(follow(page, heading, real.parent().unwrap()).last(), Some(&0), "{heading}");
-        assert!(link.is_symlink());
-        assert_exit(&run(&["verify"], &link), 0);
-    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use crate::command::{assert_exit, new_dir, run, stderr};
 use crate::operator::procedures::{commands, paste};
 use crate::operator::{json, stdout};
 
-const SHARDS: &str = include_str!("../../../docs/shards.md");
+const RECOVERY: &str = include_str!("../../../docs/recovery.md");
 
 const RAW: Service = Service { kind: Kind::Raw, count: 1 };
 const FOLLOW: &str = "ringwal follow standby --name db2 --once -- ringwal ship log";
@@ -45,7 +45,7 @@ fn assert_refused(replica: &Path, leader: &Path) {
     let done = follow.args(["--", env!("CARGO_BIN_EXE_ringwal"), "ship"]).arg(leader);
     let done = done.output().unwrap();
     assert_exit(&done, 2);
-    for words in ["salvaged", "empty directory", "keep this replica"] {
+    for words in ["salvaged", "--start-anew", "keep this replica"] {
         assert!(stderr(&done).contains(words), "{}", stderr(&done));
     }
     assert_eq!([replica, leader].map(dump), before);
@@ -76,8 +76,11 @@ fn the_standby_of_any_kind_of_log_refuses_its_salvage_and_a_new_one_follows() {
         service.write(&dir, 10..=10);
         assert_refused(&standby, &dir);
 
-        fs::rename(&standby, root.path().join("kept")).unwrap();
-        assert_eq!(paste(FOLLOW, root.path()), 0, "{kind:?}");
+        assert_eq!(
+            paste(&FOLLOW.replace("--once", "--once --start-anew"), root.path()),
+            0,
+            "{kind:?}"
+        );
         assert_eq!(dump(&standby), dump(&dir), "{kind:?}");
     }
 }
@@ -148,7 +151,7 @@ fn a_sink_resumes_from_a_position_after_the_gap() {
 
 #[test]
 fn the_standby_of_one_salvaged_shard_is_replaced_as_the_manual_says() {
-    let blocks = commands(SHARDS, "## Copies of a salvaged shard");
+    let anew = &commands(RECOVERY, "## After a salvage")[1];
     for (kind, shard) in [(Kind::Raw, 2), (Kind::Raw, 0), (Kind::Events, 2), (Kind::Events, 0)] {
         let service = Service { kind, count: 3 };
         let (db1, dir) = new_dir();
@@ -161,21 +164,19 @@ fn the_standby_of_one_salvaged_shard_is_replaced_as_the_manual_says() {
         service.write(&dir, 1..=3);
         assert_eq!([0, 1, 2].map(follow), [0; 3]);
         service.damage(&dir, shard);
-        assert_eq!(paste(&super::procedures::salvage_of(service, shard), db1.path()), 0);
+        assert_eq!(paste(&super::procedures::salvage_of(shard), db1.path()), 0);
         assert_eq!(follow(shard), 2);
 
-        let mut block = blocks[usize::from(shard == 0)].clone();
-        if kind == Kind::Events {
-            block = block.replace("/srv/log", "/srv/log/wal");
-        }
-        let block = block.replace("ssh db1 ringwal ship /srv/", "ringwal ship ../");
+        let option = format!("--shard {shard}");
+        let block =
+            anew.replace("-- ssh db1 ringwal ship /srv/", &format!("{option} -- ringwal ship ../"));
+        let block = format!("{block} {option}");
         assert!(!block.contains("ssh"), "{block}");
-        let leader = support::snapshot(&service.log_dir(&dir));
-        assert_eq!(paste(&block, db1.path()), 1, "the leader is the wrong machine");
-        assert!(support::snapshot(&service.log_dir(&dir)) == leader);
+        // The leader is the wrong machine.
+        super::procedures::assert_stops(&block, db1.path());
         assert_eq!(paste(&block, &db2), 0, "{service:?}, shard {shard}");
 
-        let old = service.log_dir(&db2.join("log")).with_extension("old");
+        let old = crate::replace::old_dir(&service.log_dir(&db2.join("log")));
         let kept = run(&["stat", "--json", "--shard", &shard.to_string()], &old);
         assert_eq!(json(&kept)["records"], 3);
         for shard in 0..3 {

@@ -10,6 +10,7 @@ use super::FOUR;
 use super::service::{KINDS, Kind, Service};
 use crate::command::{assert_exit, new_dir, run};
 use crate::operator::procedures::{commands, follow, paste};
+use crate::replace::old_dir;
 
 const BACKUP: &str = include_str!("../../../docs/backup.md");
 const RECOVERY: &str = include_str!("../../../docs/recovery.md");
@@ -22,39 +23,27 @@ const LAYOUTS: [Service; 4] = [
     Service { kind: Kind::Events, count: 4 },
 ];
 
-/// The commands that replace a shard with its salvage, adapted as the page says.
-pub(super) fn salvage_of(service: Service, shard: u16) -> String {
-    let blocks = commands(SHARDS, "## Replacing one shard");
-    let block = blocks[usize::from(shard == 0)].replace("shard=2", &format!("shard={shard}"));
-    assert!(SHARDS.contains("write `/srv/log/wal` for `/srv/log` in every line"));
-    if service.kind == Kind::Events { block.replace("/srv/log", "/srv/log/wal") } else { block }
+/// The command that replaces a shard with its salvage, with the options that the page names.
+pub(super) fn salvage_of(shard: u16) -> String {
+    let command = &commands(RECOVERY, "**3. Otherwise, salvage the log.**")[0];
+    assert!(RECOVERY.contains("`--skip-damage`") && RECOVERY.contains("`--max-loss N`"));
+    format!("{command} --shard {shard} --skip-damage --max-loss 1")
 }
 
-/// The commands that replace a shard with that of the backup.
-fn restore_of(service: Service, shard: u16) -> String {
-    let mut line = SHARDS
-        .split_once("that has `salvage` with\n`")
-        .unwrap()
-        .1
-        .split('`')
-        .next()
-        .unwrap()
-        .to_owned();
-    if service.kind == Kind::Events {
-        line = line.replace("/srv/log", "/srv/log/wal").replace("monday", "monday/wal");
-    }
-    let block = salvage_of(service, shard);
-    let (before, rest) = block.split_once("{ ringwal salvage").unwrap();
-    format!("{before}{line}{}", rest.split_once("} &&").unwrap().1)
+/// The command that replaces a shard with that of the backup.
+fn restore_of(shard: u16) -> String {
+    commands(SHARDS, "## Restoring and salvaging")[1].replace("shard 2", &format!("shard {shard}"))
 }
 
 /// Every path below `dir`, with the bytes of each file.
 fn contents(dir: &Path) -> Vec<(std::path::PathBuf, Option<Vec<u8>>)> {
-    support::tree(dir).into_iter().map(|path| (path.clone(), fs::read(path).ok())).collect()
+    // A lock file names the process that last held it.
+    let paths = support::tree(dir).into_iter().filter(|it| !it.to_str().unwrap().ends_with("lock"));
+    paths.map(|path| (path.clone(), fs::read(path).ok())).collect()
 }
 
 #[track_caller]
-fn assert_stops(command: &str, root: &Path) {
+pub(super) fn assert_stops(command: &str, root: &Path) {
     let before = contents(&root.join("log"));
     assert_ne!(paste(command, root), 0, "{command}");
     assert!(contents(&root.join("log")) == before, "{command}");
@@ -70,8 +59,11 @@ fn the_steps_for_a_restore_bring_back_the_backup() {
         fs::write(dir.join("own"), "of the program").unwrap();
         assert_eq!(follow(BACKUP, "## Restoring", root.path()), [0]);
         assert_eq!(service.read(&dir), service.holding(1..=3), "{service:?}");
-        assert!(root.path().join("log.old/own").exists());
-        assert_stops(&commands(BACKUP, "## Restoring")[0], root.path());
+        assert!(dir.join("own").exists());
+
+        let old = old_dir(&service.log_dir(&dir));
+        assert_exit(&run(&["restore", dir.to_str().unwrap()], &old), 0);
+        assert_eq!(service.read(&dir), service.holding(1..=5), "{service:?}");
     }
 }
 
@@ -80,7 +72,7 @@ fn the_steps_for_a_restore_move_nothing_unless_the_copy_is_whole() {
     let restore = &commands(BACKUP, "## Restoring")[0];
     for service in LAYOUTS {
         let (root, dir) = new_dir();
-        let [copy, new] = ["log-monday", "log.new"].map(|name| root.path().join(name));
+        let copy = root.path().join("log-monday");
         service.write(&dir, 1..=3);
         assert_stops(restore, root.path());
 
@@ -90,15 +82,16 @@ fn the_steps_for_a_restore_move_nothing_unless_the_copy_is_whole() {
         }
         assert_stops(restore, root.path());
 
-        // The failed attempt has left its copy.
         fs::remove_dir_all(&copy).unwrap();
         assert_eq!(follow(BACKUP, "## Online backup", root.path()), [0]);
-        assert_stops(restore, root.path());
-        fs::rename(new, root.path().join("earlier")).unwrap();
-        fs::remove_dir_all(&dir).unwrap();
-        assert!(BACKUP.contains("no longer exists, leave out the first `mv`"));
-        assert_eq!(paste(&restore.replace("mv /srv/log /srv/log.old &&", ""), root.path()), 0);
-        assert_eq!(service.read(&dir), service.holding(1..=3), "{service:?}");
+        for is_missing in [true, false] {
+            fs::remove_dir_all(&dir).unwrap();
+            if !is_missing {
+                fs::create_dir(&dir).unwrap();
+            }
+            assert_eq!(paste(restore, root.path()), 0);
+            assert_eq!(service.read(&dir), service.holding(1..=3), "{service:?}");
+        }
     }
 }
 
@@ -113,15 +106,15 @@ fn the_steps_for_a_corrupt_log_leave_one_that_opens() {
             assert_eq!(follow(RECOVERY, "## Scrubbing", root.path()), [0]);
             service.damage(&dir, shard);
             assert_eq!(follow(RECOVERY, "## Scrubbing", root.path()), [1]);
-            if service.count == 1 {
-                assert_eq!(follow(RECOVERY, HEADING, root.path()), [1, 1, 1, 0]);
-            } else {
-                let steps = commands(RECOVERY, HEADING);
-                assert_eq!(paste(&steps[0], root.path()), 1);
-                assert_stops(&steps[3], root.path());
-                assert_eq!(paste(&salvage_of(service, shard), root.path()), 0);
-                assert_stops(&salvage_of(service, shard), root.path());
+            assert_eq!(paste(&commands(RECOVERY, HEADING)[0], root.path()), 1);
+            assert_stops(&salvage_of(shard).replace("loss 1", "loss 0"), root.path());
+            if service.kind == Kind::Raw {
+                assert_stops(&salvage_of(shard).replace("--skip-damage", ""), root.path());
             }
+            // The second time, nothing is left to repair.
+            assert_eq!([0, 1].map(|_| paste(&salvage_of(shard), root.path())), [0, 0]);
+            let old = old_dir(&service.log_dir(&dir));
+            assert_exit(&run(&["verify", "--shard", &shard.to_string()], &old), 1);
             let mut expected = service.holding(1..=3);
             expected[usize::from(shard)].remove(1);
             assert_eq!(service.read(&dir), expected, "{service:?}, shard {shard}");
@@ -142,7 +135,7 @@ fn one_shard_of_any_kind_is_restored_and_the_others_keep_their_consumers() {
             if has_vanished {
                 service.remove(&dir, shard, |_| true);
             }
-            assert_eq!(paste(&restore_of(service, shard), root.path()), 0, "{service:?}, {shard}");
+            assert_eq!(paste(&restore_of(shard), root.path()), 0, "{service:?}, {shard}");
             let mut expected = service.holding(1..=5);
             expected[usize::from(shard)].truncate(3);
             assert_eq!(service.read(&dir), expected, "{service:?}, shard {shard}");
@@ -161,10 +154,8 @@ fn shards_that_have_lost_their_state_are_salvaged_one_after_the_other() {
             FOUR.remove(&dir, shard, |name| name.ends_with("state"));
         }
         for shard in lost.clone() {
-            let is_last = shard + 1 == lost.end;
-            assert_eq!(paste(&salvage_of(FOUR, shard), root.path()), i32::from(!is_last));
-            fs::rename(root.path().join("log.old"), root.path().join(format!("old-{shard}")))
-                .unwrap();
+            // Without `state`, nothing shows that no record is lost.
+            assert_eq!(paste(&salvage_of(shard), root.path()), 1);
         }
         if lost.len() == 4 {
             let open = |shard, label| Log::builder(&dir).shard(shard).label(label).open();
@@ -178,67 +169,27 @@ fn shards_that_have_lost_their_state_are_salvaged_one_after_the_other() {
 }
 
 #[test]
-fn shard_0_is_replaced_once_the_files_are_in_a_subdirectory() {
-    let (root, volume) = new_dir();
-    FOUR.write(&volume, 1..=3);
-    FOUR.damage(&volume, 0);
-    assert!(SHARDS.contains("move all files\n  into a [subdirectory]"));
-    let dir = volume.join("log");
-    let names = support::files(&volume);
-    fs::create_dir(&dir).unwrap();
-    names.iter().for_each(|name| fs::rename(volume.join(name), dir.join(name)).unwrap());
-    assert_eq!(paste(&salvage_of(FOUR, 0), &volume), 0);
-    let mut expected = FOUR.holding(1..=3);
-    expected[0].remove(1);
-    assert_eq!(FOUR.read(&dir), expected);
-    assert_eq!(support::files(root.path()), ["log"]);
-}
-
-#[test]
-fn the_steps_for_one_shard_move_nothing_after_a_mistake() {
-    let twelve = Service { kind: Kind::Raw, count: 12 };
-    let events = Service { kind: Kind::Events, count: 4 };
-    for (service, command) in [
-        (FOUR, salvage_of(FOUR, 2).replace("shard=2", "shard=0")),
-        (FOUR, salvage_of(FOUR, 0).replace("shard=0", "shard=2")),
-        // `printf` takes this for the octal number 8.
-        (twelve, salvage_of(FOUR, 2).replace("shard=2", "shard=00010")),
-        // These lack `/wal`.
-        (events, salvage_of(FOUR, 0)),
-        (events, salvage_of(FOUR, 2)),
-    ] {
-        let (root, dir) = new_dir();
-        service.write(&dir, 1..=1);
-        assert_stops(&command, root.path());
-    }
-}
-
-#[test]
-fn shards_that_were_copied_one_by_one_are_joined_and_restored() {
+fn shards_that_were_copied_one_by_one_are_restored_one_by_one() {
     for service in [FOUR, Service { kind: Kind::Events, count: 4 }] {
         let (root, dir) = new_dir();
         service.write(&dir, 1..=3);
-        fs::create_dir(root.path().join("parts")).unwrap();
-        for shard in 0..4 {
-            let part = root.path().join(format!("parts/{shard}"));
-            let number = shard.to_string();
-            assert_exit(&run(&["backup", part.to_str().unwrap(), "--shard", &number], &dir), 0);
-            let is_whole = shard == 3;
-            assert_eq!(follow(SHARDS, "## Joining shards", root.path()), [i32::from(!is_whole)]);
-            if !is_whole {
-                fs::remove_dir_all(root.path().join("log-monday")).unwrap();
-            }
+        for shard in [2, 0, 3, 1] {
+            let option = format!("--shard {shard}");
+            assert_eq!(paste(&format!("ringwal backup log part-{shard} {option}"), root.path()), 0);
+            assert_eq!(paste(&format!("ringwal restore part-{shard} new"), root.path()), 2);
+            assert_eq!(
+                paste(&format!("ringwal restore part-{shard} new {option}"), root.path()),
+                0
+            );
         }
-        service.write(&dir, 4..=5);
-        assert_eq!(follow(BACKUP, "## Restoring", root.path()), [0]);
-        assert_eq!(service.read(&dir), service.holding(1..=3), "{service:?}");
+        assert_eq!(service.read(&root.path().join("new")), service.holding(1..=3), "{service:?}");
     }
 }
 
 #[test]
-fn an_old_leader_with_shards_is_backed_up_and_replaced_as_a_whole() {
+fn an_old_leader_with_shards_is_backed_up_and_replaced() {
     let page = include_str!("../../../docs/failover.md");
-    assert!(page.contains("`ringwal backup` copies every shard"));
+    assert!(page.contains("`ringwal backup` copies every"));
     let (root, dir) = new_dir();
     let for_each = |line: &str| {
         for shard in 0..4 {
@@ -254,12 +205,9 @@ fn an_old_leader_with_shards_is_backed_up_and_replaced_as_a_whole() {
     assert_eq!(paste("ringwal backup log kept", root.path()), 0);
     assert_eq!(FOUR.read(&root.path().join("kept")), FOUR.holding(1..=4));
 
-    // Only one shard is rewound and follows, so only its name is taken.
-    let rewind = "ringwal follow log --shard 1 --rewind-to 3 &&
-        ringwal follow log --shard 1 --name db1 --once -- ringwal ship other --shard 1 &&
-        mv log log.old && ringwal consumers other --shard 1 --remove db1";
-    assert_eq!(paste(rewind, root.path()), 0);
-    for_each("ringwal follow log N --name db1 --once -- ringwal ship other N");
+    // One shard is rewound, and can then continue.
+    assert_eq!(paste("ringwal follow log --shard 1 --rewind-to 3", root.path()), 0);
+    for_each("ringwal follow log N --name db1 --once --start-anew -- ringwal ship other N");
     for_each("ringwal promote log N");
     assert_eq!(FOUR.read(&dir), FOUR.holding(1..=3));
 }

@@ -17,6 +17,7 @@ use tempfile::TempDir;
 use super::pair::{KINDS, Service};
 use super::{PROGRAM, append, assert_says, kill, once};
 use crate::command::{Writer, assert_exit, run, stderr};
+use crate::replace::old_dir;
 
 fn blocks<const COUNT: usize>(heading: &str) -> [&'static str; COUNT] {
     blocks_of(include_str!("../../../docs/failover.md"), heading)
@@ -91,10 +92,6 @@ impl Hosts {
         for line in lines.filter(|line| *line != "kill %1; wait") {
             if let Some(comment) = line.strip_prefix("# ") {
                 host = comment.split_once(':').unwrap().0;
-                continue;
-            }
-            if let Some((from, to)) = line.strip_prefix("mv ").and_then(|it| it.split_once(' ')) {
-                std::fs::rename(self.path(host, from), self.path(host, to)).unwrap();
                 continue;
             }
             let mut process = Writer::spawn(self.command(host, line));
@@ -196,7 +193,7 @@ fn an_old_leader_that_cannot_be_rewound_gets_a_fresh_copy() {
         let stopped = hosts.run(rejoin).unwrap_err();
         assert!(stopped.contains("start a new replica"), "{stopped}");
         hosts.run(copy).unwrap();
-        for (dir, value) in [(hosts.log("db1"), 3), (hosts.path("db1", "/srv/orders.old"), 2)] {
+        for (dir, value) in [(hosts.log("db1"), 3), (old_dir(&hosts.log("db1")), 2)] {
             assert_exit(&run(&["promote"], &dir), 0);
             assert_eq!(open(&dir).value(), value);
         }
@@ -236,4 +233,19 @@ fn a_lost_standby_is_replaced_while_a_write_waits_for_it() {
         assert_exit(&run(&["promote"], &hosts.log("db2")), 0);
         assert_eq!(open(&hosts.log("db2")).value(), 2);
     }
+}
+
+#[test]
+fn a_replica_starts_anew_only_if_it_cannot_continue() {
+    let [anew] = blocks("## Starting a replica anew");
+    let hosts = Hosts::new();
+    let replica = hosts.log("db2");
+    hosts.run(anew).unwrap();
+    assert!(support::files(&replica).iter().all(|name| !name.starts_with("replaced")));
+
+    append("late\n", &hosts.log("db1"));
+    std::fs::write(replica.join("wal-00000000000000000001.seg"), "garbage").unwrap();
+    hosts.run(anew).unwrap();
+    assert_exit(&run(&["verify"], &old_dir(&replica)), 1);
+    assert_eq!(run(&["dump"], &replica).stdout, run(&["dump"], &hosts.log("db1")).stdout);
 }

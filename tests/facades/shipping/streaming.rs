@@ -278,3 +278,34 @@ fn a_replica_keeps_no_zeros_in_a_segment_that_it_has_left() {
     }
     assert_eq!(replicate(log.consumers(), &replica).unwrap().durable_seq.get(), 10);
 }
+
+#[test]
+fn a_replica_that_is_to_replace_another_confirms_nothing_in_any_session() {
+    let parent = tempfile::tempdir().unwrap();
+    let [leader, old, new] = ["leader", "old", "new"].map(|name| parent.path().join(name));
+    let log = Log::open(&leader).unwrap();
+    let shipper = WalShipper::new(log.consumers());
+    log.append("old").unwrap();
+    support::catch_up(&mut Follower::open(&old, NAME).unwrap(), &shipper).unwrap();
+
+    let catch_up = |follower: &mut Follower, is_split| {
+        let (near, far) = End::pair();
+        thread::scope(|scope| {
+            scope.spawn(|| shipper.serve(near.transport(true)));
+            follower.catch_up(far.transport(is_split))
+        })
+    };
+    let is_confirmed = |seq| shipper.wait_for(NAME, seq, Duration::ZERO).unwrap();
+    let mut follower = Follower::open(&new, NAME).unwrap().replacing(&old).unwrap();
+    for _ in 0..3 {
+        let seq = log.append("new").unwrap();
+        assert_eq!(catch_up(&mut follower, true).unwrap().durable_seq, seq);
+        assert!(!is_confirmed(seq) && !is_confirmed(Seq::new(2)));
+    }
+    assert_fails(catch_up(&mut follower, false), "does not stream");
+    assert!(!is_confirmed(Seq::new(2)));
+
+    drop(follower);
+    catch_up(&mut Follower::open(&new, NAME).unwrap(), true).unwrap();
+    assert!(is_confirmed(log.durable_seq()));
+}

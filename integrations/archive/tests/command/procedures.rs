@@ -1,6 +1,5 @@
 //! Runs the procedures of the README. Each machine is a directory, and so is the bucket.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
@@ -38,10 +37,6 @@ fn run(it: &Fixture, ringwal: &Path, script: &str, service: impl Fn()) -> Vec<Ru
         let in_background = line.ends_with('&');
         match local.split_once(' ').unwrap() {
             ("systemctl", "start orders") => service(),
-            ("mv", names) => {
-                let (from, to) = names.split_once(' ').unwrap();
-                fs::rename(it.path(from), it.path(to)).unwrap();
-            }
             ("ringwal-archive", arguments) if in_background => {
                 let mut archiver = Running::start(it.command(arguments).arg("--json"));
                 archiver.wait_for("started");
@@ -133,6 +128,4 @@ fn the_sink_of_a_full_spool_gets_every_record_after_the_loss_of_its_machine() {
         assert_eq!(sink.map(Result::unwrap).count(), stored);
     };
     run(&it, &ringwal, &script("After the loss of a machine"), service);
-    let said = it.exits(0, "restore URL other").1;
-    assert!(said.contains("before the service, an archiver or a follower starts"), "{said}");
 }

@@ -137,7 +137,7 @@ fn the_manuals_steps_start_the_copies_anew_before_retention_frees_a_record() {
     assert!(paste(&it, &ringwal, "db1", 0));
     assert!(!paste(&it, &ringwal, "db1", 1), "the leader is the wrong machine");
     assert!(paste(&it, &ringwal, "db2", 1));
-    assert!(!paste(&it, &ringwal, "db2", 1), "the old replica is in the way");
+    assert!(paste(&it, &ringwal, "db2", 1), "the new replica just continues");
     let retention = ringwal::Retention::new().age(Default::default()).beyond_checkpoint(true);
     let service = it.log("db1-log").retention(retention).open().unwrap();
     assert_eq!(service.apply_retention().unwrap().first_seq.get(), 4);
@@ -147,7 +147,9 @@ fn the_manuals_steps_start_the_copies_anew_before_retention_frees_a_record() {
     for name in ["db2-log", "new"] {
         assert_eq!(it.contents(name), [records(1..=1), records(3..=3)].concat());
     }
-    for name in ["db2-log.old", "old"] {
+    let names = support::files(&it.path("db2-log"));
+    let aside = names.iter().find(|name| name.starts_with("replaced-")).unwrap();
+    for name in [&format!("db2-log/{aside}"), "old"] {
         assert_eq!(it.contents(name), records(1..=3));
     }
 }

@@ -32,28 +32,29 @@ fn try_paste(it: &Fixture, ringwal: &Path, heading: &str, number: usize) -> Outp
     let block = PAGE.split_once(heading).unwrap().1.split("```sh\n").nth(number + 1).unwrap();
     let block = block.split_once("```").unwrap().0.replace("/srv/", "").replace("/backup/", "");
     assert!(!block.contains(" /"), "{block} has a path outside the test's directory");
-    // `sync` would wait for the writes of every other test.
     let local = block.replace("s3://backups/log", &it.url).replace(" &\n", " --once || exit\n");
+    // A user would see the message.
+    let local = local.replace("|| break", "|| exit");
     assert!(!local.contains("s3:"), "{local}");
     let local = local.replace("ringwal-archive ", "\"$0\" ").replace("ringwal ", "\"$1\" ");
     let mut shell = Command::new("sh");
-    shell.args(["-c", &format!("sync() {{ :; }}; {local}"), PROGRAM]).arg(ringwal);
+    shell.args(["-c", &local, PROGRAM]).arg(ringwal);
     shell.current_dir(it.path("")).output().unwrap()
 }
 
 #[test]
-fn each_shard_is_archived_and_the_restored_ones_are_joined() {
-    const TEST: &str = "each_shard_is_archived_and_the_restored_ones_are_joined";
+fn each_shard_is_archived_and_restored_into_one_directory() {
+    const TEST: &str = "each_shard_is_archived_and_restored_into_one_directory";
     let Some(ringwal) = find_ringwal(TEST) else { return };
     let it = Fixture::local();
     let expected = append(&it.path("log"), &[0, 2, 3], "order");
     paste(&it, &ringwal, "## Archiving", 0);
+    std::fs::remove_dir_all(it.path("log")).unwrap();
     paste(&it, &ringwal, "## Archiving", 1);
-    paste(&it, &ringwal, "## Joining shards", 0);
-    assert_eq!(append(&it.path("log-monday"), &[], ""), expected);
+    assert_eq!(append(&it.path("log"), &[], ""), expected);
     for shard in 0..4 {
         it.exits(0, &format!("fence URL-{shard}"));
-        it.exits(0, &format!("run log-monday URL-{shard} --shard {shard} --take-over --once"));
+        it.exits(0, &format!("run log URL-{shard} --shard {shard} --take-over --once"));
     }
 }
 
@@ -62,20 +63,15 @@ fn the_restore_of_all_shards_fails_without_one_archive_and_can_be_repeated() {
     const TEST: &str = "the_restore_of_all_shards_fails_without_one_archive_and_can_be_repeated";
     let Some(ringwal) = find_ringwal(TEST) else { return };
     let it = Fixture::local();
-    append(&it.path("log"), &[0, 1, 2, 3], "order");
+    let expected = append(&it.path("log"), &[0, 1, 2, 3], "order");
     paste(&it, &ringwal, "## Archiving", 0);
-    std::fs::remove_dir_all(it.path("archive-1")).unwrap();
+    append(&it.path("log"), &[0, 1, 2, 3], "mistake");
+    std::fs::rename(it.path("archive-1"), it.path("elsewhere")).unwrap();
     assert!(!try_paste(&it, &ringwal, "## Archiving", 1).status.success());
-    assert!(!try_paste(&it, &ringwal, "## Joining shards", 0).status.success());
 
-    // What the first attempt has restored is now out of date.
-    let expected = append(&it.path("log"), &[0], "later");
-    paste(&it, &ringwal, "## Archiving", 0);
+    std::fs::rename(it.path("elsewhere"), it.path("archive-1")).unwrap();
     paste(&it, &ringwal, "## Archiving", 1);
-    std::fs::remove_dir(it.path("log-monday")).unwrap();
-    paste(&it, &ringwal, "## Joining shards", 0);
-    assert_eq!(append(&it.path("log-monday"), &[], ""), expected);
-    assert!(!try_paste(&it, &ringwal, "## Archiving", 1).status.success());
+    assert_eq!(append(&it.path("log"), &[], ""), expected);
 }
 
 #[test]
@@ -88,20 +84,18 @@ fn idle_shards_are_restored_to_a_time_as_the_manual_says() {
     append(&it.path("log"), &[0, 2], "mistake");
     paste(&it, &ringwal, "## Archiving", 0);
 
-    std::fs::create_dir(it.path("parts")).unwrap();
-    it.exits(0, &format!("restore URL-0 parts/0 --to-time {time}"));
+    it.exits(0, &format!("restore URL-0 log --replace --to-time {time}"));
     for (shard, refusal, option) in [
         (1, "has no batch as late as that time", ""),
         (2, "does not reach back that far", " --to-seq 0"),
         (3, "has no batch as late as that time", ""),
     ] {
         assert!(PAGE.contains(&format!("| `{refusal}` |")));
-        let restore = format!("restore URL-{shard} parts/{shard}");
+        let restore = format!("restore URL-{shard} log --replace");
         it.refuses(2, &format!("{restore} --to-time {time}"), refusal);
         it.exits(0, &format!("{restore}{option}"));
     }
-    paste(&it, &ringwal, "## Joining shards", 0);
-    assert_eq!(append(&it.path("log-monday"), &[], ""), expected);
+    assert_eq!(append(&it.path("log"), &[], ""), expected);
 }
 
 #[test]

@@ -26,8 +26,8 @@ fn the_top_of_a_new_file_system_can_hold_an_archive_or_a_restored_log() {
     assert!(Log::open(it.path("new")).is_err());
     // The error names what the crash left, and not the directory that belongs there.
     fs::create_dir_all(it.path("again/lost+found")).unwrap();
-    fs::create_dir(it.path("again/ringwal-restore")).unwrap();
-    it.refuses(2, "restore URL again", "contains \"ringwal-restore\"");
+    fs::create_dir(it.path("again/other")).unwrap();
+    it.refuses(2, "restore URL again", "contains \"other\"");
 }
 
 #[test]

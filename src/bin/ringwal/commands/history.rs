@@ -97,7 +97,7 @@ pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
             format!(
                 "{name} and {other_name} are different logs, because one of them comes from a \
                  salvage; keep the older one, which may have the lost records; a standby must \
-                 start anew in an empty directory, and an archive under a new prefix"
+                 start anew (ringwal follow --start-anew), and an archive under a new prefix"
             ),
         ),
         None => ("unknown", format!("{name} and {other_name} share no epoch and no record")),

@@ -11,7 +11,7 @@ use ringwal::{Error, Seq};
 use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 
-const REPLACE: &str = "keep this replica elsewhere, and start a new replica in an empty directory";
+const REPLACE: &str = "start a new replica with --start-anew, which keeps this one";
 
 /// The failure for `error`, if it is one of these three. `name` is the follower's.
 pub(crate) fn explain(error: &Error, replica: &Replica, name: &str) -> Option<Failure> {

@@ -24,6 +24,8 @@ pub(crate) const FAILED: u8 = 1;
 /// Exit code of a bad request.
 pub(crate) const USAGE: u8 = 2;
 
+const ANEW: &str = "ringwal follow --start-anew makes the new replica in place, and keeps this one";
+
 /// Why the command fails.
 #[derive(Debug)]
 pub(crate) enum Failure {
@@ -177,7 +179,10 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             write!(f, "{error} (ringwal promote DIR{})", shard_option())
         }
         Error::Replication(ReplicationError::Gap { .. }) => {
-            write!(f, "{error} (--lag-bytes-max and --idle-max of ringwal ship)")
+            write!(f, "{error} (--lag-bytes-max and --idle-max of ringwal ship); {ANEW}")
+        }
+        Error::Replication(ReplicationError::LateStart { .. } | ReplicationError::OtherLog) => {
+            write!(f, "{error}; {ANEW}")
         }
         Error::Consumer(ConsumerError::OnLeader { name }) => {
             let shard = shard_option();

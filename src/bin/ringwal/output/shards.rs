@@ -96,8 +96,8 @@ impl AllShards<'_> {
             _ => "its history file is there".to_owned(),
         };
         Failure::MissingShard(format!(
-            "{subject} is missing from {}, although {proof}; restore it, join the shards if they \
-             were copied one by one (see \"Shards\" in the manual), or select one with --shard",
+            "{subject} is missing from {}, although {proof}; restore it (ringwal restore BACKUP \
+             DIR --shard N), or select another with --shard",
             self.dir.display()
         ))
     }

@@ -190,7 +190,9 @@ fn the_backup_undoes_an_upgrade_on_both_machines() {
     let [_, discard] = blocks("### Going back");
     let mut site = Site::upgraded();
     site.run(discard);
-    let refused = Durable::<Old<1>>::open(site.hosts.path("db2", "/srv/orders-v2"));
+    let old = crate::replace::old_dir(&site.hosts.log("db2"));
+    assert_exit(&crate::command::run(&["promote"], &old), 0);
+    let refused = Durable::<Old<1>>::open(old);
     assert!(matches!(refused, Err(Error::Machine(MachineError::Version { .. }))), "{refused:?}");
     assert_eq!(site.service.order(3), 4);
     assert_eq!(site.fail_over::<1>("db2"), 4);

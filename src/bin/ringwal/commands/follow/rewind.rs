@@ -34,7 +34,7 @@ pub(super) fn rewind(args: &FollowArgs, seq: Seq) -> Result<ExitCode, Failure> {
         Error::OutOfRange { min, .. } => Failure::Request(format!(
             "the replica cannot be rewound to before record {min} or the end of its batch, because \
              a checkpoint, a truncation or a compaction depends on the records up to there; start \
-             a new replica in an empty directory"
+             a new replica with --start-anew"
         )),
         error => error.into(),
     })?;

@@ -1,0 +1,202 @@
+//! The commands that replace a log: what they refuse, what they leave alone, and interruptions.
+
+use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::path::{Path, PathBuf};
+
+use ringwal::Log;
+use ringwal::kv::DataWal;
+
+use crate::command::{assert_exit, damage_the_middle, new_dir, run, stderr};
+use crate::operator::procedures::paste;
+use crate::operator::raw_log;
+
+const RESTORE: &str = "ringwal restore backup log";
+const SALVAGE: &str = "ringwal salvage log --replace --skip-damage --max-loss 1";
+const ANEW: &str = "ringwal follow log --name db2 --once --start-anew -- ringwal ship backup";
+
+/// The only subdirectory with the files of a replaced log.
+#[track_caller]
+pub(crate) fn old_dir(dir: &Path) -> PathBuf {
+    let mut names = support::files(dir);
+    names.retain(|name| name.starts_with("replaced-"));
+    assert_eq!(names.len(), 1, "{names:?}");
+    dir.join(&names[0])
+}
+
+/// Every path below `dir` with its bytes, except lock files, which name their last holder.
+fn contents(dir: &Path) -> Vec<(PathBuf, Option<Vec<u8>>)> {
+    let paths = support::tree(dir).into_iter().filter(|it| !it.to_str().unwrap().ends_with("lock"));
+    paths.map(|path| (path.clone(), fs::read(path).ok())).collect()
+}
+
+/// A log of five records that each of the commands would replace, and another of three.
+fn damaged_log_and_backup(root: &Path) {
+    raw_log(&root.join("log"), 5);
+    raw_log(&root.join("backup"), 3);
+    damage_the_middle(&root.join("log"));
+}
+
+fn records(dir: &Path) -> usize {
+    Log::builder(dir).read_only().unwrap().map(Result::unwrap).count()
+}
+
+#[test]
+fn nothing_is_replaced_while_a_writer_or_a_consumer_runs() {
+    for command in [RESTORE, SALVAGE, ANEW] {
+        let (root, dir) = new_dir();
+        raw_log(&dir, 5);
+        raw_log(&root.path().join("backup"), 3);
+        let log = Log::builder(&dir).note_after(None).open().unwrap();
+        let consumer = log.consumer("billing").unwrap();
+        damage_the_middle(&dir);
+        let assert_refused = || {
+            let before = support::segments(&dir);
+            assert_eq!(paste(command, root.path()), 1, "{command}");
+            assert_eq!(support::segments(&dir), before);
+            assert!(support::files(&dir).iter().all(|name| !name.starts_with("replace")));
+        };
+        assert_refused();
+        fs::remove_file(dir.join("lock")).unwrap();
+        assert_refused();
+        log.close().unwrap();
+        assert_refused();
+        drop(consumer);
+        assert_eq!(paste(command, root.path()), 0, "{command}");
+    }
+}
+
+#[test]
+fn a_restore_refuses_a_wrong_path_and_changes_nothing() {
+    let (root, dir) = new_dir();
+    let [backup, store, own, empty] =
+        ["backup", "store", "own", "empty"].map(|it| root.path().join(it));
+    damaged_log_and_backup(root.path());
+    DataWal::open(&store).unwrap().close().unwrap();
+    [&own, &empty].iter().for_each(|dir| fs::create_dir(dir).unwrap());
+    fs::write(own.join("notes"), "").unwrap();
+    let before = contents(root.path());
+    for (from, to, code, cause) in [
+        (&backup, &store, 2, "key-value"),
+        (&backup, &own, 2, "other files"),
+        (&backup, &backup, 2, "the backup itself"),
+        (&backup, &root.path().join("unmounted/log"), 2, "mount its file system"),
+        (&own, &backup, 2, "is not a log"),
+        (&dir, &backup, 1, "damaged"),
+        (&dir, &empty, 1, "damaged"),
+    ] {
+        let refused = run(&["restore", to.to_str().unwrap()], from);
+        assert_exit(&refused, code);
+        assert!(stderr(&refused).contains(cause), "{}", stderr(&refused));
+        assert!(contents(root.path()) == before, "{cause}");
+    }
+    assert!(support::files(&empty).is_empty());
+}
+
+#[test]
+fn the_directory_and_its_other_files_stay_and_a_private_copy_is_not_exposed() {
+    for (command, left) in [(RESTORE, 3), (SALVAGE, 4), (ANEW, 3)] {
+        let (root, link) = new_dir();
+        let volume = root.path().join("volume");
+        fs::create_dir(&volume).unwrap();
+        symlink(&volume, &link).unwrap();
+        damaged_log_and_backup(root.path());
+        fs::write(volume.join("own"), "of the program").unwrap();
+        fs::set_permissions(root.path().join("backup"), fs::Permissions::from_mode(0o700)).unwrap();
+        let place = || fs::metadata(&volume).map(|it| (it.ino(), it.mode())).unwrap();
+        let before = place();
+
+        assert_eq!(paste(command, root.path()), 0, "{command}");
+        assert_eq!((place(), records(&link)), (before, left));
+        assert!(link.is_symlink() && volume.join("own").exists());
+        assert_exit(&run(&["verify"], &old_dir(&volume)), 1);
+        assert_eq!(Log::builder(&volume).consumers().other_files().unwrap(), [volume.join("own")]);
+        for segment in support::segments(&volume).iter().filter(|_| command != SALVAGE) {
+            assert_eq!(fs::metadata(segment).unwrap().mode() & 0o077, 0, "{command}");
+        }
+    }
+}
+
+/// Leaves `dir` as a replacement with the log `new` does that is killed after its guard.
+fn interrupt(dir: &Path, new: &Path, command: &str) {
+    let aside = dir.join("replaced-17");
+    support::copy_tree(new, &aside.join("new"));
+    fs::rename(dir.join("state"), aside.join("state")).unwrap();
+    let text = format!("replaced-17/{command}");
+    let digest = blake3::hash(text.as_bytes());
+    let len = (text.len() as u16).to_le_bytes();
+    let mut guard = [b"RWST\xff\x01", &len[..], &digest.as_bytes()[..16], text.as_bytes()].concat();
+    guard.resize(8192, 0);
+    fs::write(dir.join("state"), guard).unwrap();
+}
+
+#[test]
+fn an_interrupted_replacement_is_refused_until_its_command_is_repeated() {
+    for command in [RESTORE, SALVAGE, ANEW] {
+        let (root, dir) = new_dir();
+        let root = root.path().canonicalize().unwrap();
+        damaged_log_and_backup(&root);
+        let make = match command {
+            ANEW => "ringwal follow new --name db2 --once -- ringwal ship backup",
+            _ => "ringwal backup backup new",
+        };
+        assert_eq!(paste(make, &root), 0);
+        let stored = match command {
+            ANEW => command.to_owned(),
+            _ => command.replace(" backup", &format!(" {}/backup", root.display())),
+        };
+        let stored = stored.replace(" log", &format!(" {}/log", root.display()));
+        interrupt(&dir, &root.join("new"), &stored);
+        for reader in [
+            &["verify"][..],
+            &["dump"],
+            &["tail"],
+            &["stat"],
+            &["consumers", "--set", "billing"],
+            &["checkpoint"],
+            &["salvage", "--dry-run"],
+            &["append", "--recovery", "tolerate-tail"],
+            &["demote"],
+            &["truncate", "--before", "3", "--beyond-checkpoint", "--execute"],
+        ] {
+            let refused = run(reader, &dir);
+            assert_exit(&refused, 1);
+            assert!(stderr(&refused).contains(&stored), "{reader:?}: {}", stderr(&refused));
+        }
+        assert_eq!(paste(command, &root), 0, "{command}");
+        assert_eq!((records(&dir), old_dir(&dir)), (3, dir.join("replaced-17")));
+    }
+}
+
+#[test]
+fn another_command_finishes_an_interrupted_replacement_and_then_does_its_own_work() {
+    for has_new_files in [true, false] {
+        let (root, dir) = new_dir();
+        damaged_log_and_backup(root.path());
+        raw_log(&root.path().join("new"), 1);
+        interrupt(&dir, &root.path().join("new"), "ringwal restore /new /log");
+        if !has_new_files {
+            fs::remove_dir_all(dir.join("replaced-17/new")).unwrap();
+        }
+        assert_eq!(paste(RESTORE, root.path()), 0);
+        assert_eq!(records(&dir), 3);
+    }
+}
+
+#[test]
+fn a_new_replica_takes_a_name_on_the_leader_only_from_the_one_that_it_replaces() {
+    let (root, dir) = new_dir();
+    let leader = root.path().join("backup");
+    raw_log(&leader, 5);
+    for (replica, name) in [("log", "db3"), ("other", "db2")] {
+        let follow =
+            format!("ringwal follow {replica} --name {name} --once -- ringwal ship backup");
+        assert_eq!(paste(&follow, root.path()), 0);
+    }
+    damage_the_middle(&dir);
+    let before = contents(&dir);
+    assert_eq!(paste(ANEW, root.path()), 1);
+    assert!(contents(&dir) == before);
+    assert_eq!(paste(&ANEW.replace("db2", "db3"), root.path()), 0);
+    assert_eq!(records(&dir), 5);
+}
