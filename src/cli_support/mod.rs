@@ -7,6 +7,8 @@
 #[cfg(feature = "cli-support")]
 pub mod escape;
 #[cfg(feature = "cli-support")]
+pub mod kept;
+#[cfg(feature = "cli-support")]
 pub mod left_out;
 #[cfg(feature = "cli-support")]
 pub mod parse;

@@ -13,7 +13,7 @@
 //!  16    8  position: sequence number
 //!  24    8  position: time of the record's batch; 0 if the record is unknown
 //!  32    4  position: CRC of the record; 0 if the record is unknown
-//!  36    4  the end of a follower's first copy: high half
+//!  36    4  the end of the first copy: high half
 //!  40    8  the log's cut count when the position was last known to be valid
 //!  48    8  time of the commit, nanoseconds since the Unix epoch
 //!  56    8  lag limit in bytes; all ones for none
@@ -22,8 +22,8 @@
 //!  80    1  version of the extension: 1
 //!  81    1  role: 0 unknown, 1 consumer, 2 copy, 3 unconfirmed copy, 4 copy of another leader
 //!  82    1  n, at most 24
-//!  83    1  flags: 1 an archiver's, 2 a follower's; the others are written as 0, and ignored
-//!  84    4  the end of a follower's first copy: low half
+//!  83    1  flags: 1 an archiver's, 2 a follower's, 4 copied; others are written as 0, and ignored
+//!  84    4  the end of the first copy: low half
 //!  88    8  the first record that the copy or the consumer was given; 0 if it is unknown
 //!  96  16n  trail, oldest first: an epoch's id, and the last record that it inherits; zeros
 //! 480    8  digest: first 8 bytes of BLAKE3 over bytes 0..480
@@ -38,6 +38,7 @@
 
 use super::history::EpochLink;
 use super::{u32_at, u64_at};
+use crate::error::CONSUMER_NAME_BYTES_MAX;
 use crate::seq::Seq;
 
 const MAGIC: [u8; 4] = *b"RWCU";
@@ -47,6 +48,7 @@ const EXTENSION_VERSION: u8 = 1;
 const FLAGS_AT: usize = 83;
 const FLAG_ARCHIVER: u8 = 1;
 const FLAG_FOLLOWER: u8 = 2;
+const FLAG_COPIED: u8 = 4;
 const FIRST_COPY_HIGH_AT: usize = 36;
 const FIRST_COPY_LOW_AT: usize = 84;
 const TRAIL_AT: usize = 96;
@@ -137,8 +139,11 @@ pub(crate) struct Cursor {
     pub(crate) role: CursorRole,
     /// `None` for an application's consumer, and if an earlier release wrote the cursor last.
     pub(crate) copier: Option<Copier>,
-    /// The log's last record when the follower first connected; 0 once it has reached that record,
-    /// and for any other cursor. The records up to it count against no limit.
+    /// Whether the cursor came with a copy of the log, and has not been moved since.
+    pub(crate) is_copied: bool,
+    /// The log's last record when the follower first connected, or when the log was copied with
+    /// this cursor; 0 once the cursor has reached it. The records up to it count against no limit.
+    /// All ones in a copy that waits for its archiver.
     pub(crate) first_copy_end: u64,
     /// The first record that a copy was given. It is stored for every role but `Consumer`.
     pub(crate) start_seq: u64,
@@ -191,6 +196,7 @@ impl Cursor {
         slot[FIRST_COPY_LOW_AT..][..4].copy_from_slice(&first_copy_end[..4]);
         slot[FIRST_COPY_HIGH_AT..][..4].copy_from_slice(&first_copy_end[4..]);
         slot[FLAGS_AT] = self.copier.map_or(0, Copier::flag);
+        slot[FLAGS_AT] |= if self.is_copied { FLAG_COPIED } else { 0 };
         sign(&mut slot, DIGEST_AT);
         let extension = [EXTENSION_VERSION, self.role as u8, self.trail.len as u8];
         slot[SLOT_BYTES..][..3].copy_from_slice(&extension);
@@ -256,6 +262,7 @@ impl Cursor {
         let cursor = Cursor {
             role,
             copier: [Copier::Archiver, Copier::Follower].into_iter().find(has_flag),
+            is_copied: slot[FLAGS_AT] & FLAG_COPIED != 0,
             first_copy_end: u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32
                 | u64::from(u32_at(slot, FIRST_COPY_LOW_AT)),
             start_seq,
@@ -277,6 +284,13 @@ impl Cursor {
             (Err(_), second) => second.map(|second| (second, 1)),
         }
     }
+}
+
+/// Whether a consumer may have this name. Some file systems ignore case, so capitals are excluded.
+pub(crate) fn is_consumer_name(name: &str) -> bool {
+    name.len() <= CONSUMER_NAME_BYTES_MAX
+        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
+        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
 }
 
 /// Stores at `at` the digest of the bytes before it.
@@ -333,7 +347,7 @@ mod tests {
     fn unknown_flags_are_ignored() {
         for (_, cursor) in golden() {
             let mut slot = cursor.encode();
-            slot[FLAGS_AT] |= !(FLAG_ARCHIVER | FLAG_FOLLOWER);
+            slot[FLAGS_AT] |= !(FLAG_ARCHIVER | FLAG_FOLLOWER | FLAG_COPIED);
             sign(&mut slot, EXTENSION_DIGEST_AT);
             assert_eq!(Cursor::decode(&slot), Ok(cursor));
         }

@@ -55,6 +55,7 @@ pub use crate::engine::consumer::feed::{Feed, Update};
 pub use crate::engine::copy::replica::Replica;
 pub use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 pub use crate::engine::read::batches::Batches;
+pub use crate::format::consumer_table::{ConsumerTable, ConsumerTableError};
 pub use crate::format::history::{Comparison, Epoch, EpochReason, History};
 pub use crate::shard::ShardId;
 pub use follower::{Follower, Progress};

@@ -29,9 +29,8 @@ use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, ReplicationError, Result};
-use crate::format::{CURSOR_SLOT_BYTES, Cursor, History};
+use crate::format::{CURSOR_SLOT_BYTES, Cursor, History, is_consumer_name};
 use crate::replication::patience::ended;
-use crate::segment::name::is_consumer_name;
 use crate::seq::Seq;
 
 const VERSION: u8 = 1;

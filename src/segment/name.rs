@@ -23,7 +23,7 @@
 use std::ffi::OsStr;
 use std::ops::Range;
 
-use crate::error::CONSUMER_NAME_BYTES_MAX;
+use crate::format::is_consumer_name;
 use crate::io::{UNSHARE_SUFFIX, copy_name};
 use crate::shard::ShardId;
 
@@ -275,13 +275,6 @@ impl ConsumerFile {
         let consumer = own_part(shard, name.strip_suffix(self.ending())?)?;
         consumer.strip_prefix("consumer-").filter(|consumer| is_consumer_name(consumer))
     }
-}
-
-/// Whether a consumer may have this name. Some file systems ignore case, so capitals are excluded.
-pub(crate) fn is_consumer_name(name: &str) -> bool {
-    name.len() <= CONSUMER_NAME_BYTES_MAX
-        && name.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'))
 }
 
 /// Whether `name` is a file of this shard other than a segment or a spare.

@@ -21,9 +21,10 @@ use crate::engine::read::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Trail,
+    is_consumer_name,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
-use crate::segment::name::{ConsumerFile, is_consumer_name};
+use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -45,7 +46,8 @@ pub(super) fn cursor_at(cursor: Cursor, position: Position, cuts: u64, trail: Tr
     let seq = seq.get();
     // Otherwise a cut or a reset would exempt records from the limits a second time.
     let first_copy_end = if seq < cursor.first_copy_end { cursor.first_copy_end } else { 0 };
-    Cursor { seq, time_nanos, crc, cuts, trail, committed_nanos, first_copy_end, ..cursor }
+    let cursor = Cursor { first_copy_end, is_copied: false, ..cursor };
+    Cursor { seq, time_nanos, crc, cuts, trail, committed_nanos, ..cursor }
 }
 
 /// The cursor files of one log.

@@ -57,9 +57,19 @@ impl Consumers {
         Ok(leader.released(oldest, Intent::Free)?.segments)
     }
 
-    /// The cursors for the follower `name`. A replica passes on its leader's, and those of its own
-    /// whose names the leader does not use.
+    /// The cursors for the follower `name`.
     pub(crate) fn cursors_for(&self, name: &str) -> Result<Cursors> {
+        let mut all = self.with_those_of_leader()?;
+        // Further up a cascade, the follower's name may be that of a consumer.
+        all.retain(|other, it| {
+            other != name || it.is_some_and(|it| it.role == CursorRole::Consumer)
+        });
+        Ok(all)
+    }
+
+    /// The cursors that the log passes on. A replica passes on its leader's, and those of its own
+    /// whose names the leader does not use.
+    pub(super) fn with_those_of_leader(&self) -> Result<Cursors> {
         let dir = &self.0.dir;
         // In this order, a promotion that renames the files meanwhile hides none of them.
         let mut of_leader = self.of_leader().read_all()?;
@@ -68,12 +78,7 @@ impl Consumers {
             of_leader.clear();
         }
         let all = dir.read_all()?.into_iter().chain(of_leader);
-        let mut all: Cursors = all.map(|(name, read)| (name, read.ok())).collect();
-        // Further up a cascade, the follower's name may be that of a consumer.
-        all.retain(|other, it| {
-            other != name || it.is_some_and(|it| it.role == CursorRole::Consumer)
-        });
-        Ok(all)
+        Ok(all.map(|(name, read)| (name, read.ok())).collect())
     }
 
     /// Makes sure that the leader's cursors are durable as they read now. A failed or killed

@@ -8,6 +8,7 @@
 //! | `confirmed` | what the cursor of a copy confirms |
 //! | `directory` | what a copy must know about the directory of a log |
 //! | `handover` | moves cursors between a leader and its replica |
+//! | `table` | reads the consumers for a copy of the log, and writes them into it |
 //! | `replaced` | locks and keeps the consumers of a log that is being replaced |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `full_disk` | finds the consumer to name when the disk is full |
@@ -44,5 +45,6 @@ pub(crate) mod hold;
 pub(crate) mod options;
 pub(crate) mod registry;
 mod replaced;
+mod table;
 pub(crate) mod unlimited;
 pub(crate) mod view;

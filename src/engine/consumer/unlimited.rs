@@ -47,6 +47,14 @@ pub(crate) fn store(storage: &dyn Storage, options: &LogOptions) -> Result<()> {
     Ok(())
 }
 
+/// Creates the file in an unfinished copy, so that a command keeps its consumers' records before
+/// the writer has opened it. A `limit` of 0 is unknown.
+pub(super) fn create(copy: &dyn Storage, shard: ShardId, limit: u64) -> Result<()> {
+    let name = unlimited_name(shard);
+    copy.open(&name, Access::Create)?;
+    if limit == 0 { Ok(()) } else { write_limit(copy, &name, limit) }
+}
+
 fn write_limit(storage: &dyn Storage, name: &str, limit: u64) -> Result<()> {
     storage.open(name, Access::Write)?.write_at(&spool_limit::encode(limit), 0)
 }

@@ -17,6 +17,7 @@ use crate::engine::manifest::history_file::new_epoch;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::options::{Builder, LogOptions};
 use crate::error::{Error, Result};
+use crate::format::consumer_table::ConsumerTable;
 use crate::format::{
     self, BatchHeader, CutHistory, EpochReason, HEADER_SIZE, History, Place, RECORD_HEAD_SIZE,
     RecordHead, State, seal,
@@ -63,6 +64,7 @@ pub struct Rebuild {
     end_nanos: u64,
     /// The id and the history of the log that this one restores.
     source: Option<([u8; 16], History)>,
+    consumers: ConsumerTable,
 }
 
 /// The segment that is being written.
@@ -124,6 +126,7 @@ impl Rebuild {
             start: Instant::now(),
             end_nanos: 0,
             source: None,
+            consumers: ConsumerTable::default(),
         })
     }
 
@@ -271,6 +274,13 @@ impl Rebuild {
         self.source = Some((source.id, history));
     }
 
+    /// Gives the new log the consumers of the log that its records come from, which must have the
+    /// same numbers and times there. A consumer past the new log's end gets [`Error::Diverged`], and
+    /// one before its first record is lost. A later call replaces the table.
+    pub fn keep_consumers(&mut self, consumers: ConsumerTable) {
+        self.consumers = consumers;
+    }
+
     /// Gives the new log's id the mark of a salvage. The written batches stay valid.
     pub(crate) fn mark_salvaged(&mut self) {
         format::history::lineage::mark(&mut self.state.log_id);
@@ -300,6 +310,7 @@ impl Rebuild {
             history.begin(epoch, id);
             store_history(&*self.storage, &mut self.state, &history)?;
         }
+        self.consumers.write_into(&*self.storage, &self.state)?;
         let shard = ShardId(self.state.shard);
         let records = self.next_seq - first_seq;
         let back =

@@ -89,6 +89,16 @@ impl History {
         }
     }
 
+    /// Whether a log that has this history and ends at `last_seq` has only yet to reach the record
+    /// `seq` of a reader whose newest epochs are `links`.
+    pub(crate) fn leads_to(&self, last_seq: Seq, links: &[EpochLink], seq: Seq) -> bool {
+        let Some((only_reader, only_log)) = self.after_shared(links) else {
+            return self.epochs.is_empty();
+        };
+        only_reader.iter().all(|link| link.after >= last_seq.get())
+            && only_log.iter().all(|epoch| epoch.after >= seq)
+    }
+
     /// The epochs that follow the newest shared one, in the copy and in this history.
     fn after_shared<'a>(&'a self, copy: &'a [EpochLink]) -> Option<(&'a [EpochLink], &'a [Epoch])> {
         copy.iter().enumerate().rev().find_map(|(theirs, link)| {

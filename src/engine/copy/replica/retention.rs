@@ -9,6 +9,7 @@ use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::engine::manifest::summary::RetentionPoint;
 use crate::engine::read::tail::Span;
 use crate::error::{Error, Result};
+use crate::format::consumer_table::ConsumerTable;
 use crate::format::{self, State};
 use crate::io::ballast;
 use crate::segment::name::{incomplete_name, replica_name};
@@ -35,6 +36,28 @@ impl Replica {
     pub fn publish(&mut self) -> Result<()> {
         let state = self.opened()?.state.current().clone();
         self.store(state, Intent::Free)
+    }
+
+    /// Durably replaces the consumers of the replica's leader, which a promotion makes its own. They
+    /// hold no records here. So pass each table before the [point](Self::retain) that came with it,
+    /// or its consumers may be lost at a promotion. A call costs a sync for each changed consumer.
+    ///
+    /// # Errors
+    ///
+    /// [`ReplicationError::NotReplica`](crate::ReplicationError::NotReplica) until the replica is
+    /// created, [`Error::Io`]. A consumer for which the disk has no space counts as damaged until a
+    /// later call.
+    pub fn take_consumers(&mut self, table: &ConsumerTable) -> Result<()> {
+        let consumers = self.consumers();
+        if !self.opened()?.gets_cursors {
+            consumers.settle_leader_cursors()?;
+        }
+        match consumers.store_leader_cursors(&table.cursors) {
+            // On a full disk, only the point that follows frees space.
+            Ok(()) | Err(Error::NoSpace { .. }) => self.expect_cursors(),
+            Err(error) => return Err(error),
+        }
+        Ok(())
     }
 
     /// Takes the leader's checkpoint, and frees the segments that the leader has freed.

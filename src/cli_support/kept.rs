@@ -1,0 +1,41 @@
+//! Words which consumers a copy has kept.
+
+use std::path::Path;
+
+use crate::Log;
+use crate::cli_support::log_dir;
+use crate::shard::ShardId;
+use crate::shell::shell_word;
+
+/// The lines that list the consumers of these shards of the new log in `dir`, and say how to remove
+/// one; `None` if it has none. Those that cannot resume get a line each.
+pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
+    let mut lines = Vec::new();
+    for &shard in shards {
+        let consumers = Log::builder(log_dir(dir)).shard(shard).consumers();
+        let of_shard = if shard.get() == 0 { String::new() } else { format!(" of shard {shard}") };
+        // The copy is complete, so a failure here must not make the command fail.
+        let listed = match consumers.list() {
+            Ok(listed) => listed,
+            Err(error) => {
+                lines.push(format!("warning:  cannot list the consumers{of_shard}: {error}"));
+                continue;
+            }
+        };
+        let names: Vec<_> = listed.iter().map(|info| info.name.as_str()).collect();
+        if !names.is_empty() {
+            lines.push(format!("kept:     consumers{of_shard}: {}", names.join(", ")));
+        }
+        let errors = listed.iter().filter_map(|info| info.error.as_ref());
+        lines.extend(errors.map(|error| format!("warning:  {error}")));
+    }
+    if lines.is_empty() {
+        return None;
+    }
+    let option = if shards.iter().all(|shard| shard.get() == 0) { "" } else { " --shard N" };
+    lines.push(format!(
+        "          each holds records; to remove one: ringwal consumers {} --remove NAME{option}",
+        shell_word(dir)
+    ));
+    Some(lines.join("\n"))
+}
