@@ -270,6 +270,7 @@ impl ArchiverBuilder {
                     shared.progress.send_modify(|Progress { status, .. }| {
                         status.failure = Some(error);
                         status.failures += 1;
+                        status.is_waiting = false;
                     });
                     sleep(pause).await;
                     pause = (pause * 2).min(BACKOFF.1);
@@ -282,9 +283,11 @@ impl ArchiverBuilder {
         }
     }
 
-    /// Uploads until the archiver is closed or refused. Continues if the log has been promoted.
+    /// Uploads until the archiver is closed or refused. Continues if the log has been promoted or
+    /// replaced.
     async fn take_turn(&self, shared: &Shared, is_watching: &mut bool) -> Result<ControlFlow<()>> {
         let role = self.source.role()?;
+        let id = self.source.consumers.identity()?.id;
         let uploads = async {
             let mut writer = self.start_writer().await?;
             writer.notices.extend(self.risks()?);
@@ -305,7 +308,7 @@ impl ArchiverBuilder {
         let confirmed = shared.progress.borrow().confirmed;
         confirmed.report(&shared.waits);
         shared.progress.send_modify(|progress| progress.wait_at(&head));
-        while self.source.consumers.is_replica()? {
+        while self.source.keeps_waiting(id)? {
             if shared.is_closing.load(Ordering::Acquire) {
                 return Ok(ControlFlow::Break(()));
             }

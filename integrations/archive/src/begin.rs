@@ -19,7 +19,7 @@
 //! | A3 | a backup or a restore that only the log or only the archive knows | fails |
 //! | A4 | a promotion that the log lacks | fails |
 //! | A5 | `Prefix`, and the log has the next record | resumes |
-//! | A6 | `Diverged`; or `Unknown`, unless the log has freed all archived records and no history contradicts them | fails |
+//! | A6 | `Diverged`; or `Unknown`, unless the log has freed all archived records and no history contradicts them or may supersede it | fails |
 //! | A7 | that the log has freed the record after the last common one | starts an empty timeline, and records the gap |
 //! | A8 | `Cut` | starts a timeline at the last common record |
 
@@ -55,9 +55,9 @@ struct Found {
     is_owner: bool,
     /// Whether the log is the archived one, or was restored from it.
     is_related: bool,
-    /// Whether both histories list the last archived record's epoch. If they share no epoch, the
-    /// log then had another record of that number.
-    has_other_writer: bool,
+    /// Whether another log has, or may have, written the last archived record, given that the
+    /// histories share no epoch.
+    may_have_other_writer: bool,
 }
 
 /// The index in `one` of the newest epoch that `other` has too.
@@ -218,8 +218,13 @@ impl Source {
         let is_related = lineage.is_related_to(theirs);
         let lists_writer =
             |it: &History| it.epochs().first().is_some_and(|first| first.after < last_seq);
-        let has_other_writer = lists_writer(&own) && lists_writer(&archived);
-        let found = Found { own, comparison, is_owner, is_related, has_other_writer };
+        // A log that has lost its history may be the promoted one, or the leader that it replaced.
+        // Once it has freed the archived records, nothing tells them apart. The old leader would
+        // fence the new one's archiver, and a restore would return its stray records.
+        let may_be_superseded = own.superseded_after(&archived, Seq::NONE).is_some();
+        let may_have_other_writer =
+            may_be_superseded || lists_writer(&own) && lists_writer(&archived);
+        let found = Found { own, comparison, is_owner, is_related, may_have_other_writer };
         self.begin_timeline(archive, head, found, take_over).await
     }
 
@@ -244,7 +249,7 @@ impl Source {
             Comparison::Cut(seq) => (Some(seq), Reason::Truncation),
             Comparison::Diverged(seq) => (Some(seq), Reason::TakeOver),
             // A restore of this log needs none of the archived records.
-            Comparison::Unknown if last_seq < first_seq && !found.has_other_writer => {
+            Comparison::Unknown if last_seq < first_seq && !found.may_have_other_writer => {
                 (None, Reason::Gap)
             }
             Comparison::Unknown => {

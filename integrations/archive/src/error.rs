@@ -12,7 +12,8 @@ const RAISE_MEMORY: &str =
     "raise the process's limit to 256 MiB plus three times the largest record";
 const RAISE_THREADS: &str = "raise the limit on processes and threads, as with `ulimit -u`";
 /// A rewind would download less, but a replica refuses one to before its checkpoint or snapshot.
-const NEW_REPLICA: &str = "move the replica aside, and follow the archive into an empty directory";
+const NEW_REPLICA: &str = "run `restore --follow` once with --start-anew, which makes a new \
+    replica and keeps the old files";
 
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -58,6 +59,8 @@ pub enum Error {
     Log(ringwal::Error),
     /// A limit on the process's memory prevents the allocation of `bytes` more.
     Memory { bytes: u64 },
+    /// The directory of a replica was moved or deleted while its archiver waited.
+    Moved,
 }
 
 /// Fails in a forked child of the process `id`, which has none of that process's threads.
@@ -98,12 +101,12 @@ impl Error {
         )
     }
 
-    /// Whether the cause can go away while an archiver runs: any failure of the store, or a
-    /// shortage of memory, disk space, descriptors or threads.
+    /// Whether the cause can go away while an archiver runs: any failure of the store, a shortage
+    /// of memory, disk space, descriptors or threads, or the replacement of its replica.
     pub(crate) fn may_pass(&self) -> bool {
         match self {
             Error::Store { .. } | Error::Memory { .. } => true,
-            Error::Log(ringwal::Error::NoSpace { .. }) => true,
+            Error::Log(ringwal::Error::NoSpace { .. } | ringwal::Error::Replacing { .. }) => true,
             Error::Log(error) => advice_for_shortage(error).is_some(),
             _ => false,
         }
@@ -144,8 +147,8 @@ impl fmt::Display for Error {
                 "the archive and the directory have different logs; check the URL and the \
                  directory; a salvaged log counts as another, even if it has records in common \
                  with the old one; to archive the log, use a new prefix; to follow the archive, \
-                 use an empty directory; keep the old archive or replica, which may have the lost \
-                 records",
+                 run `restore --follow` once with --start-anew; keep the old archive or the old \
+                 replica's files, which may have the lost records",
             ),
             Error::Fenced => f.write_str(
                 "the archive was fenced or taken over, so this log is no longer archived; stop \
@@ -162,9 +165,9 @@ impl fmt::Display for Error {
             Error::Diverged { seq, last_common } => write!(
                 f,
                 "the archive ends at record {seq}, and the log lacks its records after {}; \
-                 start once with --take-over to continue from the log on a new timeline, or move \
-                 the log aside, as it may have newer records, restore it from the archive, and \
-                 take over with the restored log",
+                 start once with --take-over to continue from the log on a new timeline, or run \
+                 `restore --replace`, which keeps the log's files, as they may have newer records, \
+                 and take over with the restored log",
                 record_or_unknown(*last_common)
             ),
             Error::NotArchived { seq } => write!(
@@ -179,6 +182,10 @@ impl fmt::Display for Error {
             ),
             Error::Option { name, expected } => write!(f, "option {name} must be {expected}"),
             Error::Stopped => f.write_str("the archiver has stopped; start another one"),
+            Error::Moved => f.write_str(
+                "the replica's directory was moved or deleted while the archiver waited for its \
+                 promotion; start the archiver again, so that it finds the replica that is there now",
+            ),
             Error::Log(error) => describe_log(f, error),
             Error::Memory { bytes } => {
                 let mib = bytes.div_ceil(1 << 20);
@@ -202,7 +209,7 @@ fn advice_for_shortage(error: &ringwal::Error) -> Option<&'static str> {
 }
 
 fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Result {
-    use ReplicationError::{Diverged, Gap, Superseded};
+    use ReplicationError::{Diverged, Gap, LateStart, Superseded};
     // The log's own texts for a replica assume a leader and a consumer, and an archive has neither.
     match error {
         ringwal::Error::Replication(Diverged { seq, last_common }) => write!(
@@ -224,6 +231,16 @@ fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Resu
             f,
             "the replica needs record {next_seq} and the one before it, but after a gap or a prune \
              the archive continues at record {first_seq}; {NEW_REPLICA}"
+        ),
+        ringwal::Error::Replication(LateStart { start_seq, first_seq }) => write!(
+            f,
+            "the replica cannot become complete: it begins at record {start_seq}, and the archive \
+             at record {first_seq}; {NEW_REPLICA}"
+        ),
+        ringwal::Error::OutOfRange { op: "rewind", seq, .. } => write!(
+            f,
+            "the archive was truncated after record {seq}, and the replica's checkpoint, snapshot \
+             or compaction depends on later records; {NEW_REPLICA}"
         ),
         _ => match advice_for_shortage(error) {
             Some(advice) => write!(f, "{error}; {advice}"),

@@ -18,6 +18,7 @@ mod dating;
 mod descriptors;
 mod divergence;
 mod download;
+mod earlier;
 mod entry;
 mod error;
 mod history;

@@ -30,6 +30,7 @@ pub enum Target {
     /// [notice](Archive::on_notice) says if that is in doubt. If the log's clock was set back across
     /// that time, the restore ends at one of the crossings.
     /// A batch that the store had received a minute before this time is never later than it.
+    /// Another notice names an earlier timeline that had other records at this time.
     ///
     /// The times of an import can be in any order, so finding an end among them downloads the
     /// entries before it.
@@ -155,7 +156,19 @@ impl Restore {
             }
             let oldest = end.point.as_ref().filter(|_| self.target == Target::Latest);
             let oldest = oldest.map_or(Seq::NONE, |point| point.first_seq);
-            plan(&archive.history(end, floor, oldest).await?, floor, self.target).await
+            let history = archive.history(end, floor, oldest).await?;
+            let planned = plan(&history, floor, self.target).await;
+            if let (Target::TimeNanos(time), Ok(_) | Err(Error::NotRestorable { .. })) =
+                (self.target, &planned)
+            {
+                let plan = planned.as_ref().ok();
+                match archive.name_earlier_timeline(history.end, floor, time, plan).await {
+                    // Damage fails only a restore that needs those records.
+                    Err(Error::Damaged { .. }) => {}
+                    named => named?,
+                }
+            }
+            planned
         };
         match plan.await {
             Err(error) => Err(archive.unless_pruned(error, timeline).await),

@@ -145,8 +145,8 @@ impl Status {
         let first_seq = Seq::new(consumers.state()?.first_seq);
         let next = consumers.position(seq.next().max(first_seq))?;
         let info = consumers.list()?.into_iter().find(|info| info.name == name);
-        let committed = info.as_ref().and_then(|info| info.committed).map_or(seq, |it| it.seq());
-        let history = consumers.history()?;
+        let committed = info.and_then(|info| info.committed).map_or(seq, |it| it.seq());
+        let (history, end) = consumers.history_and_end()?;
         let Begun { history: archived, is_by_leader } = &self.begun;
         let id = self.identity.id;
         let lineage = consumers.lineage()?;
@@ -178,9 +178,8 @@ impl Status {
                 Some(format!("the log lacks the archive's last record, {seq}"))
             }
         };
-        let end = info.map_or(0, |info| committed.get().saturating_add(info.lag_records));
         let age = next.map_or(Duration::ZERO, |next| history.age_of(next.seq(), next.time_nanos()));
-        let records = end.saturating_sub(seq.get()).max(next.is_some().into());
+        let records = end.get().saturating_sub(seq.get());
         Ok(Lag { is_running, records, age, problem })
     }
 }

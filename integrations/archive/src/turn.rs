@@ -6,6 +6,7 @@
 //!    rest on the same newest entry, so no archiver can start between them.
 //! 3. A waiting archiver has no consumer. The leader's holds the records, and a promotion hands it
 //!    over.
+//! 4. So nothing keeps its replica from being replaced, and it checks for that while it waits.
 
 use ringwal::cli_support::Lineage;
 use ringwal::replication::EpochReason;
@@ -42,6 +43,15 @@ pub(crate) fn is_bystander(log: &Consumers, name: &str, is_by_leader: bool) -> R
 }
 
 impl Source {
+    /// Whether the log is still a replica with this `id`: invariant 4. A replica of another log
+    /// must be compared with the archive now, and not only at a failover.
+    pub(crate) fn keeps_waiting(&self, id: [u8; 16]) -> Result<bool> {
+        if self.consumers.has_moved() {
+            return Err(Error::Moved);
+        }
+        Ok(self.consumers.is_replica()? && self.consumers.identity()?.id == id)
+    }
+
     pub(crate) fn role(&self) -> Result<Role> {
         let is_replica = self.consumers.is_replica()?;
         let history = self.consumers.history()?;

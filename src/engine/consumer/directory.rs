@@ -1,12 +1,11 @@
 //! What a copy of a log must know about the log's directory.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::engine::consumer::registry::Consumers;
-#[cfg(doc)]
-use crate::error::Error;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::io::Access;
 use crate::kind::Kind;
 use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, is_harmless, replica_name};
@@ -44,6 +43,18 @@ impl Consumers {
             return Ok(true);
         }
         Ok(storage.list()?.iter().any(|name| markers.contains(name)))
+    }
+
+    /// Whether the log's path is known to lead to another directory, or to none. This handle still
+    /// shows the old one. Only for the archive.
+    #[doc(hidden)]
+    pub fn has_moved(&self) -> bool {
+        use ErrorKind::{NotADirectory, NotFound, Other};
+        let storage = &self.0.dir.storage;
+        // The check also covers the files of a replica that was opened with this storage. A later
+        // follower may have freed or replaced those.
+        matches!(storage.check_place(), Err(Error::Io { path, source, .. })
+            if path == storage.dir() && matches!(source.kind(), NotFound | NotADirectory | Other))
     }
 
     /// The entries of the log's directory that belong to no log, such as a snapshot file, sorted.

@@ -146,3 +146,27 @@ async fn without_a_history_the_records_tell_where_a_log_and_its_archive_differ()
         outcome => panic!("{outcome:?}"),
     }
 }
+
+#[tokio::test]
+async fn a_leader_that_may_be_superseded_begins_no_timeline_after_a_gap() {
+    let (disk, promoted) = (SimDisk::new(1), SimDisk::new(2));
+    let old = Log::builder("sim").open_sim(&disk).unwrap();
+    old.append("common").unwrap();
+    follow(&old, &promoted, "new").unwrap();
+    replica_on(&promoted).promote().unwrap();
+    let new = Log::builder("sim").open_sim(&promoted).unwrap();
+    new.append("archived").unwrap();
+    let store = archive_of(&new).await;
+
+    old.consumers().remove("new").unwrap();
+    old.restart_at(Seq::new(9), "").unwrap();
+    old.close().unwrap();
+    disk.remove("history").unwrap();
+    let old = Log::builder("sim").open_sim(&disk).unwrap();
+    let refusal = start(&store, &old, "archive").await.map(drop);
+    assert!(matches!(refusal, Err(Error::Diverged { last_common: None, .. })), "{refusal:?}");
+    let consumers = old.consumers();
+    let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
+    let writer = Writer::start(store.archive(), source, true).await.unwrap();
+    assert_eq!(writer.head.missing_from, Seq::new(3));
+}

@@ -45,10 +45,6 @@ impl Service {
         self.json(&format!("run {name} URL --take-over --once"));
     }
 
-    fn rename(&self, from: &str, to: &str) {
-        fs::rename(self.path(from), self.path(to)).unwrap();
-    }
-
     #[track_caller]
     fn catch_up(&self) {
         Running::start(&mut self.command(FOLLOW)).wait_for("caught up");
@@ -57,8 +53,14 @@ impl Service {
     /// Follows the advice to replace the replica, and checks the new one.
     #[track_caller]
     fn replaces_the_replica(&self, numbers: &[u8]) {
-        self.advises(1, FOLLOW, "move the replica aside, and follow the archive into an empty");
-        self.rename("standby", "aside");
+        self.advises(1, FOLLOW, "run `restore --follow` once with --start-anew");
+        // The second time, it only follows.
+        for _ in 0..2 {
+            let mut command = self.command(&format!("{FOLLOW} --start-anew"));
+            Running::start(&mut command).wait_for("caught up");
+            let names = support::files(&self.path("standby"));
+            assert_eq!(names.iter().filter(|it| it.starts_with("replaced-")).count(), 1);
+        }
         self.catch_up();
         self.promote("standby");
         assert_eq!(self.numbers("standby"), numbers);
@@ -138,9 +140,8 @@ fn a_log_that_lacks_archived_records_takes_over_or_is_restored() {
             it.continues("log", "URL", &[1, 2]);
             it.promote("db2");
             if is_restored {
-                it.advises(1, "run db2 URL --once", "take over with the restored log");
-                it.rename("db2", "aside");
-                it.json("restore URL db2");
+                it.advises(1, "run db2 URL --once", "`restore --replace`");
+                it.json("restore URL db2 --replace");
                 it.take_over("db2");
                 it.continues("db2", "URL", &[1, 2, 3]);
             } else {

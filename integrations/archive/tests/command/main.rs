@@ -18,6 +18,7 @@ mod local;
 mod package;
 #[cfg(unix)]
 mod procedures;
+mod replaced;
 mod replicas;
 mod replies;
 mod s3;

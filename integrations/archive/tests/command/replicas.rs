@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::ops::RangeInclusive;
+use std::path::Path;
 
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::replication::{Follower, WalShipper};
@@ -16,8 +17,12 @@ impl Fixture {
     }
 
     pub fn follow(&self, leader: &str, replica: &str) {
+        self.follow_into(leader, &self.path(replica), replica);
+    }
+
+    pub fn follow_into(&self, leader: &str, dir: &Path, name: &str) {
         let mut session = WalShipper::new(self.log(leader).consumers()).session_sim();
-        let mut follower = Follower::new(self.log(replica).replica().unwrap(), replica).unwrap();
+        let mut follower = Follower::new(Log::builder(dir).replica().unwrap(), name).unwrap();
         follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
     }
 

@@ -4,7 +4,7 @@ use std::fs;
 
 use crate::fixture::{Fixture, Running, records};
 
-const ADVICE: [&str; 4] = ["salvage", "new prefix", "empty directory", "keep the old"];
+const ADVICE: [&str; 4] = ["salvage", "new prefix", "--start-anew", "keep the old"];
 
 impl Fixture {
     /// Replaces a log with its salvage.

@@ -174,6 +174,10 @@ pub(crate) struct RestoreArgs {
     /// standby writable.
     #[arg(long, conflicts_with_all = ["to_time", "to_seq", "timeline", "last_entry", "dry_run"])]
     pub(crate) follow: bool,
+    /// With --follow: if the standby cannot continue, replace it with a new one, and move its old
+    /// files to a subdirectory. If the command is interrupted, repeat it.
+    #[arg(long, requires = "follow")]
+    pub(crate) start_anew: bool,
 }
 
 #[derive(Debug, clap::Args)]

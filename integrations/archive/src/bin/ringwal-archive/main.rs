@@ -9,6 +9,7 @@
 mod cli;
 mod credentials;
 mod exit;
+mod follow;
 mod maintain;
 mod metrics;
 mod output;
@@ -91,7 +92,7 @@ fn execute(args: &Args) -> Result<ExitCode, Failure> {
         let mut signals = Signals::new()?;
         match &args.command {
             Command::Run(run) => run::run(args, run, &mut signals).await,
-            Command::Restore(it) if it.follow => restore::follow(args, it, &mut signals).await,
+            Command::Restore(it) if it.follow => follow::follow(args, it, &mut signals).await,
             Command::Restore(it) => signals.cancel(restore::restore(args, it)).await,
             Command::Status(it) => signals.cancel(status::status(args, it)).await,
             Command::Verify { url } => signals.cancel(maintain::verify(args, url)).await,

@@ -1,4 +1,4 @@
-//! `restore`: creates a log from an archive, or keeps a standby up to date.
+//! `restore`: creates a log from an archive.
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -7,23 +7,14 @@ use std::time::{Duration, SystemTime};
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::cli_support::replaced::{AFTER_RESTORE, describe, old_dir};
 use ringwal::cli_support::{Replacement, absolute_word, argument_word, is_harmless, time};
-use ringwal::{Kind, Log, Replaced, Seq};
+use ringwal::{Replaced, Seq};
 use ringwal_archive::{Error, Target};
 use serde_json::json;
 
 use crate::cli::{Args, RestoreArgs};
 use crate::exit::Failure;
 use crate::output::{self, Progress, count, one_line};
-use crate::signals::Signals;
 use crate::store;
-
-/// How often a standby asks for new entries.
-const POLL: Duration = Duration::from_secs(1);
-/// After a failure, that pause doubles up to this length.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How often in a row a standby tries again after damage or a refusal. A reply that was damaged on
-/// its way can look like either.
-const RETRIES_MAX: u32 = 2;
 
 pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Failure> {
     let archive = store::open(&options.url, args)?;
@@ -106,7 +97,7 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
 }
 
 /// The command line of this process, in a form that can be run in any directory.
-fn this_command(dir: &Path) -> String {
+pub(crate) fn this_command(dir: &Path) -> String {
     let mut command = "ringwal-archive".to_owned();
     for argument in std::env::args_os().skip(1) {
         let word = if argument == dir { absolute_word(dir) } else { argument_word(&argument) };
@@ -129,7 +120,7 @@ fn suggest_replace(error: Error) -> Failure {
 }
 
 /// Fails as a restore would if `dir` is occupied.
-fn require_empty(dir: &Path) -> Result<(), Failure> {
+pub(crate) fn require_empty(dir: &Path) -> Result<(), Failure> {
     let mut entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(|error| Failure::of_path("restore to", dir, &error))?.flatten(),
@@ -139,87 +130,4 @@ fn require_empty(dir: &Path) -> Result<(), Failure> {
         return Err(Failure::request(format!("{dir} is not empty; choose another directory")));
     }
     Ok(())
-}
-
-/// Keeps a standby up to date. A signal is the normal end.
-pub(crate) async fn follow(
-    args: &Args,
-    options: &RestoreArgs,
-    signals: &mut Signals,
-) -> Result<(), Failure> {
-    output::print_in_background()?;
-    let archive = store::open(&options.url, args)?;
-    let identity = signals.cancel(archive.status()).await?.identity;
-    let is_events = identity.kind == Some(Kind::Events);
-    let mut dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
-    if is_events && !dir.exists() {
-        require_empty(&options.dir)?;
-        // A replica makes the directory that it is given private, and adds `wal` unless that is
-        // its name.
-        if !options.dir.ends_with("wal") {
-            dir.pop();
-        }
-    }
-    let mut standby = None;
-    let mut shown = None;
-    let mut pause = POLL;
-    let mut retries = 0;
-    let following = async {
-        loop {
-            // A replica accepts nothing after a failed write, so it is kept only after a success.
-            let caught_up = async {
-                let open = || Log::builder(&dir).shard(identity.shard).replica();
-                let mut it =
-                    standby.take().map_or_else(|| open().map(|it| archive.standby(it)), Ok)?;
-                it.catch_up().await.inspect(|_| standby = Some(it))
-            };
-            match caught_up.await {
-                Ok(seq) => {
-                    pause = POLL;
-                    retries = 0;
-                    if shown.replace(seq) != Some(seq) {
-                        let json = json!({ "event": "caught_up", "last_seq": seq.get() });
-                        output::report(args.json, json, &format!("caught up to record {seq}"))?;
-                    }
-                }
-                Err(error) => {
-                    if may_be_damaged_reply(&error) && retries < RETRIES_MAX {
-                        retries += 1;
-                    } else if !lacks_resources(&error) {
-                        return Err(error.into());
-                    }
-                    pause = (pause * 2).min(PAUSE_MAX);
-                    output::say(&format!("{error}; the next try is in {pause:?}"));
-                }
-            }
-            tokio::time::sleep(pause).await;
-        }
-    };
-    tokio::select! {
-        result = following => result,
-        () = signals.next() => Ok(()),
-    }
-}
-
-fn may_be_damaged_reply(error: &Error) -> bool {
-    match error {
-        Error::Damaged { .. } => true,
-        // A transient failure has already been retried for `--retry-for`.
-        Error::Store { .. } => !error.is_transient(),
-        _ => false,
-    }
-}
-
-/// Whether this machine lacks disk space, memory, threads or descriptors.
-fn lacks_resources(error: &Error) -> bool {
-    let Error::Log(error) = error else { return matches!(error, Error::Memory { .. }) };
-    match error.root_cause() {
-        ringwal::Error::NoSpace { .. } => true,
-        ringwal::Error::Io { source, .. } => {
-            // `ErrorKind` has no names for ENFILE and EMFILE.
-            let lacks_files = cfg!(unix) && matches!(source.raw_os_error(), Some(23 | 24));
-            lacks_files || matches!(source.kind(), ErrorKind::OutOfMemory | ErrorKind::WouldBlock)
-        }
-        _ => false,
-    }
 }

@@ -1,0 +1,183 @@
+//! `restore --follow`: keeps a standby up to date, or replaces one that cannot continue.
+
+use std::io::ErrorKind;
+use std::path::Path;
+use std::time::Duration;
+
+use ringwal::ReplicationError::{Diverged, Gap, LateStart, NotReplica, Superseded};
+use ringwal::cli_support::Replacement;
+use ringwal::cli_support::replaced::describe;
+use ringwal::replication::LogIdentity;
+use ringwal::{Builder, Kind, Log};
+use ringwal_archive::{Archive, Error};
+use serde_json::json;
+
+use crate::cli::{Args, RestoreArgs};
+use crate::exit::Failure;
+use crate::output;
+use crate::restore::{require_empty, this_command};
+use crate::signals::Signals;
+use crate::store;
+
+/// How often a standby asks for new entries.
+const POLL: Duration = Duration::from_secs(1);
+/// After a failure, that pause doubles up to this length.
+const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How often in a row a standby tries again after damage or a refusal. A reply that was damaged on
+/// its way can look like either.
+const RETRIES_MAX: u32 = 2;
+
+/// Keeps a standby up to date. A signal is the normal end.
+pub(crate) async fn follow(
+    args: &Args,
+    options: &RestoreArgs,
+    signals: &mut Signals,
+) -> Result<(), Failure> {
+    output::print_in_background()?;
+    let archive = store::open(&options.url, args)?;
+    let identity = signals.cancel(archive.status()).await?.identity;
+    if options.start_anew
+        && let Some(done) = Replacement::resume(&options.dir, &this_command(&options.dir))?
+    {
+        describe(&done).lines().for_each(output::say_plain);
+    }
+    let is_events = identity.kind == Some(Kind::Events);
+    let mut dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
+    if is_events && !dir.exists() {
+        require_empty(&options.dir)?;
+        // A replica makes the directory that it is given private, and adds `wal` unless that is
+        // its name.
+        if !options.dir.ends_with("wal") {
+            dir.pop();
+        }
+    }
+    let mut standby = None;
+    let mut shown = None;
+    let mut pause = POLL;
+    let mut retries = 0;
+    // Only at the start: a later divergence is news to the operator.
+    let mut may_start_anew = options.start_anew;
+    let following = async {
+        loop {
+            // A replica accepts nothing after a failed write, so it is kept only after a success.
+            let caught_up = async {
+                let open = || builder(&dir, identity).replica();
+                let mut it =
+                    standby.take().map_or_else(|| open().map(|it| archive.standby(it)), Ok)?;
+                it.catch_up().await.inspect(|_| standby = Some(it))
+            };
+            match caught_up.await {
+                Ok(seq) => {
+                    pause = POLL;
+                    retries = 0;
+                    may_start_anew = false;
+                    if shown.replace(seq) != Some(seq) {
+                        let json = json!({ "event": "caught_up", "last_seq": seq.get() });
+                        output::report(args.json, json, &format!("caught up to record {seq}"))?;
+                    }
+                }
+                Err(error)
+                    if may_start_anew && cannot_continue(&error, builder(&dir, identity)) =>
+                {
+                    may_start_anew = false;
+                    start_anew(&archive, &options.dir, identity).await?;
+                    continue;
+                }
+                Err(Error::NotRestorable { timeline, .. }) => {
+                    return Err(Failure::request(format!(
+                        "timeline {timeline} lacks the replica's next record, as after a gap or a \
+                         prune; run this command once with --start-anew, which makes a new replica \
+                         and keeps the old files"
+                    )));
+                }
+                Err(error) => {
+                    if may_be_damaged_reply(&error) && retries < RETRIES_MAX {
+                        retries += 1;
+                    } else if !lacks_resources(&error) {
+                        return Err(error.into());
+                    }
+                    pause = (pause * 2).min(PAUSE_MAX);
+                    output::say(&format!("{error}; the next try is in {pause:?}"));
+                }
+            }
+            tokio::time::sleep(pause).await;
+        }
+    };
+    tokio::select! {
+        result = following => result,
+        () = signals.next() => Ok(()),
+    }
+}
+
+fn builder(dir: &Path, identity: LogIdentity) -> Builder {
+    Log::builder(dir).shard(identity.shard)
+}
+
+/// Whether `error` shows that only a new replica in the place of `old` can follow the archive.
+fn cannot_continue(error: &Error, old: Builder) -> bool {
+    let Error::Log(error) = error else {
+        return matches!(error, Error::OtherLog { .. } | Error::NotRestorable { .. });
+    };
+    match error.root_cause() {
+        ringwal::Error::Corrupt(_)
+        | ringwal::Error::OutOfRange { op: "rewind", .. }
+        | ringwal::Error::Replication(
+            Diverged { .. } | Gap { .. } | LateStart { .. } | Superseded { .. },
+        ) => true,
+        // An ordinary log may be the leader, so it must be demoted first. A damaged one cannot be.
+        ringwal::Error::Replication(NotReplica { .. }) => {
+            old.verify().is_ok_and(|found| found.corruption.is_some())
+        }
+        _ => false,
+    }
+}
+
+/// Makes a new replica inside `dir`, and puts it in the place of the old one.
+async fn start_anew(archive: &Archive, dir: &Path, identity: LogIdentity) -> Result<(), Failure> {
+    let shards = [identity.shard].into();
+    let replacement = Replacement::begin(dir, shards, identity.kind, &this_command(dir))?;
+    replacement.require_fit(identity)?;
+    output::say("the replica cannot continue, so a new one is made beside it");
+    let mut standby = archive.standby(builder(&replacement.new_dir(), identity).replica()?);
+    standby.catch_up().await?;
+    let replica = standby.into_replica();
+    if !replica.is_complete() {
+        return Err(Failure::failed(
+            "the archive has no complete copy of the log yet, so the old replica stays; let the \
+             archiver run, and repeat this command",
+        ));
+    }
+    let made = replica.dir().to_path_buf();
+    drop(replica);
+    if let Some(damage) = builder(&made, identity).verify()?.corruption {
+        return Err(ringwal::Error::Corrupt(damage).into());
+    }
+    describe(&replacement.finish()?).lines().for_each(output::say_plain);
+    output::say_plain(
+        "next:     Omit --start-anew from now on, and start the replica's consumers.",
+    );
+    Ok(())
+}
+
+fn may_be_damaged_reply(error: &Error) -> bool {
+    match error {
+        Error::Damaged { .. } => true,
+        // A transient failure has already been retried for `--retry-for`.
+        Error::Store { .. } => !error.is_transient(),
+        _ => false,
+    }
+}
+
+/// Whether this machine lacks disk space, memory, threads or descriptors.
+fn lacks_resources(error: &Error) -> bool {
+    let Error::Log(error) = error else { return matches!(error, Error::Memory { .. }) };
+    match error.root_cause() {
+        ringwal::Error::NoSpace { .. } => true,
+        ringwal::Error::Io { source, .. } => {
+            // `ErrorKind` has no names for ENFILE and EMFILE.
+            let lacks_files = cfg!(unix) && matches!(source.raw_os_error(), Some(23 | 24));
+            lacks_files || matches!(source.kind(), ErrorKind::OutOfMemory | ErrorKind::WouldBlock)
+        }
+        _ => false,
+    }
+}
