@@ -120,6 +120,7 @@ fn the_directory_and_its_other_files_stay_and_a_private_copy_is_not_exposed() {
 /// Leaves `dir` as a replacement with the log `new` does that is killed after its guard.
 fn interrupt(dir: &Path, new: &Path, command: &str) {
     let aside = dir.join("replaced-17");
+    fs::create_dir(&aside).unwrap();
     support::copy_tree(new, &aside.join("new"));
     fs::rename(dir.join("state"), aside.join("state")).unwrap();
     let text = format!("replaced-17/{command}");

@@ -245,7 +245,7 @@ fn events_after_the_checkpoint_are_replayed_and_no_others() {
 }
 
 #[test]
-fn a_checkpoint_torn_by_a_crash_leaves_the_one_before() {
+fn a_checkpoint_torn_by_a_crash_leaves_that_of_the_other_slot() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _, _) = WalHandle::open(config(dir.path())).unwrap();
     wal.append(&events(0..10)).unwrap();
@@ -255,16 +255,22 @@ fn a_checkpoint_torn_by_a_crash_leaves_the_one_before() {
     wal.checkpoint(7).unwrap();
     let after = fs::read(&state).unwrap();
     let changed: Vec<_> = (0..after.len()).filter(|&at| before[at] != after[at]).collect();
-    for tear in changed.iter().copied().step_by(5) {
-        let copy = tempfile::tempdir().unwrap();
-        copy_log(dir.path(), copy.path());
-        let torn = [&after[..tear], &before[tear..]].concat();
-        fs::write(copy.path().join("wal/state"), torn).unwrap();
-        let read = CheckpointManager::read(&copy.path().join("wal")).unwrap();
-        let seq = read.unwrap().0;
-        assert_eq!(seq, 3, "torn at byte {tear}");
-        let (_wal, replayed, _) = WalHandle::open(config(copy.path())).unwrap();
-        assert_eq!(replayed, events(3..10));
+    let slot_bytes = after.len() / 2;
+    for tear in changed.iter().copied().step_by(9) {
+        // The crash comes during the first write, or during the second.
+        for (other, checkpoint) in [(&before, 3), (&after, 7)] {
+            let copy = tempfile::tempdir().unwrap();
+            copy_log(dir.path(), copy.path());
+            let start = tear / slot_bytes * slot_bytes;
+            let mut torn = other.clone();
+            torn[start..tear].copy_from_slice(&after[start..tear]);
+            torn[tear..start + slot_bytes].copy_from_slice(&before[tear..start + slot_bytes]);
+            fs::write(copy.path().join("wal/state"), torn).unwrap();
+            let read = CheckpointManager::read(&copy.path().join("wal")).unwrap();
+            assert_eq!(read.unwrap().0, checkpoint, "torn at byte {tear}");
+            let (_wal, replayed, _) = WalHandle::open(config(copy.path())).unwrap();
+            assert_eq!(replayed, events(checkpoint..10));
+        }
     }
 }
 

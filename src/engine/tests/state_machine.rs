@@ -65,7 +65,7 @@ fn an_error_about_the_checkpoint_ends_the_opening_and_changes_nothing() {
 }
 
 #[test]
-fn checkpoint_and_truncate_writes_state_once_and_does_not_rotate() {
+fn checkpoint_and_truncate_writes_each_slot_once_and_does_not_rotate() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(&dir);
     for _ in 0..20 {
@@ -77,7 +77,7 @@ fn checkpoint_and_truncate_writes_state_once_and_does_not_rotate() {
     let freed = log.checkpoint_and_truncate(Seq::new(12), "at 12").unwrap();
     assert!(freed.segments > 0 && freed.first_seq <= Seq::new(13));
     assert_eq!(log.segments().len(), segments - freed.segments);
-    assert_eq!((log.metrics().rotations, generation()), (rotations, before + 1));
+    assert_eq!((log.metrics().rotations, generation()), (rotations, before + 2));
     assert_eq!(log.last_checkpoint().unwrap().payload, b"at 12");
     let again = log.checkpoint_and_truncate(Seq::new(12), "once more").unwrap();
     assert_eq!((again.segments, log.last_checkpoint().unwrap().payload), (0, b"once more".into()));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::service::{Call, KEPT, OnDone, Service, Setup, Subject, id_of};
 use crate::filesystem::page_unit;
@@ -153,7 +154,9 @@ fn event(entity_id: u64) -> SignalEvent {
 impl Subject for Events {
     fn open(setup: &Setup) -> Result<Events> {
         let dir = setup.dir.clone();
-        let config = WalConfig { dir, segment_size: 8 * page_unit(), ..WalConfig::default() };
+        // The window holds its segments, and some faults need one to be freed.
+        let (segment_size, dedup_window) = (8 * page_unit(), Duration::from_millis(1));
+        let config = WalConfig { dir, segment_size, dedup_window, ..WalConfig::default() };
         let builder = configure!(WalHandle::builder(config), setup).durability(setup.level);
         let (wal, replayed, _) = builder.open()?;
         Ok(Events { wal: RwLock::new(Some(wal)), replayed })
