@@ -22,7 +22,7 @@ use crate::engine::recovery::{Recovery, Skip};
 use crate::engine::stepped::Stepped;
 use crate::engine::supply::busy::BusyMode;
 use crate::error::Result;
-use crate::io::{IoQueue, SimDisk, Storage, open_pinned_queue};
+use crate::io::{IoQueue, SimDisk, Storage, open_queue};
 use crate::seq::Seq;
 
 impl Builder {
@@ -83,11 +83,10 @@ impl Builder {
         self,
         wrap: impl FnOnce(Box<dyn IoQueue>) -> Box<dyn IoQueue> + Send + 'static,
     ) -> Result<Log> {
-        let worker_cpu = self.options.ring_cpu;
         self.skipping(Skip::Everything).open_with(
             &mut |_| Ok(()),
             move |storage, options, probe| {
-                let (queue, backend) = open_pinned_queue(storage, options, worker_cpu, probe)?;
+                let (queue, backend) = open_queue(storage, options, probe)?;
                 Ok((wrap(queue), backend))
             },
         )

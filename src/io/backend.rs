@@ -45,6 +45,10 @@ pub struct QueueOptions {
     /// How the blocks of spares are allocated. `None` is [`Blocks::Reserved`], or
     /// [`Blocks::AsTheyCome`] if the file system copies on write.
     pub blocks: Option<Blocks>,
+    /// The CPU of the kernel's workers. The process must be allowed to use it.
+    pub ring_cpu: Option<usize>,
+    /// Whether to look for the disk's CPU, if `ring_cpu` is `None`.
+    pub auto_pin: bool,
 }
 
 impl Default for QueueOptions {
@@ -55,6 +59,8 @@ impl Default for QueueOptions {
             direct_io: true,
             depth: 4,
             blocks: None,
+            ring_cpu: None,
+            auto_pin: true,
         }
     }
 }
@@ -117,6 +123,10 @@ pub struct Backend {
     pub measured: Vec<(Strategy, Duration)>,
     /// Why this strategy was chosen.
     pub reason: String,
+    /// The CPU that was chosen for commits at the open; see [`auto_pin`](crate::Builder::auto_pin).
+    pub cpu: Option<usize>,
+    /// Which threads use [`cpu`](Backend::cpu) and why, or why there is none.
+    pub pinning: String,
 }
 
 impl Backend {
@@ -138,6 +148,8 @@ impl Backend {
             lock_warning: on.lock_warning.clone(),
             measured: Vec::new(),
             reason: why.to_owned(),
+            cpu: None,
+            pinning: "none, because only io_uring gains from it".to_owned(),
         }
     }
 
@@ -207,6 +219,7 @@ impl fmt::Display for Backend {
         for (strategy, median) in &self.measured {
             write!(f, "\n  measured {strategy}: {:.0} us", median.as_secs_f64() * 1e6)?;
         }
+        write!(f, "\npinning: {}", self.pinning)?;
         let direct = if self.direct_io { "yes" } else { "no, buffered" };
         write!(f, "\ndirect I/O: {direct}; unit {} bytes", self.unit_bytes)?;
         let blocks = match self.blocks {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use advice::advice;
+use disk_cpu::DiskCpu;
 use strategies::{Choice, TimedWrites, choose, wanted};
 
 use crate::error::{Error, Result};
@@ -21,13 +22,13 @@ use crate::io::{
 };
 
 mod advice;
+mod disk_cpu;
 mod strategies;
 
 /// An io_uring queue and its report, or `None` with the reasons in `refused`.
 pub(super) fn uring(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    worker_cpu: Option<usize>,
     filesystem: &Filesystem,
     blocks: Blocks,
     file: Option<&TestFile<'_>>,
@@ -36,19 +37,27 @@ pub(super) fn uring(
     let fill = fills(blocks);
     let wanted = wanted(options.strategy, filesystem, fill, refused);
     let Some(file) = file else {
-        return without_probe(storage, options, worker_cpu, filesystem, blocks, refused);
+        return without_probe(storage, options, filesystem, blocks, refused);
     };
     let mut unit = file.unit;
-    let trial = Trial { wanted: &wanted, name: file.name, unit, synced_in: file.synced_in };
-    let mut found = attempt(storage, options, worker_cpu, trial, refused);
+    // This must precede the first linked pair, because the kernel does not move a worker that exists.
+    let disk_cpu = match options.auto_pin && options.ring_cpu.is_none() {
+        true => disk_cpu::find(&**storage, file).map_err(|why| why.to_string()),
+        false => Err("auto_pin is off".to_owned()),
+    };
+    let (name, synced_in) = (file.name, file.synced_in);
+    let trial = Trial { wanted: &wanted, name, unit, synced_in, disk_cpu: &disk_cpu };
+    let mut found = attempt(storage, options, trial, refused);
     if found.is_none() && unit.take().is_some() && only_direct_was_refused(refused) {
-        found = attempt(storage, options, worker_cpu, Trial { unit: None, ..trial }, refused);
+        found = attempt(storage, options, Trial { unit: None, ..trial }, refused);
     }
-    let (queue, Choice { strategy, measured, reason }) = found?;
+    let (queue, Choice { strategy, measured, reason }, (cpu, pinning)) = found?;
     let backend = Backend {
         strategy,
         ring_flags: queue.ring_flags(),
         measured,
+        cpu,
+        pinning,
         ..Backend::plain(BackendKind::Uring, filesystem, blocks, &reason).with_direct_io(unit)
     };
     Some((Box::new(queue), backend))
@@ -59,7 +68,6 @@ pub(super) fn uring(
 fn without_probe(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    worker_cpu: Option<usize>,
     filesystem: &Filesystem,
     blocks: Blocks,
     refused: &mut Vec<Refusal>,
@@ -67,18 +75,18 @@ fn without_probe(
     if options.kind != BackendKind::Uring {
         return None;
     }
-    let queue = new_queue(storage, options, worker_cpu, false, refused)?;
+    let queue = new_queue(storage, options, false, refused)?;
     let reason = "because the test file could not be created";
     let backend = Backend::plain(BackendKind::Uring, filesystem, blocks, reason);
     let strategy = Strategy::LinkedFsync;
-    let backend = Backend { strategy, ring_flags: queue.ring_flags(), ..backend };
+    let pinning = format!("none, {reason}");
+    let backend = Backend { strategy, ring_flags: queue.ring_flags(), pinning, ..backend };
     Some((Box::new(queue), backend))
 }
 
 fn new_queue(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    worker_cpu: Option<usize>,
     direct: bool,
     refused: &mut Vec<Refusal>,
 ) -> Option<UringQueue> {
@@ -90,7 +98,7 @@ fn new_queue(
         }
     };
     // This must precede the first sync, because the kernel does not move a worker that exists.
-    if let Some(cpu) = worker_cpu
+    if let Some(cpu) = options.ring_cpu
         && let Err(error) = queue.pin_workers(cpu)
     {
         let advice = "it needs Linux 5.14; only the ring thread is pinned".to_owned();
@@ -114,17 +122,38 @@ struct Trial<'a> {
     unit: Option<u64>,
     /// See [`TestFile::synced_in`].
     synced_in: Duration,
+    /// The CPU that gets the disk's completions, or why none is used.
+    disk_cpu: &'a Result<DiskCpu, String>,
+}
+
+/// [`Backend::cpu`] and [`Backend::pinning`].
+type Pinning = (Option<usize>, String);
+
+fn follow_disk(queue: &mut UringQueue, disk_cpu: &Result<DiskCpu, String>) -> Pinning {
+    let DiskCpu { cpu, is_narrowed } = match disk_cpu {
+        Ok(found) => *found,
+        Err(why) => return (None, format!("none, because {why}")),
+    };
+    if let Err(error) = queue.follow_disk(cpu, !is_narrowed) {
+        return (None, format!("none, because the kernel cannot pin its workers: {error}"));
+    }
+    let ring_thread = match is_narrowed {
+        true => "not the ring thread, which has an affinity of its own",
+        false => "the ring thread while it waits for a commit",
+    };
+    let threads = format!("the kernel's workers, and {ring_thread}");
+    (Some(cpu), format!("CPU {cpu}, which gets the disk's completions, for {threads}"))
 }
 
 /// Sets up a ring, and chooses a strategy that works on it.
 fn attempt(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    worker_cpu: Option<usize>,
-    Trial { wanted, name, unit, synced_in }: Trial<'_>,
+    Trial { wanted, name, unit, synced_in, disk_cpu }: Trial<'_>,
     refused: &mut Vec<Refusal>,
-) -> Option<(UringQueue, Choice)> {
-    let mut queue = new_queue(storage, options, worker_cpu, unit.is_some(), refused)?;
+) -> Option<(UringQueue, Choice, Pinning)> {
+    let mut queue = new_queue(storage, options, unit.is_some(), refused)?;
+    let pinning = follow_disk(&mut queue, disk_cpu);
     let mut refuse =
         |step: String, source: &io::Error| refused.push(Refusal::new(step, source, advice(source)));
     match open_for_commits(&**storage, name, unit.is_some()) {
@@ -161,7 +190,7 @@ fn attempt(
         return None;
     }
     refused.extend(dsync_refusal);
-    Some((queue, choice))
+    Some((queue, choice, pinning))
 }
 
 /// Why a commit leader cannot use the strategy dsync, if it cannot. It writes without the ring,

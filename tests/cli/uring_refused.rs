@@ -73,6 +73,18 @@ fn a_reservation_that_signals_interrupt_for_ever_is_given_up() {
 }
 
 #[test]
+fn under_a_filter_nothing_is_pinned() {
+    if !support::uring_runs("under_a_filter_nothing_is_pinned") {
+        return;
+    }
+    let (_parent, dir) = new_dir();
+    let refusal = Refusal::new(libc::SYS_sched_setaffinity, libc::EPERM, "");
+    let said = append_under(&refusal, "uring", &dir);
+    assert_exit(&said, 0);
+    assert!(stderr(&said).contains("pinning: none, because a seccomp filter"), "{said:?}");
+}
+
+#[test]
 fn uring_says_what_was_refused_and_creates_nothing() {
     for refusal in &SETUP {
         let (_parent, dir) = new_dir();

@@ -1,4 +1,4 @@
-//! The option `ring_cpu`.
+//! The options `auto_pin` and `ring_cpu`.
 
 use std::fs;
 
@@ -30,6 +30,7 @@ fn only_the_ring_is_pinned(test: &str, kind: BackendKind) {
     let log = builder.ring_cpu(last.parse().ok()).open().unwrap();
     log.submit("one").unwrap().wait().unwrap();
     assert_eq!(cpus_of("ringwal-ring"), [last]);
+    assert_eq!(log.backend().cpu, last.parse().ok());
     assert_eq!(cpus_of("ringwal").iter().filter(|cpus| **cpus != all).count(), 1);
     if log.backend().to_string().contains("only the ring thread is pinned") {
         return support::skipped!("{test}: this kernel cannot pin its workers");
@@ -63,4 +64,31 @@ fn a_cpu_that_the_process_may_not_use_is_refused_with_those_that_work() {
         let advised = expected.split(['[', ',', ']']).nth(1).unwrap();
         open(advised.parse().unwrap()).unwrap();
     }
+}
+
+#[test]
+fn a_callback_has_the_affinity_of_the_thread_that_opened_the_log() {
+    let own_cpus = || {
+        let status = fs::read_to_string("/proc/thread-self/status").unwrap();
+        status.lines().find(|line| line.starts_with("Cpus_allowed_list:")).unwrap().to_owned()
+    };
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open(dir.path()).unwrap();
+    let (seen, sights) = std::sync::mpsc::channel();
+    for _ in 0..50 {
+        let seen = seen.clone();
+        log.submit("record").unwrap().on_done(move |_| seen.send(own_cpus()).unwrap());
+        assert_eq!(sights.recv().unwrap(), own_cpus(), "{}", log.backend());
+    }
+}
+
+#[test]
+fn auto_pin_can_be_turned_off() {
+    if !support::uring_runs("pinning::auto_pin_can_be_turned_off") {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::builder(dir.path()).auto_pin(false).open().unwrap();
+    assert_eq!(log.backend().cpu, None);
+    assert!(log.backend().to_string().contains("\npinning: none, because auto_pin is off\n"));
 }

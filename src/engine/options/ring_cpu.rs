@@ -1,6 +1,7 @@
 //! Checks and applies the option `ring_cpu`.
 
 use crate::error::{Error, Result};
+use crate::io::Backend;
 use crate::sys::cpus;
 
 /// Fails unless the process may use `cpu`.
@@ -14,10 +15,12 @@ pub(super) fn validate(cpu: Option<usize>) -> Result<()> {
     Err(invalid(cpu, format!("one of the CPUs that this process may use: {allowed:?}")))
 }
 
-/// Pins the calling thread.
-pub(crate) fn apply(cpu: Option<usize>) -> Result<()> {
+/// Pins the calling thread, and says so in `backend`.
+pub(crate) fn apply(cpu: Option<usize>, backend: &mut Backend) -> Result<()> {
     let Some(cpu) = cpu else { return Ok(()) };
-    cpus::pin_thread(cpu).map_err(|error| refused(cpu, &error))
+    backend.cpu = Some(cpu);
+    backend.pinning = format!("CPU {cpu}, as ring_cpu requests");
+    cpus::Mask::only(cpu).apply().map_err(|error| refused(cpu, &error))
 }
 
 fn refused(cpu: usize, error: &std::io::Error) -> Error {

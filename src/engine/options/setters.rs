@@ -28,6 +28,8 @@ macro_rules! engine_setters {
             gather(gather: bool);
             /// Lets a blocking appender commit a batch itself.
             inline(inline: bool);
+            /// Lets io_uring commit on the CPU that gets the disk's completions.
+            auto_pin(auto_pin: bool);
             /// The CPU to which the ring thread is pinned.
             ring_cpu(cpu: Option<usize>);
             /// The maximum batch size.

@@ -116,6 +116,8 @@ impl SimQueue {
             is_remote: false,
             measured: Vec::new(),
             reason: "simulated".to_owned(),
+            cpu: None,
+            pinning: "none, because the disk is simulated".to_owned(),
         };
         (queue, backend)
     }

@@ -167,7 +167,12 @@ impl Ring {
     }
 
     pub(super) fn pin_workers(&self, cpu: usize) -> io::Result<()> {
-        self.ring.submitter().register_iowq_aff(&crate::sys::cpus::only(cpu))
+        self.ring.submitter().register_iowq_aff(&crate::sys::cpus::Mask::only(cpu).to_set())
+    }
+
+    pub(super) fn unpin_workers(&self) {
+        // Only a filter can refuse this. The workers then stay where they are.
+        let _refused = self.ring.submitter().unregister_iowq_aff();
     }
 
     /// Moves all completions into `reaped`, as user data and result.

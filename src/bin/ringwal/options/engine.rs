@@ -63,7 +63,11 @@ pub(crate) struct EngineArgs {
     /// false, the ring thread commits every batch [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     inline: Option<bool>,
-    /// Pin the ring thread and its kernel workers to this CPU, on Linux.
+    /// Let io_uring commit on the CPU that gets the disk's completions, if the disk is fast and
+    /// there is only one such CPU [default: true].
+    #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
+    auto_pin: Option<bool>,
+    /// Pin the ring thread and its kernel workers to this CPU instead, on Linux.
     #[arg(long, value_name = "CPU")]
     ring_cpu: Option<usize>,
     /// Queue capacity. Appends wait when unwritten batches use this much memory [default: 16MiB].
@@ -251,6 +255,7 @@ impl EngineArgs {
         builder = given(builder, self.sync_after.map(|it| it.0), Builder::sync_after);
         builder = given(builder, self.gather, Builder::gather);
         builder = given(builder, self.inline, Builder::inline);
+        builder = given(builder, self.auto_pin, Builder::auto_pin);
         builder = given(builder, self.queue_bytes, Builder::queue_bytes);
         builder = given(builder, self.record_bytes_max, Builder::record_bytes_max);
         given(builder, self.direct_io, Builder::direct_io)

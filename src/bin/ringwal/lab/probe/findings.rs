@@ -48,6 +48,8 @@ pub(crate) struct Io {
     pub(crate) direct_unit_bytes: Fact,
     /// Whether io_uring can be used, or why not.
     pub(crate) uring: Fact,
+    /// The CPU on which the log commits and why, or why there is none.
+    pub(crate) pinning: String,
     /// Everything that was refused, with advice.
     pub(crate) refused: Vec<String>,
     /// The backend's reasons why syncs on this mount are not durable.
@@ -68,6 +70,7 @@ impl Io {
             direct_io: backend.direct_io,
             direct_unit_bytes,
             uring,
+            pinning: backend.pinning.clone(),
             refused,
             warnings: backend.warnings.clone(),
         }

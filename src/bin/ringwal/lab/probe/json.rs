@@ -35,6 +35,7 @@ pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
             "direct_io": io.direct_io,
             "direct_unit_bytes": io.direct_unit_bytes.as_ref().ok(),
             "uring": io.uring.as_ref().ok(),
+            "pinning": io.pinning,
             "refused": io.refused,
         },
         "wake_up": with_times(&findings.wake_up, json!({})),

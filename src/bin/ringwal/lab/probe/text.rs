@@ -87,6 +87,7 @@ pub(crate) fn facts(findings: &Findings) -> Facts {
     facts.insert(1, ("wake-up", wake_up));
     facts.push(("direct I/O", direct));
     facts.push(("io_uring", io.uring.clone().unwrap_or_else(|why| format!("not used: {why}"))));
+    facts.push(("pinning", io.pinning.clone()));
     facts
 }
 

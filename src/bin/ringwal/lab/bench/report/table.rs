@@ -3,6 +3,7 @@
 //! Columns are separated by spaces, no cell contains a space, and `-` marks an unavailable value.
 //! Scripts in `scripts/` read the `--wide` tables and find columns by heading.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::lab::bench::args::BenchArgs;
@@ -34,6 +35,10 @@ impl fmt::Display for Table<'_> {
         let background = count(background.into(), "busy loop");
         writeln!(f, "medians of {rounds} of {secs} s, with {background}")?;
         writeln!(f, "file system: {}; {}", environment.filesystem, Flushes(environment.device))?;
+        let logs = results.cases.iter().flat_map(|case| &case.rounds);
+        for pinning in BTreeSet::from_iter(logs.map(|round| &round.backend.pinning)) {
+            writeln!(f, "pinning: {pinning}")?;
+        }
         if !results.recoveries.is_empty() || !results.ages.is_empty() {
             writeln!(f, "before each open: {}", environment.cache_drop)?;
         }

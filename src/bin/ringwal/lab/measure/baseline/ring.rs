@@ -45,6 +45,7 @@ impl Ring {
             direct_io: true,
             depth,
             blocks: Some(if file.grows { Blocks::AsTheyCome } else { Blocks::Written }),
+            ..QueueOptions::default()
         };
         let dir = file.path.parent().expect("the file is in a directory");
         let storage = Arc::new(StdStorage::new(dir));

@@ -102,6 +102,7 @@ pub(crate) fn disk_of(micros: f64) -> Findings {
             direct_io: true,
             direct_unit_bytes: fact("512"),
             uring: fact("available"),
+            pinning: "none".to_owned(),
             refused: Vec::new(),
             warnings: Vec::new(),
         },
