@@ -40,10 +40,11 @@ pub(super) fn uring(
         return without_probe(storage, options, filesystem, blocks, refused);
     };
     let mut unit = file.unit;
-    // This must precede the first linked pair, because the kernel does not move a worker that exists.
-    let disk_cpu = match options.auto_pin && options.ring_cpu.is_none() {
-        true => disk_cpu::find(&**storage, file).map_err(|why| why.to_string()),
-        false => Err("auto_pin is off".to_owned()),
+    // This precedes the first linked pair, because the kernel does not move a worker that exists.
+    let disk_cpu = if options.auto_pin && options.ring_cpu.is_none() {
+        disk_cpu::find(&**storage, file).map_err(|why| why.to_string())
+    } else {
+        Err("auto_pin is off".to_owned())
     };
     let (name, synced_in) = (file.name, file.synced_in);
     let trial = Trial { wanted: &wanted, name, unit, synced_in, disk_cpu: &disk_cpu };
@@ -137,9 +138,10 @@ fn follow_disk(queue: &mut UringQueue, disk_cpu: &Result<DiskCpu, String>) -> Pi
     if let Err(error) = queue.follow_disk(cpu, !is_narrowed) {
         return (None, format!("none, because the kernel cannot pin its workers: {error}"));
     }
-    let ring_thread = match is_narrowed {
-        true => "not the ring thread, which has an affinity of its own",
-        false => "the ring thread while it waits for a commit",
+    let ring_thread = if is_narrowed {
+        "not the ring thread, which has an affinity of its own"
+    } else {
+        "the ring thread while it waits for a commit"
     };
     let threads = format!("the kernel's workers, and {ring_thread}");
     (Some(cpu), format!("CPU {cpu}, which gets the disk's completions, for {threads}"))
