@@ -57,9 +57,7 @@ pub mod cli_support;
 pub mod datawal;
 pub mod error;
 pub mod format;
-// Without the feature, it is public only for programs written for the first release.
-#[cfg(any(feature = "internals", not(doc)))]
-#[cfg_attr(not(feature = "internals"), doc(hidden))]
+#[cfg(feature = "internals")]
 pub mod io;
 pub mod kv;
 #[cfg(feature = "machine")]
@@ -74,12 +72,11 @@ mod changes;
 mod clock;
 mod collections;
 mod compaction;
-mod compat;
 mod crc;
 mod engine;
 mod filesystem;
-// rustdoc's JSON output omits the types that the crate re-exports from a hidden module.
-#[cfg(all(not(feature = "internals"), doc))]
+#[cfg(not(feature = "internals"))]
+#[allow(unreachable_pub, dead_code, unused_imports, reason = "it is public with the feature")]
 mod io;
 mod kind;
 mod random;
@@ -91,9 +88,6 @@ mod sync;
 mod sys;
 mod wakers;
 
-#[doc(hidden)]
-#[allow(deprecated, reason = "users get the warning")]
-pub use compat::Ready;
 pub use engine::Log;
 pub use engine::append::At;
 pub use engine::append::batch::Batch;

@@ -3,30 +3,26 @@
 #
 #   scripts/releases/run.sh golden           writes the golden directories that tests/releases lacks
 #   scripts/releases/run.sh check [PART...]  runs these parts, or all of them:
-#       1 to 18   kills that release while it appends, then upgrades, extends and verifies its log
+#       RELEASE   kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
-#       mixed-N   runs release N, from 3 on, together with the current commands: followers,
-#                 consumers, writers and the archive; from 4 on also a switchover and packs, and
-#                 from 5 on state machines
-#       mixed     does so for each of these releases
-#       dense     runs the commands of release 7 on a log with dense segments, and goes back to it
-#       back      opens every kind of log that the current code wrote with release 18, also after kills
+#       mixed     runs the last release together with the current commands, as in a rolling upgrade:
+#                 followers, a switchover, consumers, writers, state machines and the archive
 #
-# RELEASES_DIR keeps the builds (default: target/releases). RELEASED names a directory with the
-# third release's ringwal and ringwal-archive, and RINGWAL and RINGWAL_ARCHIVE name the current
-# commands; all are built otherwise. KILLS is the number of kills of each release (default: 20).
+# RELEASES_DIR keeps the builds (default: target/releases). RINGWAL and RINGWAL_ARCHIVE name the
+# current commands, which are built otherwise. KILLS is the number of kills of each release
+# (default: 20).
 #
 # Checks promise 26.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
-# The commit of each release. The first writes format 1, and the others format 2. From the eighth on,
-# a `Written` log has dense segments.
+# The commit of each release that introduced a stored format, by its place among all releases.
+# docs/upgrading.md lists the formats.
 commits=(
     [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
-    [8]=3868c365 [9]=55dace2a [10]=b85afd1e [11]=449a45f8 [12]=6d99a2a4 [13]=1bd334d6
-    [14]=38d1dfc6 [15]=9aacc339 [16]=5ad0e967 [17]=7bc2bcd1 [18]=a2eff57e
+    [8]=3868c365 [19]=da767ce5
 )
+last=19
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
@@ -53,10 +49,6 @@ build() {
     local source package=ringwal
     [ ! -x "$work/$2-r$1" ] || return 0
     source=$(source_of "$1")
-    if [ "$1" = 3 ] && [ -n "${RELEASED:-}" ]; then
-        cp "$RELEASED/$2" "$work/$2-r3"
-        return
-    fi
     [ "$2" != ringwal-archive ] || package=$2
     cp scripts/releases/golden.rs "$source/src/bin/"
     CARGO_INCREMENTAL=0 cargo rustc --quiet --locked --features cli --package "$package" \
@@ -199,11 +191,6 @@ check() {
         "$RINGWAL" dump "$log" --format digest | sort >"$scratch/after"
         missing=$(sort -u "$scratch/acked" "$scratch/before" | comm -23 - "$scratch/after" | wc -l)
         [ "$missing" = 0 ] || fail "release $1: $missing records are missing or changed"
-        if [ "$1" = 1 ]; then
-            refuses 'version 3' "$old" append "$log"
-        else
-            "$old" dump "$log" --format digest | sort | cmp - "$scratch/after"
-        fi
     done
     echo "release $1: $round killed logs were extended, and no record was lost"
 }
@@ -237,36 +224,7 @@ shipping() {
     append "$2" "$3" 10
 }
 
-mixed_shipping() {
-    local old=$1 log=$scratch/new-leader
-    shipping "$old" "$RINGWAL" "$log"
-    follow "$old" "$RINGWAL" "$log"
-    same "$log" "$log-copy"
-    # The follower is upgraded, and then downgraded again.
-    for follower in "$RINGWAL" "$old"; do
-        append "$RINGWAL" "$log" 10
-        follow "$follower" "$RINGWAL" "$log"
-        same "$log" "$log-copy"
-    done
-
-    # The third release cannot prove a truncation, so the follower waits for the operator.
-    log=$scratch/old-leader
-    shipping "$RINGWAL" "$old" "$log"
-    refuses 'rewind-to 15' follow "$RINGWAL" "$old" "$log"
-    same "$log-before" "$log-copy"
-    "$RINGWAL" follow "$log-copy" --rewind-to 15 >/dev/null
-    # The leader is upgraded, and then downgraded again.
-    for leader in "$old" "$RINGWAL" "$old"; do
-        append "$leader" "$log" 10
-        follow "$RINGWAL" "$leader" "$log"
-        same "$log" "$log-copy"
-    done
-    "$old" promote "$log-copy" >/dev/null
-    append "$RINGWAL" "$log-copy" 1
-    echo "mixed: release 3 and this one follow each other"
-}
-
-# With histories, each version follows the other's truncation, and a switchover.
+# Each version follows the other's truncation, and a switchover.
 mixed_streams() {
     local log=$scratch/$3
     shipping "$1" "$2" "$log"
@@ -361,100 +319,10 @@ mixed() {
     build "$1" ringwal-archive
     mixed_writers "$1"
     mixed_archive "$1"
-    if [ "$1" = 3 ]; then
-        mixed_shipping "$old"
-        return
-    fi
     mixed_streams "$old" "$RINGWAL" "old-follower-$1"
     mixed_streams "$RINGWAL" "$old" "new-follower-$1"
     mixed_packs "$1"
-    [ "$1" -lt 5 ] || mixed_machines "$1"
-}
-
-# Follows "From 0.1.4" in docs/upgrading.md.
-dense() {
-    local appended=0 old=$work/ringwal-r7 log=$scratch/dense command status=0
-    build 7 ringwal
-    append "$old" "$log" 10
-    follow "$RINGWAL" "$old" "$log"
-    timeout 60 "$old" tail "$log" --follow >"$log-tail" 2>&1 &
-    until [ -s "$log-tail" ]; do
-        kill -0 $! || fail "the tail did not start"
-        sleep 0.02
-    done
-    seq 11 500 | "$RINGWAL" append "$log" --window 1 --durability written 2>/dev/null
-    wait $! || status=$?
-    grep -q replaced "$log-tail" || fail "the old tail ended with $status: $(cat "$log-tail")"
-
-    cp -r "$log" "$log-before"
-    for command in append checkpoint demote dump export recover stat verify; do
-        refuses 'version 5' "$old" "$command" "$log"
-    done
-    refuses 'version 5' "$old" salvage "$log" --dry-run
-    refuses 'version 5' "$old" recover "$log" --recovery tolerate-tail
-    refuses 'version 5' "$old" truncate "$log" --before 11 --beyond-checkpoint --execute
-    for command in consumers history tail; do
-        refuses 'state file is missing or unreadable' "$old" "$command" "$log"
-    done
-    diff -r -x lock "$log" "$log-before" || fail "a refusal changed the log"
-    follow "$old" "$RINGWAL" "$log"
-    same "$log" "$log-copy"
-
-    "$RINGWAL" salvage "$log" --to "$log-back" >/dev/null
-    same "$log" "$log-back"
-    append "$old" "$log-back" 1
-
-    local padded=("$RINGWAL" append "$log" --durability written --direct-io true)
-    echo 501 | "${padded[@]}" 2>/dev/null
-    "$RINGWAL" truncate "$log" --before 501 --beyond-checkpoint --execute >/dev/null
-    echo 502 | "${padded[@]}" 2>/dev/null
-    append "$old" "$log" 1
-    follow "$old" "$old" "$log"
-    echo "dense: release 7 refuses such a log, follows it, and opens it after either way back"
-}
-
-# The versions alternate on each kind of log, so that each opens what the other closed or left open.
-back_to_kinds() {
-    local count=0 end version
-    FEATURES="datawal uring" program kinds "$(source_of 18)" kinds-r18
-    FEATURES="datawal uring" program kinds . kinds
-    for end in exit close exit; do
-        for version in kinds kinds-r18; do
-            "$work/$version" "$scratch/kinds" "$count" $((count + 100)) "$end"
-            count=$((count + 100))
-        done
-    done
-    echo "back: release 18 and this one continue each other's logs of every kind"
-}
-
-# back_after_kill ARGUMENT...: release 18 continues a log whose writer was killed in recycled files.
-back_after_kill() {
-    local old=$work/ringwal-r18 log=$scratch/back first
-    rm -rf "$log" "$log-copy" "$scratch/acked"
-    hold "$RINGWAL" "$log" --threads 4 --retain-bytes 1MiB --beyond-checkpoint "$@"
-    sleep "1.$((RANDOM % 10))"
-    kill_writer
-    "$old" append "$log" --generate 100 --acks "$@" >>"$scratch/acked" 2>/dev/null
-    "$old" verify "$log" >/dev/null
-    "$old" dump "$log" --format digest >"$scratch/after"
-    read -r first _ <"$scratch/after"
-    awk -v first="$first" '$1 >= first' "$scratch/acked" | sort >"$scratch/retained"
-    [ -z "$(sort "$scratch/after" | comm -23 "$scratch/retained" -)" ] || fail "$*: records are lost"
-    follow "$RINGWAL" "$old" "$log"
-    "$old" promote "$log-copy" >/dev/null
-    "$old" dump "$log-copy" --format digest | cmp - "$scratch/after"
-}
-
-back() {
-    local backend durability
-    build 18 ringwal
-    back_to_kinds
-    for backend in auto std; do
-        for durability in synced written; do
-            back_after_kill --backend "$backend" --durability "$durability"
-        done
-    done
-    echo "back: release 18 continues killed logs and promotes their replicas"
+    mixed_machines "$1"
 }
 
 scratch=$(mktemp -d) writer=""
@@ -466,25 +334,20 @@ case ${1:-} in
         ;;
     check)
         shift
-        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed dense back
+        [ $# -gt 0 ] || set -- "${!commits[@]}" mixed
         for part in "$@"; do
-            [[ $part =~ ^([1-9]|1[0-8]|back|dense|mixed|mixed-[3-9]|mixed-1[0-8])$ ]] || fail "there is no part '$part'"
+            [[ " ${!commits[*]} mixed " == *" $part "* ]] || fail "there is no part '$part'"
         done
         if [ -z "${RINGWAL:-}" ]; then
             cargo build --quiet --locked --features cli
             RINGWAL=${CARGO_TARGET_DIR:-target}/debug/ringwal
         fi
         for part in "$@"; do
-            case $part in
-                mixed) for release in 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18; do mixed "$release"; done ;;
-                dense | back) "$part" ;;
-                mixed-*) mixed "${part#mixed-}" ;;
-                *) check "$part" ;;
-            esac
+            if [ "$part" = mixed ]; then mixed "$last"; else check "$part"; fi
         done
         ;;
     *)
-        echo "usage: $0 golden | check [RELEASE|mixed-RELEASE|mixed|dense|back]..." >&2
+        echo "usage: $0 golden | check [RELEASE|mixed]..." >&2
         exit 2
         ;;
 esac

@@ -417,9 +417,6 @@ pub enum StateError {
         /// The name of the field.
         &'static str,
     ),
-    #[doc(hidden)]
-    #[deprecated(note = "never returned; match `OtherVersion`")]
-    NewerVersion(u8),
 }
 
 impl fmt::Display for StateError {
@@ -429,8 +426,7 @@ impl fmt::Display for StateError {
             StateError::Magic => {
                 write!(f, "the bytes do not begin with the magic number of a state slot")
             }
-            #[allow(deprecated, reason = "a program may construct it")]
-            StateError::OtherVersion(version) | StateError::NewerVersion(version) => {
+            StateError::OtherVersion(version) => {
                 write!(f, "the state slot has format version {version}, not one of {VERSIONS:?}")
             }
             StateError::Digest => write!(f, "the digest of the state slot does not match"),

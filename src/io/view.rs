@@ -192,10 +192,6 @@ macro_rules! refuse_changes {
 
         fn set_name(&mut self, _name: &str) {}
 
-        fn replace_with_copy(&self) -> Result<()> {
-            Err(Error::ReadOnly)
-        }
-
         fn replace_with(&self, _content: &[u8]) -> Result<()> {
             Err(Error::ReadOnly)
         }

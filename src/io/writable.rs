@@ -241,16 +241,6 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
         self.current()?.file.replacement()
     }
 
-    fn replace_with_copy(&self) -> Result<()> {
-        let mut current = self.current()?;
-        // On SMB, no file is locked: invariant 4.
-        if current.lock.strong_count() == 0 {
-            return Ok(());
-        }
-        let replaced = self.unshare(&mut current, u64::MAX);
-        replaced.inspect_err(|_| self.dir.discard_copy(&self.name))
-    }
-
     fn replace_with(&self, content: &[u8]) -> Result<()> {
         if !self.dir.renames_atomically() {
             return Ok(());

@@ -132,7 +132,3 @@ pub use reader::DataReader;
 pub use record::{KEY_BYTES_MAX, KvRecord, VALUE_BYTES_MAX};
 pub use snapshot::{Items, Snapshot};
 pub use stats::Stats;
-
-#[doc(hidden)]
-#[deprecated(note = "use `CopyStats`")]
-pub type Copied = CopyStats;

@@ -216,12 +216,10 @@ impl Follower {
         let is_inherited = self.replaces.is_some_and(|old| old.has_used_name);
         let hello = Request::Hello { name: self.name.clone(), is_known: is_known || is_inherited };
         let welcome = link.call(&hello)?;
-        let Reply::Welcome { identity: leader, is_extended, is_private, origin } = welcome else {
+        let Reply::Welcome { identity: leader, is_private, origin } = welcome else {
             return Err(unexpected());
         };
-        if is_extended {
-            link.offer_stream();
-        }
+        link.offer_stream();
         let replica = &mut self.replica;
         replica.expect_history();
         let theirs = Lineage::new(leader.id, origin);
@@ -238,7 +236,6 @@ impl Follower {
             leader,
             new_name,
             is_foreign,
-            is_extended,
             is_private,
             is_adopted: false,
             is_in_place: self.replaces.is_none(),
@@ -286,8 +283,6 @@ struct Session<'a> {
     new_name: Option<&'a str>,
     /// Whether only a common record can show that the replica is a copy of this leader.
     is_foreign: bool,
-    /// Whether the leader knows histories.
-    is_extended: bool,
     is_private: bool,
     is_adopted: bool,
     /// Whether a promotion would find this replica, and not the one that it is to replace.
@@ -459,8 +454,7 @@ impl Session<'_> {
         if self.link.is_waiting() && self.link.receive().is_err() {
             return;
         }
-        let close = Request::Close { durable: self.durable() };
-        let _closed = self.link.call(if self.is_extended { &Request::Abort } else { &close });
+        let _closed = self.link.call(&Request::Abort);
     }
 
     fn durable(&self) -> Position {
@@ -504,8 +498,8 @@ impl Session<'_> {
     }
 
     /// Applies an update to a replica that ends at `last`, without a sync of its batches.
-    fn write(&mut self, update: &Update, news: Option<News>, last: Seq) -> Result<()> {
-        let News { history, cursors } = news.unwrap_or_default();
+    fn write(&mut self, update: &Update, news: News, last: Seq) -> Result<()> {
+        let News { history, cursors } = news;
         // The history goes before the batches, because it must contain every record of the replica.
         if let Some(history) = history.or(self.unstored.take()) {
             self.replica.adopt_history(&history, last)?;

@@ -9,10 +9,8 @@
 //! 2. Request ids increase. The leader ignores a request that is not the newest, and the follower
 //!    ignores a reply to another request, so a transport may repeat and delay messages.
 //! 3. Decoding checks all that a message says about itself, and allocates no more than its size.
-//! 4. A peer from before histories rejects any field that it does not know, and ends the session at
-//!    another version. So a follower announces that it knows histories by greeting with request id
-//!    2, where the earlier one uses 1, and the leader confirms that in its welcome. The fields that
-//!    are marked *extended* are sent only after that.
+//! 4. The greeting has the request id 2, and the welcome has a byte of 1 after the log's identity.
+//!    A peer of 0.1.0 sends neither. It knows no histories, so it is refused.
 //! 5. A follower on a duplex transport offers to take a *stream* by numbering its requests from
 //!    2^32, which a leader that cannot stream does not notice. A leader that can answers a fetch
 //!    with streamed updates, and the follower acknowledges them as it goes. A stream ends with any
@@ -46,22 +44,21 @@ const LAST_ACKNOWLEDGE: u8 = 7;
 
 // The types of replies.
 const WELCOME: u8 = 129;
-const UPDATE: u8 = 130;
 const REWOUND: u8 = 131;
 const DIVERGED: u8 = 132;
 const GAP: u8 = 133;
 const REFUSED: u8 = 134;
 const PROBED: u8 = 135;
 const CLOSED: u8 = 136;
-const EXTENDED_UPDATE: u8 = 137;
+const UPDATE: u8 = 137;
 const SUPERSEDED: u8 = 138;
 const STREAMED_UPDATE: u8 = 139;
 
 const CRC_BYTES: usize = 4;
 const TEXT_BYTES_MAX: usize = 2048;
 
-/// The id of a greeting that asks for the extended fields.
-pub(super) const EXTENDED_ID: u64 = 2;
+/// The id of the greeting.
+pub(super) const HELLO_ID: u64 = 2;
 /// The lowest id of a fetch that asks for a stream.
 pub(super) const STREAM_ID: u64 = 1 << 32;
 pub(super) const REQUEST_BYTES_MAX: usize = 16 << 10;
@@ -76,9 +73,6 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(1);
 /// After this long without a batch, an empty update lets the replica's readers see its last one.
 pub(super) const WAIT_AFTER_BATCHES: Duration = Duration::from_millis(20);
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
-
-/// A follower recognizes this text in the refusal of an earlier release, so it must not change.
-pub(super) const WRONG_CHECKSUM: &str = "a message has a wrong checksum";
 
 /// Whether the peer has shown that it speaks the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,7 +108,7 @@ pub(super) enum Request {
         after: Option<Position>,
         durable: Position,
         wait: Duration,
-        /// Extended, when the leader has yet to accept `after`.
+        /// Present while the leader has yet to accept `after`.
         replica: Option<Standing>,
     },
     /// Asks for the position of a record.
@@ -124,7 +118,7 @@ pub(super) enum Request {
     Close {
         durable: Position,
     },
-    /// Extended: the follower has failed, and acknowledges nothing more.
+    /// The follower has failed, and acknowledges nothing more.
     Abort,
     /// In a stream: the follower has handled `bytes` of updates on this connection.
     Acknowledge {
@@ -140,32 +134,28 @@ pub(super) enum Request {
 pub(super) enum Reply {
     Welcome {
         identity: LogIdentity,
-        is_extended: bool,
-        /// Extended: some users of the leader's machine cannot read the log.
+        /// Some users of the leader's machine cannot read the log.
         is_private: bool,
-        /// Extended: the origin of the leader's history, if it has one.
+        /// The origin of the leader's history, if it has one.
         origin: Option<[u8; 16]>,
     },
     /// `start` is the first record of the batches, or the next record if there are none.
     Update {
         start: Seq,
         update: Update,
-        /// Extended.
-        news: Option<News>,
+        news: News,
         /// Whether more follow without a request. Its id is that of the last request that arrived.
         is_streamed: bool,
     },
     Rewound {
         seq: Seq,
-        /// Extended: a history of the leader that has the cut.
+        /// A history of the leader that has the cut.
         history: History,
     },
     Diverged {
         first_seq: Seq,
-        /// Extended.
         last_common: Option<Seq>,
     },
-    /// Extended.
     Superseded {
         last_common: Seq,
     },
@@ -213,6 +203,13 @@ pub(super) struct News {
 
 pub(super) fn violation(reason: impl Into<String>) -> Error {
     ReplicationError::Protocol { reason: reason.into() }.into()
+}
+
+/// The error for a `peer` of 0.1.0: invariant 4.
+pub(super) fn too_old(peer: &str) -> Error {
+    let reason =
+        format!("the {peer} runs ringwal 0.1.0, which is too old to ship with; upgrade it");
+    ReplicationError::Refused { reason }.into()
 }
 
 /// Fails unless a follower can have this name.
@@ -286,19 +283,14 @@ impl Reply {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         let number = |seq: &Seq| seq.get().to_le_bytes();
         match self {
-            Reply::Welcome { identity, is_extended, is_private, origin } => {
+            Reply::Welcome { identity, is_private, origin } => {
                 let flags = [1, u8::from(*is_private)];
-                let flags = if *is_extended { &flags[..] } else { &[] };
-                seal(WELCOME, id, &[&identity.to_bytes(), flags, origin.as_slice().as_flattened()])
+                seal(WELCOME, id, &[&identity.to_bytes(), &flags, origin.as_slice().as_flattened()])
             }
             Reply::Update { start, update, news, is_streamed } => {
-                let kind = match (is_streamed, news) {
-                    (true, _) => STREAMED_UPDATE,
-                    (false, Some(_)) => EXTENDED_UPDATE,
-                    (false, None) => UPDATE,
-                };
+                let kind = if *is_streamed { STREAMED_UPDATE } else { UPDATE };
                 let batches = update.batches.as_ref().map_or(&[][..], Batches::as_bytes);
-                seal(kind, id, &[&encode_head(*start, update, news.as_ref()), batches])
+                seal(kind, id, &[&encode_head(*start, update, news), batches])
             }
             Reply::Rewound { seq, history } => {
                 seal(REWOUND, id, &[&number(seq), &history.to_bytes()])
@@ -323,12 +315,13 @@ impl Reply {
         let reply = match kind {
             WELCOME => {
                 let identity = LogIdentity::from_bytes(fields.array()?);
-                let [is_extended, is_private] =
-                    fields.more(Fields::array)?.unwrap_or([0; 2]).map(|byte| byte == 1);
+                let Some([1, private]) = fields.more(Fields::array)? else {
+                    return Err(too_old("leader"));
+                };
                 let origin = fields.more(Fields::array)?;
-                Reply::Welcome { identity, is_extended, is_private, origin }
+                Reply::Welcome { identity, is_private: private == 1, origin }
             }
-            UPDATE | EXTENDED_UPDATE | STREAMED_UPDATE => {
+            UPDATE | STREAMED_UPDATE => {
                 return Ok((id, decode_update(message, kind)?));
             }
             REWOUND => Reply::Rewound { seq: fields.seq()?, history: fields.history()? },
@@ -348,19 +341,17 @@ impl Reply {
 }
 
 /// The fields of an update that precede its batches.
-fn encode_head(start: Seq, update: &Update, news: Option<&News>) -> Vec<u8> {
+fn encode_head(start: Seq, update: &Update, news: &News) -> Vec<u8> {
     let mut head = [start, update.end_seq].map(|seq| seq.get().to_le_bytes()).concat();
     head.push(update.batches.as_ref().is_some_and(Batches::starts_segment).into());
     let point = update.point.as_ref().map_or_else(Vec::new, RetentionPoint::to_bytes);
     head.extend((point.len() as u32).to_le_bytes().into_iter().chain(point));
-    if let Some(News { history, cursors }) = news {
-        head.extend(update.written_seq.get().to_le_bytes());
-        for part in [history.as_ref().map(History::to_bytes), cursors.as_ref().map(encode_cursors)]
-        {
-            // 0 means unchanged, and any other number is one more than the length.
-            head.extend(part.as_ref().map_or(0, |it| it.len() as u32 + 1).to_le_bytes());
-            head.extend(part.unwrap_or_default());
-        }
+    let News { history, cursors } = news;
+    head.extend(update.written_seq.get().to_le_bytes());
+    for part in [history.as_ref().map(History::to_bytes), cursors.as_ref().map(encode_cursors)] {
+        // 0 means unchanged, and any other number is one more than the length.
+        head.extend(part.as_ref().map_or(0, |it| it.len() as u32 + 1).to_le_bytes());
+        head.extend(part.unwrap_or_default());
     }
     head
 }
@@ -401,13 +392,9 @@ fn decode_update(mut message: Vec<u8>, kind: u8) -> Result<Reply> {
         [] => None,
         bytes => Some(RetentionPoint::from_bytes(bytes).ok_or_else(bad_point)?),
     };
-    let mut written_seq = end_seq;
-    let mut news = None;
-    if kind != UPDATE {
-        written_seq = fields.seq()?;
-        let history = fields.part()?.map(|mut part| part.history()).transpose()?;
-        news = Some(News { history, cursors: fields.part()?.map(decode_cursors).transpose()? });
-    }
+    let written_seq = fields.seq()?;
+    let history = fields.part()?.map(|mut part| part.history()).transpose()?;
+    let news = News { history, cursors: fields.part()?.map(decode_cursors).transpose()? };
     let batches_at = message.len() - fields.0.len();
     message.drain(..batches_at);
     let bad_batch = |error| violation(format!("a batch is invalid: {error}"));
@@ -449,7 +436,7 @@ fn unseal(message: &[u8], bytes_max: usize, stage: Stage) -> Result<(u8, u64, Fi
     // The checksum comes first, so that damage is not taken for another version or type.
     let mut fields = match message.split_last_chunk::<CRC_BYTES>() {
         Some((body, crc)) if crc::append(0, body).to_le_bytes() == *crc => Fields(body),
-        _ => return Err(stage.unreadable(violation(WRONG_CHECKSUM))),
+        _ => return Err(stage.unreadable(violation("a message has a wrong checksum"))),
     };
     match fields.array()? {
         [VERSION, kind] => Ok((kind, u64::from_le_bytes(fields.array()?), fields)),

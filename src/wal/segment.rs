@@ -18,22 +18,12 @@ pub fn segment_filename(shard: ShardId, first_seq: u64) -> String {
 ///
 /// [`Error::Io`] if the directory cannot be listed.
 pub fn list_segments(dir: &Path) -> Result<Vec<(u64, PathBuf)>> {
-    list(dir, ShardId::SINGLE)
-}
-
-#[doc(hidden)]
-#[deprecated(note = "use `list_segments`, or `Log::segments` for another shard")]
-pub fn list_shard_segments(dir: &Path, shard: ShardId) -> Result<Vec<(u64, PathBuf)>> {
-    list(dir, shard)
-}
-
-fn list(dir: &Path, shard: ShardId) -> Result<Vec<(u64, PathBuf)>> {
     let failed = |source| Error::io("list", dir, source);
     let mut names = Vec::new();
     for entry in std::fs::read_dir(dir).map_err(failed)? {
         // Segment names are always UTF-8.
         names.extend(entry.map_err(failed)?.file_name().into_string());
     }
-    let segments = name::segments_among(shard, names);
+    let segments = name::segments_among(ShardId::SINGLE, names);
     Ok(segments.into_iter().map(|(first_seq, name)| (first_seq, dir.join(name))).collect())
 }

@@ -17,7 +17,6 @@ mod emptied;
 mod events;
 mod existing;
 mod failover;
-mod first_release;
 #[cfg(target_os = "linux")]
 mod fuse;
 #[cfg(unix)]

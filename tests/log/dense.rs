@@ -58,8 +58,6 @@ fn a_tail_follows_a_log_through_both_layouts_and_names_an_unknown_version() {
     let builder = Log::builder(dir.path());
     builder.clone().open().unwrap().close().unwrap();
     let state = dir.path().join("state");
-    #[cfg(unix)]
-    let old_state = std::fs::File::open(&state).unwrap();
     let mut tail = builder.clone().tail(TailFrom::First).unwrap();
     for (seq, level) in [(1, Durability::Written), (2, Durability::Synced)] {
         let log = builder.clone().durability(level).open().unwrap();
@@ -68,9 +66,6 @@ fn a_tail_follows_a_log_through_both_layouts_and_names_an_unknown_version() {
         log.close().unwrap();
         assert_eq!(tail.next_timeout(Duration::ZERO).unwrap().unwrap().data(), record(seq));
     }
-    // Only another file stops a running tail of 0.1.4.
-    #[cfg(unix)]
-    assert_eq!(std::os::unix::fs::MetadataExt::nlink(&old_state.metadata().unwrap()), 0);
     let mut bytes = std::fs::read(&state).unwrap();
     bytes[4] = 9;
     bytes[88] ^= 1;

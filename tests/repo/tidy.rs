@@ -43,7 +43,7 @@ const LAYERS: [&[&str]; 8] = [
     &["compaction", "engine"],
     &["replication"],
     &["datawal", "kv", "machine", "streams", "wal"],
-    &["cli_support", "compat"],
+    &["cli_support"],
 ];
 /// The layer of the facades: they use what the crate root exports, and these modules.
 const FACADE_LAYER: usize = 6;

@@ -52,8 +52,8 @@ pub(crate) struct Admission<'a> {
 enum AdmissionMode<'a> {
     /// Waits in FIFO order.
     Wait,
-    /// Fails with [`Error::QueueFull`] instead of waiting. An id gives it that waiter's rank.
-    Now(Option<u64>),
+    /// Fails with [`Error::QueueFull`] instead of waiting.
+    Now,
     Permit(Permit<'a>),
 }
 
@@ -86,11 +86,7 @@ impl<'a> At<'a> {
 
     /// An admission that fails instead of waiting.
     pub(crate) fn at_once(&self) -> Admission<'a> {
-        self.at_once_as(None)
-    }
-
-    pub(super) fn at_once_as(&self, waiter_id: Option<u64>) -> Admission<'a> {
-        Admission { mode: AdmissionMode::Now(waiter_id), ..self.admission() }
+        Admission { mode: AdmissionMode::Now, ..self.admission() }
     }
 }
 
@@ -190,7 +186,7 @@ impl<'a> Admission<'a> {
     fn given_permit(&self, payload: &Payload<'_>) -> Result<Option<PermitBytes>> {
         match &self.mode {
             AdmissionMode::Permit(permit) => permit.bytes_for(payload),
-            AdmissionMode::Wait | AdmissionMode::Now(_) => Ok(None),
+            AdmissionMode::Wait | AdmissionMode::Now => Ok(None),
         }
     }
 
@@ -201,13 +197,13 @@ impl<'a> Admission<'a> {
     ) -> Result<Result<T, Queued<'a>>> {
         let shared = self.at.log().shared();
         let mut queue = shared.queue();
-        let AdmissionMode::Now(waiter_id) = self.mode else {
+        if !matches!(self.mode, AdmissionMode::Now) {
             return match self.waiter.attempt(queue, &take) {
                 Attempt::Done(done) => done.map(Ok),
                 Attempt::Wait(queue, waiter_id) => Ok(Err(Queued { shared, queue, waiter_id })),
             };
-        };
-        match take(&mut queue, waiter_id) {
+        }
+        match take(&mut queue, None) {
             Ok(taken) => Ok(Ok(taken)),
             Err(Blocked::Ended(ended)) => Err(ended.into()),
             Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
@@ -265,7 +261,7 @@ impl<'a> Admission<'a> {
     /// Fails unless the thread may block for this append.
     pub(crate) fn may_block(&self) -> Result<()> {
         match self.mode {
-            AdmissionMode::Now(_) => Err(Error::QueueFull),
+            AdmissionMode::Now => Err(Error::QueueFull),
             _ => may_block(),
         }
     }

@@ -283,17 +283,8 @@ impl StateFile {
         let mut state = self.current.clone();
         state.set_dense(is_dense);
         match self.write(state) {
-            Err(Error::NoSpace { .. }) => return Ok(()),
-            written => written?,
-        }
-        if !is_dense {
-            return Ok(());
-        }
-        // A running tail of 0.1.4 takes an unknown version for a slot that is being written, and
-        // would wait in silence. It does stop at another file.
-        match self.file.replace_with_copy() {
-            Err(error) if error.is_shortage() => Ok(()),
-            replaced => replaced,
+            Err(Error::NoSpace { .. }) => Ok(()),
+            written => written,
         }
     }
 

@@ -39,9 +39,6 @@ pub enum BatchError {
         /// The index of the record, from 0.
         index: u32,
     },
-    #[doc(hidden)]
-    #[deprecated(note = "never returned; match `OtherVersion`")]
-    NewerVersion(u8),
 }
 
 impl fmt::Display for BatchError {
@@ -52,8 +49,7 @@ impl fmt::Display for BatchError {
             BatchError::Magic => {
                 write!(f, "the bytes do not begin with the magic number of a batch")
             }
-            #[allow(deprecated, reason = "a program may construct it")]
-            BatchError::OtherVersion(version) | BatchError::NewerVersion(version) => {
+            BatchError::OtherVersion(version) => {
                 write!(
                     f,
                     "the batch has format version {version}, not {VERSION} or {}",

@@ -7,8 +7,7 @@ use crate::error::{ReplicationError, Result};
 use crate::replication::follower::phase::Next;
 use crate::replication::patience::{Patience, ended};
 use crate::replication::protocol::{
-    EXTENDED_ID, REPLY_BYTES_MAX, Reply, Request, STREAM_ID, Stage, WAIT_MAX, WRONG_CHECKSUM,
-    violation,
+    HELLO_ID, REPLY_BYTES_MAX, Reply, Request, STREAM_ID, Stage, WAIT_MAX, violation,
 };
 use crate::replication::transport::{Transport, send_after};
 use crate::sync::park_timeout;
@@ -41,7 +40,7 @@ impl<'a> Link<'a> {
         Link {
             transport,
             timeout,
-            id: EXTENDED_ID - 1,
+            id: HELLO_ID - 1,
             read_id: 0,
             stage: Stage::Greeting,
             expected: Expected::Nothing,
@@ -80,10 +79,6 @@ impl<'a> Link<'a> {
                     return Err(ended(format!("the leader is not ready: {text}")));
                 }
                 (_, Reply::Refused { text: reason, .. }) => {
-                    // Up to 0.1.2, a leader calls a damaged request final. Only its text shows it.
-                    if self.stage == Stage::Greeted && reason.contains(WRONG_CHECKSUM) {
-                        return Err(ended("a message was damaged on its way to the leader"));
-                    }
                     return Err(ReplicationError::Refused { reason }.into());
                 }
                 // These were on their way when the follower ended the stream.

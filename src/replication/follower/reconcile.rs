@@ -37,13 +37,7 @@ impl Session<'_> {
         let durable = self.durable();
         let history = self.own_history()?;
         let mut replica = None;
-        if !self.is_extended {
-            // Such a leader knows no history, so the follower must refuse it if it is superseded.
-            if let Some(promoted) = History::default().superseded_after(&history, durable.seq) {
-                let last_common = Some(promoted.min(durable.seq));
-                return Err(ReplicationError::Superseded { last_common }.into());
-            }
-        } else if after.is_some() {
+        if after.is_some() {
             let own = self.replica.consumers();
             let is_complete = self.may_confirm();
             let first_seq = Seq::new(own.state()?.first_seq);
@@ -71,13 +65,6 @@ impl Session<'_> {
             _ => Seq::NONE,
         };
         let error = match reply {
-            // Such a leader also reports a cut that followed the loss of these records.
-            Reply::Rewound { seq: cut, .. } if cut < seq && !self.is_extended => {
-                match self.last_common(cut)? {
-                    None => diverged(self.last_common(Seq::FIRST)?),
-                    common => diverged(common),
-                }
-            }
             Reply::Rewound { seq: cut, history } if cut < seq => {
                 // The log may have been cut again before it read this history, so compare anew.
                 let (history, kept) = match history.compare(seq, &self.own_history()?, seq, None) {

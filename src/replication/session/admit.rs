@@ -113,16 +113,13 @@ impl Session {
     pub(super) fn explain(&mut self, error: Error) -> Result<Reply> {
         let Error::Replication(cause) = &error else { return Err(error) };
         let reply = match *cause {
-            ReplicationError::Rewound { seq } if self.is_extended => {
-                Reply::Rewound { seq, history: self.consumers.history()? }
-            }
             ReplicationError::Rewound { seq } => {
-                Reply::Rewound { seq, history: History::default() }
+                Reply::Rewound { seq, history: self.consumers.history()? }
             }
             ReplicationError::Gap { first_seq, .. } => Reply::Gap { first_seq },
             ReplicationError::Diverged { last_common, .. } => Reply::Diverged {
                 first_seq: Seq::new(self.consumers.state()?.first_seq),
-                last_common: if self.is_extended { last_common } else { None },
+                last_common,
             },
             ReplicationError::Superseded { last_common: Some(last_common) } => {
                 Reply::Superseded { last_common }

@@ -86,19 +86,3 @@ fn the_steps_for_an_export_rebuild_the_log() {
     assert_eq!(follow(page, "## Export", root.path()), [0; 2]);
     assert_eq!(json(&run(&["verify", "--json"], &root.path().join("log.new")))["last_seq"], 3);
 }
-
-#[test]
-fn the_step_after_an_interrupted_shutdown_renames_only_a_copy_without_its_segment() {
-    let dir = tempfile::tempdir().unwrap();
-    let page = include_str!("../../../docs/upgrading.md");
-    raw_log(dir.path(), 3);
-    raw_log(dir.path(), 2);
-    assert_eq!(follow(page, "## From 0.1.8", dir.path()), [0]);
-    let mut segments = support::segments(dir.path());
-    let last = segments.pop().unwrap();
-    std::fs::rename(&last, last.with_added_extension("unshare")).unwrap();
-    std::fs::write(segments[0].with_added_extension("unshare"), "unfinished").unwrap();
-    assert_eq!(follow(page, "## From 0.1.8", dir.path()), [0]);
-    assert_exit(&run(&["verify"], dir.path()), 0);
-    assert_eq!(json(&run(&["verify", "--json"], dir.path()))["records"], 5);
-}

@@ -127,7 +127,7 @@ fn a_log_that_has_lost_its_beginning_never_opens_as_another_state() {
 fn foreign_records_and_newer_formats_are_refused() {
     let open_with = |record: &[u8]| {
         let dir = tempfile::tempdir().unwrap();
-        // This is how a program for an earlier release names the kind.
+        // A program without the feature `machine` names the kind by its number.
         for _ in 0..2 {
             let log = Log::builder(dir.path()).kind(Some(Kind::Unknown(5))).open().unwrap();
             log.append(record).unwrap();

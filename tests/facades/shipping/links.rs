@@ -115,14 +115,13 @@ fn only_garbage_in_place_of_the_greeting_and_an_intact_wrong_message_are_final()
     let message = |kind: u8, id: u64, fields: &[u8]| {
         signed(&[&[1, kind][..], &id.to_le_bytes(), fields].concat())
     };
-    let welcome = message(129, 2, &identity.to_bytes());
+    let welcome = message(129, 2, &[&identity.to_bytes()[..], &[1, 0]].concat());
     let mut follower = Follower::open(replica, NAME).unwrap();
     let mut follow = |frames: &[&[u8]]| follower.catch_up(peer(&frames.concat()));
     assert_fails(follow(&[b"Welcome"]), "does not follow the shipping protocol");
     assert_fails(follow(&[&welcome, &message(200, 3, b"")]), "does not follow the shipping");
-    // This is how 0.1.2 refuses a damaged request.
-    let text = b"\0the peer does not follow the shipping protocol: a message has a wrong checksum";
-    assert!(is_connection(&follow(&[&welcome, &message(134, 3, text)])));
+    let old_welcome = message(129, 2, &identity.to_bytes());
+    assert_fails(follow(&[&old_welcome]), "the leader runs ringwal 0.1.0");
 }
 
 /// A log whose three records make three updates, within one segment.

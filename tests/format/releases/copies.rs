@@ -1,4 +1,4 @@
-//! Consumers and replicas that releases 3 to 18 wrote continue, with no step by the user.
+//! Consumers and replicas that earlier releases wrote continue, with no step by the user.
 //!
 //! | in `tests/releases/copies-RELEASE` | state |
 //! |---|---|
@@ -28,7 +28,7 @@ use support::releases::copies;
 use super::sample;
 
 /// The releases that store a history.
-const WITH_HISTORY: [u8; 15] = [4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18];
+const WITH_HISTORY: [u8; 6] = [4, 5, 6, 7, 8, 19];
 
 /// The release and the name of each leader.
 fn logs() -> impl Iterator<Item = (u8, &'static str)> {

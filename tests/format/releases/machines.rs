@@ -1,4 +1,4 @@
-//! State machines that releases 5 to 18 wrote open with the same state, and continue.
+//! State machines that earlier releases wrote open with the same state, and continue.
 //!
 //! | in `tests/releases/copies-RELEASE` | state |
 //! |---|---|
@@ -17,7 +17,7 @@ use super::copies::follow;
 use super::ledger::{Ledger, command_after, state_after};
 use super::sample;
 
-const RELEASES: [u8; 14] = [5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18];
+const RELEASES: [u8; 5] = [5, 6, 7, 8, 19];
 
 /// Checks the state, and then reopens it after a further command, and after a further snapshot.
 fn assert_continues(dir: &Path, commands: u64) {

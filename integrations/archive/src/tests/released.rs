@@ -1,7 +1,7 @@
-//! The archive, its log and its standby as releases 3 to 18 of ringwal wrote them.
+//! The archive, its log and its standby as earlier releases of ringwal wrote them.
 //!
 //! The log was cut after record 3, so the archive has two timelines. The standby ends at record 5,
-//! the archive at 6 and the log at 7. Releases 4 to 18 also wrote `packed`, whose archive has a
+//! the archive at 6 and the log at 7. All but release 3 also wrote `packed`, whose archive has a
 //! pack.
 
 use std::path::Path;

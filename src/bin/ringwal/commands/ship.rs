@@ -110,7 +110,7 @@ fn watch_other_files(dir: PathBuf, shard: ShardId) {
 }
 
 /// A killed writer leaves records that nothing proves durable, although it may have acknowledged
-/// them. The follower counts them as lag, but one of an earlier release reports none.
+/// them. The follower only counts them as lag, without the remedy.
 fn warn_of_withheld_records(dir: &Path, shard: ShardId) {
     if let Ok(tail) = Log::builder(dir).shard(shard).tail(TailFrom::END)
         && tail.next_seq() <= tail.written_seq()

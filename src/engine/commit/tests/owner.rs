@@ -318,11 +318,3 @@ fn the_next_write_starts_before_a_large_group_is_acknowledged_and_after_a_small_
         assert_eq!(told.try_recv(), Ok(has_started));
     }
 }
-
-#[test]
-#[expect(deprecated, reason = "only these methods run user code inside an append")]
-fn a_callback_inside_an_append_may_wait_for_a_later_one() {
-    let log = log_with_delay(Duration::ZERO);
-    let outer = log.append_then("outer", |_| assert_eq!(log.append("inner").unwrap().get(), 3));
-    assert!(outer.unwrap().is_done());
-}
