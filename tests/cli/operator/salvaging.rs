@@ -68,7 +68,8 @@ fn the_advised_salvage_keeps_the_shard_and_the_options() {
     assert_exit(&obey(&run(&["inspect", "--damage", "--shard", "1"], &dir), &new), 1);
     let report = run(&["salvage", "--shard", "1", "--up-to-damage", "--dry-run"], &dir);
     assert_exit(&obey(&report, &new), 1);
-    assert_eq!(stdout(&run(&["dump", "--shard", "1"], &new)), "kept\n");
+    assert_eq!(stdout(&run(&["dump", "--shard", "1"], &dir)), "kept\n");
+    assert_eq!(stdout(&run(&["dump"], &dir)), "a\nb\nc\n");
 
     let file = run(&["salvage", "--to", dir.join("state").to_str().unwrap()], &dir);
     assert_exit(&file, 2);

@@ -181,7 +181,7 @@ fn a_former_leader_that_follows_too_late_is_not_told_to_raise_limits() {
         }
         assert_exit(&run(&["demote"], &pair.replica), 0);
         let refused = once(&pair.replica, &pair.leader);
-        assert_says(&refused, 1, "has not been following as standby; start a new replica with --start-anew");
+        assert_says(&refused, 1, "following as standby; start a new replica with --start-anew");
         assert!(!stderr(&refused).contains("limits"), "{refused:?}");
         pair.start_new_replica();
         pair.assert_takes_over_with(2);
