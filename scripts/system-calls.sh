@@ -66,10 +66,12 @@ life() {
     signalled TERM 0 follow replica --name standby -- "$ringwal" ship log
     traced 0 promote replica
     traced 0 demote replica
-    # A copy looks for an access control list only if the group has more rights than others.
-    chmod 750 log
+    # A copy writes an access control list only if it needs one.
+    setfacl -m u:4712:rx log || echo "SKIPPED the calls for access control lists: they need setfacl"
     traced 0 backup log backup
     traced 0 salvage log --to salvaged
+    traced 0 restore backup salvaged
+    traced 0 salvage salvaged --replace
     for subcommand in verify stat history consumers; do traced 0 $subcommand log; done
     traced 0 inspect log --seq 1
     traced 0 dump log --limit 1

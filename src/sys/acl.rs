@@ -1,39 +1,34 @@
-//! Reads what the access control list of a file grants to groups, on Linux.
-//!
-//! ```text
-//! list:   version: u32 = 2, then entries
-//! entry:  tag: u16, permissions: u16, id: u32     all little-endian
-//! ```
+//! Reads and writes the POSIX access control lists of a file, on Linux. `io/dir/rights` gives the
+//! bytes their meaning.
 
+use std::ffi::CStr;
+use std::fs::File;
+use std::io;
+use std::os::fd::AsRawFd;
 use std::path::Path;
 
 use crate::sys::at::c_path;
 
 /// The kernel's limit for the value of an extended attribute.
 const LIST_BYTES_MAX: usize = 64 << 10;
-const VERSION: u32 = 2;
-const ENTRY_BYTES: usize = 8;
-const OWNING_GROUP: u16 = 4;
-const NAMED_GROUP: u16 = 8;
 
-/// The permissions, from 0 to 7, of the owning group's entry and of those that name one of
-/// `groups`; `None` if `path` has no list or the call fails.
-pub(crate) fn acl_group_rights(path: &Path, groups: &[u32]) -> Option<u32> {
-    let path = c_path(path).ok()?;
-    let name = c"system.posix_acl_access";
+/// The list that `path` has under the attribute `name`. Fails if it has none.
+pub(crate) fn read_acl(path: &Path, name: &CStr) -> io::Result<Vec<u8>> {
+    let path = c_path(path)?;
     let mut list = vec![0_u8; LIST_BYTES_MAX];
     let buffer = list.as_mut_ptr().cast();
     // SAFETY: the path and the name are C strings, and the kernel writes at most `list.len()` bytes
     // to `list`, which outlives the call.
     let len = unsafe { libc::getxattr(path.as_ptr(), name.as_ptr(), buffer, list.len()) };
-    let entries = list.get(..usize::try_from(len).ok()?)?.strip_prefix(&VERSION.to_le_bytes())?;
-    let mut rights = 0;
-    for entry in entries.chunks_exact(ENTRY_BYTES) {
-        let tag = u16::from_le_bytes([entry[0], entry[1]]);
-        let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
-        if tag == OWNING_GROUP || tag == NAMED_GROUP && groups.contains(&id) {
-            rights |= u32::from(entry[2] & 0o7);
-        }
-    }
-    Some(rights)
+    let len = usize::try_from(len).map_err(|_| io::Error::last_os_error())?;
+    Ok(list[..len].to_vec())
+}
+
+/// Stores `list` under the attribute `name`.
+pub(crate) fn write_acl(file: &File, name: &CStr, list: &[u8]) -> io::Result<()> {
+    let (file, bytes) = (file.as_raw_fd(), list.as_ptr().cast());
+    // SAFETY: the descriptor is open, the name is a C string, and the kernel reads `list.len()`
+    // bytes of `list`, which outlives the call.
+    let code = unsafe { libc::fsetxattr(file, name.as_ptr(), bytes, list.len(), 0) };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }

@@ -12,7 +12,7 @@ use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{Error, Log, Seq, TailFrom};
 use support::fscrypt::{EncryptingDisk, on_encrypting_disk};
 
-use crate::command::{assert_exit, stderr};
+use crate::command::{assert_exit, damage_the_middle, stderr};
 
 const SECRET: &str = "private-4711";
 const NOTE: &str = "left out: the encryption";
@@ -254,16 +254,18 @@ fn a_locked_log_is_said_to_be_encrypted() {
 fn a_log_stays_encrypted_after_a_restore_and_a_salvage() {
     const TEST: &str = "a_log_stays_encrypted_after_a_restore_and_a_salvage";
     on_encrypting_disk(TEST, |disk| {
-        disk.encrypted_dir("source");
-        write_sources();
-        for (page, heading) in [
-            (include_str!("../../docs/backup.md"), "## Online backup"),
-            (include_str!("../../docs/backup.md"), "## Restoring"),
-            (include_str!("../../docs/recovery.md"), "## If the log does not open"),
-        ] {
-            let codes = crate::operator::procedures::follow(page, heading, Path::new("source"));
-            assert_eq!(codes.last(), Some(&0), "{heading}");
-        }
+        // The directory above the log is plain, so a copy beside the log would be too.
+        fs::create_dir("source").unwrap();
+        disk.encrypted_dir("source/log");
+        let log = Log::open("source/log").unwrap();
+        (0..3).for_each(|_| _ = log.append(SECRET).unwrap());
+        log.close().unwrap();
+        assert_exit(&run("backup source/log plain"), 0);
+        assert_exit(&run("restore plain source/log"), 0);
+        damage_the_middle(Path::new("source/log"));
+        assert_exit(&run("salvage source/log --replace --skip-damage"), 1);
+        assert_exit(&run("verify source/log"), 0);
+        fs::remove_dir_all("plain").unwrap();
         assert_encrypted(disk, &["source/log".to_owned()]);
     });
 }

@@ -9,6 +9,7 @@
 //! | `spares` | checks that the spare that is installed is the one that is written | Unix |
 //! | `writable` | replaces a file that has another hard link | Unix |
 //! | `owner` | gives the files that root creates to the log's owner | Unix |
+//! | `rights` | reads, combines and sets modes and access control lists | Unix |
 //! | `listing` | one recent listing for all shards | Unix |
 //! | `inotify` | reports the changes of another process | Linux |
 
@@ -22,6 +23,8 @@ pub(super) mod kept;
 pub(super) mod listing;
 #[cfg(unix)]
 pub(super) mod owner;
+#[cfg(unix)]
+pub(super) mod rights;
 #[cfg(unix)]
 pub(super) mod spares;
 #[cfg(unix)]

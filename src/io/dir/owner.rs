@@ -1,14 +1,13 @@
 //! Gives the files that root creates in a log to the log's owner, who must be able to open them.
-//! Also finds the mode that one file may take from another.
 
-use std::fs::{File, Metadata, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::fs::{self, File, Metadata};
+use std::io;
+use std::os::unix::fs::{MetadataExt, fchown};
 
 use crate::io::dir::Dir;
-use crate::sys::acl_group_rights;
+use crate::io::dir::rights::Rights;
 
-/// If root has just created `file` under `name`, gives it the owner and the mode of the log's
+/// If root has just created `file` under `name`, gives it the owner and the rights of the log's
 /// `state` file, or else the owner of the directory.
 ///
 /// Failures are ignored, because root in a container may lack the right to change owners.
@@ -20,8 +19,7 @@ pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
     let state_name = format!("{prefix}state");
     let owner = match dir.entry(&state_name) {
         Ok(state) if state.is_file && state.uid != 0 => {
-            let mode = mode_for(name, &state_name, state.mode & 0o666, dir);
-            let _ = file.set_permissions(Permissions::from_mode(mode));
+            let _ = copy_rights(&state_name, file, name, dir);
             Some(state)
         }
         // A shared directory does not tell whose log this is.
@@ -47,26 +45,10 @@ pub(crate) fn try_set_owner(file: &File, user: u32, group: u32) {
     }
 }
 
-/// What the file at `path`, which has `mode`, grants to its owner, its owning group and others. If
-/// it has an access control list, the group bits of `mode` are only a mask, and the group gets what
-/// its entry allows too.
-pub(crate) fn effective_mode(path: &Path, mode: u32) -> u32 {
-    // A service's system call filter may kill the process for a call that it has never needed, and
-    // the group gains nothing from rights that everybody has.
-    if (mode >> 3) & !mode & 0o007 == 0 {
-        return mode;
-    }
-    match acl_group_rights(path, &[]) {
-        Some(entry) => mode & (!0o070 | entry << 3),
-        None => mode,
-    }
-}
-
-/// The mode for the new file `name` that grants no more than the file `model`, which has `mode`.
-pub(super) fn mode_for(name: &str, model: &str, mode: u32, dir: &Dir) -> u32 {
+/// Gives `file`, which is `name` in `dir`, the mode and the list of the file `model` there.
+pub(super) fn copy_rights(model: &str, file: &File, name: &str, dir: &Dir) -> io::Result<()> {
     let dir = dir.real_path();
-    let effective = effective_mode(&dir.join(model), mode);
-    // If the directory has given the new file a list, a smaller mask would shut out its users.
-    let has_list = || acl_group_rights(&dir.join(name), &[]).is_some();
-    if effective != mode && has_list() { mode } else { effective }
+    let model = dir.join(model);
+    let found = fs::metadata(&model)?;
+    Rights::of(&model, &found)?.apply(file, &dir.join(name), found.mode() & 0o600).map(drop)
 }

@@ -1,8 +1,8 @@
 //! The system calls that replace a file that has another hard link, on Unix.
 
-use std::fs::{File, Metadata, Permissions};
+use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::filesystem::{Filesystem, is_linked_on_server};
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{OpenMode, identity};
 use crate::io::dir::kept::{self, Kept};
-use crate::io::dir::owner::{mode_for, try_set_owner};
+use crate::io::dir::owner::{copy_rights, try_set_owner};
 use crate::io::portable::file::StdFile;
 use crate::io::writable::LinkedDir;
 use crate::io::{Access, UNSHARE_SUFFIX, copy_name};
@@ -110,16 +110,11 @@ pub(crate) fn replace_lock_file(dir: &Dir, name: &str, old: &Metadata) -> io::Re
     Ok(file)
 }
 
-/// Creates the empty file `temp` with the owner and the mode of `old`.
+/// Creates the empty file `temp` with the owner and the rights of `old`.
 fn create_like(dir: &Dir, temp: &str, old: &Metadata) -> io::Result<File> {
     let (file, _) = dir.open(temp, OpenMode::Buffered(Access::Create))?;
     // Best effort: not every file system has modes, and only root can give a file away.
-    let mode = old.mode() & 0o777;
-    // A service's system call filter may kill the process for a call that it has never needed.
-    if file.metadata()?.mode() & 0o777 != mode {
-        let mode = mode_for(temp, temp.trim_end_matches(UNSHARE_SUFFIX), mode, dir);
-        let _mode = file.set_permissions(Permissions::from_mode(mode));
-    }
+    let _rights = copy_rights(temp.trim_end_matches(UNSHARE_SUFFIX), &file, temp, dir);
     try_set_owner(&file, old.uid(), old.gid());
     Ok(file)
 }

@@ -1,20 +1,22 @@
-//! With an access control list, the group bits of a mode are a mask. No copy grants them to the
-//! owning group, and a copy with a list of its own keeps them for its named users.
+//! A copy has its source's access control lists, within what its target and the directories above
+//! the source allow.
 
 use std::fs::{self, File};
-use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use ringwal::kv::DataWal;
 use support::tree;
 
-use super::permissions::{COPIES, chmod, give_to_service, mode, prepared};
-use super::{raw_log, store};
-use crate::command::{assert_exit, new_dir, ringwal, run};
+use super::permissions::{COPIES, chmod, give_to_service, prepared};
+use super::procedures::paste;
+use super::{raw_log, stdout, store};
+use crate::command::{assert_exit, damage_the_middle, new_dir, ringwal, run};
 
 /// One extra reader, and nothing for the owning group.
 const READER: &str = "u:4712:rX,g::-,o::-";
+/// Everybody but one user.
+const DENIED: &str = "u:4712:-";
 
 /// Every way to export a key-value log to a file.
 const EXPORTS: [fn(&Path, &Path); 3] = [
@@ -44,10 +46,39 @@ fn has_lists(dir: &Path, test: &str) -> bool {
     works
 }
 
-/// The group bits of a directory, and the union of those of its files.
-fn group_bits(dir: &Path) -> [u32; 2] {
-    let files = tree(dir).iter().skip(1).fold(0, |all, file| all | mode(file));
-    [mode(dir) >> 3 & 7, files >> 3 & 7]
+/// The entries of the lists of `path`, each with the rights that it has after the mask.
+fn entries(path: &Path) -> Vec<String> {
+    let done = Command::new("getfacl").arg("-cnpe").arg(path).output().unwrap();
+    assert_exit(&done, 0);
+    let entry = |line: &str| match line.split_once("#effective:") {
+        Some((entry, rights)) => format!("{}:{rights}", entry.rsplit_once(':').unwrap().0),
+        None => line.to_owned(),
+    };
+    let lines = stdout(&done);
+    lines.lines().filter(|line| !line.is_empty() && !line.contains("mask::")).map(entry).collect()
+}
+
+/// Whether the user 4712, the owning group and others may read `path`, if that user is in no group.
+fn readers(path: &Path) -> [bool; 3] {
+    let entries = entries(path);
+    let reads = |class| entries.iter().find_map(|it| Some(it.strip_prefix(class)?.contains('r')));
+    let others = reads("other::").unwrap();
+    [reads("user:4712:").unwrap_or(others), reads("group::").unwrap(), others]
+}
+
+/// Those who may read every file of `copy`, given the directories on its path.
+fn readers_of_copy(copy: &Path) -> [bool; 3] {
+    let each = tree(copy).into_iter().map(|path| readers(&path));
+    each.fold([true; 3], |all, one| std::array::from_fn(|at| all[at] && one[at]))
+}
+
+/// The files of the log in `dir` that have records or positions.
+fn log_files(dir: &Path) -> Vec<PathBuf> {
+    [support::segments(dir), vec![dir.join("state"), dir.join("history")]].concat()
+}
+
+fn import(lines: &Path, new: &Path) {
+    assert_exit(&run(&["import", new.to_str().unwrap(), "--from", "jsonl"], lines), 0);
 }
 
 /// Creates a store that everybody may read, whatever the umask is.
@@ -57,28 +88,36 @@ fn public_store(dir: &Path) {
 }
 
 #[test]
-fn the_group_of_a_copy_gets_what_both_its_entry_and_the_mask_allow() {
+fn every_copy_has_the_lists_of_its_source_and_none_of_its_parent() {
     let (parent, _) = new_dir();
-    if !has_lists(parent.path(), "the_group_of_a_copy_gets_what_both_its_entry_and_the_mask") {
+    if !has_lists(parent.path(), "every_copy_has_the_lists_of_its_source_and_none_of_its_parent") {
         return;
     }
+    let target = prepared(parent.path().join("target"), 0o755);
+    setfacl(&target, "d:u:4713:rwx");
     let long: String = (5000..5040).map(|user| format!("u:{user}:r,g:{user}:r,")).collect();
-    let lists = [
-        (READER.to_owned(), 0),
-        (long + READER, 0),
-        ("u:4712:rwX,g::rX,o::-".to_owned(), 5),
-        ("u:4712:rX,g::rwX,m::rX,o::-".to_owned(), 5),
-        ("u:4712:rX,g::w,m::rX,o::-".to_owned(), 0),
-    ];
-    for (case, (list, allowed)) in lists.iter().enumerate() {
+    let lists = [READER, DENIED, &(long + READER), "u:4712:rwX,g::w,m::rX,o::-", "o::-"];
+    for (case, list) in lists.iter().enumerate() {
+        let dir = parent.path().join(format!("log-{case}"));
+        public_store(&dir);
+        tree(&dir).iter().for_each(|path| setfacl(path, list));
+        if case % 2 == 1 {
+            setfacl(&dir, "d:u:4712:-");
+        }
         for (index, copy) in COPIES.iter().enumerate() {
-            let dir = parent.path().join(format!("log-{case}-{index}"));
-            public_store(&dir);
-            tree(&dir).iter().for_each(|path| setfacl(path, list));
-            let new = dir.with_extension("copy");
-            copy(&dir, &new);
-            let [of_dir, of_files] = group_bits(&new);
-            assert_eq!([of_dir, of_files & !allowed], [*allowed, 0], "{new:?}");
+            // Opening a store creates files.
+            let source = dir.with_extension(index.to_string());
+            let copied = Command::new("cp").arg("-a").args([&dir, &source]).output().unwrap();
+            assert_exit(&copied, 0);
+            if index >= 2 && case != 1 {
+                setfacl(&source, &format!("d:{}", list.replace(',', ",d:")));
+            }
+            let new = target.join(format!("{case}-{index}"));
+            copy(&source, &new);
+            assert_eq!(entries(&new), entries(&source), "{new:?}");
+            for file in support::segments(&new).iter().chain([&new.join("state")]) {
+                assert_eq!(entries(file), entries(&source.join("state")), "{file:?}");
+            }
         }
     }
 }
@@ -91,13 +130,16 @@ fn a_list_counts_on_a_directory_above_the_log_on_its_own_and_on_one_file() {
     }
     for (index, copy) in COPIES.iter().chain(&EXPORTS).enumerate() {
         for (case, listed) in [".", "log", "log/state"].iter().enumerate() {
-            let above = prepared(parent.path().join(format!("{index}-{case}")), 0o755);
-            public_store(&above.join("log"));
-            setfacl(&above.join(listed), READER);
-            let new = above.with_extension("copy");
-            copy(&above.join("log"), &new);
-            let guard = if new.is_dir() && case == 2 { new.join("state") } else { new };
-            assert_eq!(mode(&guard) & 0o077, 0, "{guard:?}");
+            for (list, kept_out) in [(READER, 1..3), (DENIED, 0..1)] {
+                let name = format!("{index}-{case}-{}", kept_out.start);
+                let above = prepared(parent.path().join(name), 0o755);
+                public_store(&above.join("log"));
+                setfacl(&above.join(listed), list);
+                let new = above.with_extension("copy");
+                copy(&above.join("log"), &new);
+                let guard = if new.is_dir() && case == 2 { new.join("state") } else { new };
+                assert!(!readers(&guard)[kept_out].contains(&true), "{guard:?}");
+            }
         }
     }
 }
@@ -108,142 +150,130 @@ fn a_list_counts_on_the_source_of_an_import_and_on_what_a_copy_replaces() {
     if !has_lists(parent.path(), "a_list_counts_on_the_source_of_an_import") {
         return;
     }
-    public_store(&dir);
-    for (index, copy) in COPIES.iter().enumerate() {
-        let new = prepared(parent.path().join(index.to_string()), 0o700);
-        setfacl(&new, READER);
-        copy(&dir, &new);
-        assert_eq!(mode(&new), 0o700, "{new:?}");
-    }
-    let [pairs, lines, new] = ["pairs", "lines", "new"].map(|name| parent.path().join(name));
-    File::create(&pairs).unwrap();
-    setfacl(&pairs, READER);
-    EXPORTS[0](&dir, &pairs);
-    assert_eq!(mode(&pairs), 0o600);
+    for (case, (list, expected)) in
+        [(READER, [true, false, false]), (DENIED, [false, true, true])].into_iter().enumerate()
+    {
+        let path = |name: &str| parent.path().join(format!("{name}-{case}"));
+        let dir = dir.with_extension(case.to_string());
+        public_store(&dir);
+        EXPORTS[2](&dir, &path("lines"));
+        chmod(&path("lines"), 0o644);
+        setfacl(&path("lines"), list);
+        import(&path("lines"), &path("imported"));
+        assert_eq!(readers_of_copy(&path("imported")), expected, "{list}");
 
-    EXPORTS[2](&dir, &lines);
-    setfacl(&lines, READER);
-    assert_exit(&run(&["import", new.to_str().unwrap(), "--from", "jsonl"], &lines), 0);
-    assert_eq!(group_bits(&new), [0, 0]);
-}
-
-/// Whether the mask of everything in `copy` lets the users that its list names read it.
-fn admits_readers(copy: &Path) -> bool {
-    if copy.is_file() {
-        return mode(copy) & 0o040 != 0;
-    }
-    tree(copy).iter().all(|path| {
-        let needed = if path.is_dir() { 0o050 } else { 0o040 };
-        mode(path) & needed == needed
-    })
-}
-
-#[test]
-fn a_copy_that_inherits_a_list_keeps_the_mask_unless_its_group_would_gain() {
-    let (parent, _) = new_dir();
-    if !has_lists(parent.path(), "a_copy_that_inherits_a_list_keeps_the_mask") {
-        return;
-    }
-    let import: fn(&Path, &Path) = |dir, new| {
-        let lines = dir.with_extension("lines");
-        EXPORTS[2](dir, &lines);
-        chmod(&lines, 0o600);
-        if mode(dir) != 0o700 {
-            setfacl(&lines, READER);
+        for (index, copy) in COPIES.iter().enumerate() {
+            let new = prepared(path(&index.to_string()), 0o755);
+            setfacl(&new, list);
+            copy(&dir, &new);
+            assert_eq!(readers(&new), expected, "{new:?}");
         }
-        assert_exit(&run(&["import", new.to_str().unwrap(), "--from", "jsonl"], &lines), 0);
-    };
-    // Whether the log has a list, the default entries of the copy's owning group, and the result.
-    let by_name = format!("-,d:g:{}:rx", parent.path().metadata().unwrap().gid());
-    let cases =
-        [(true, "-", true), (true, "rx", false), (true, &by_name, false), (false, "-", false)];
-    for (case, (has_list, group, is_admitted)) in cases.into_iter().enumerate() {
-        let target = prepared(parent.path().join(case.to_string()), 0o755);
-        setfacl(&target, &format!("d:u:4712:rx,d:g::{group},d:o::-"));
-        for (index, copy) in COPIES.iter().chain([&import]).chain(&EXPORTS).enumerate() {
-            let dir = prepared(parent.path().join(format!("log-{case}-{index}")), 0o700);
-            store(&dir, 2);
-            if has_list {
-                // The default list is for the files that an open of the store creates.
-                setfacl(&dir, "d:u:4712:rx,d:g::-,d:o::-");
-                tree(&dir).iter().for_each(|path| setfacl(path, READER));
-            }
-            let [new, replaced] =
-                ["new", "replaced"].map(|it| target.join(format!("{it}-{index}")));
-            match index <= COPIES.len() {
-                true => fs::create_dir(&replaced).unwrap(),
-                false => drop(File::create(&replaced).unwrap()),
-            }
-            for path in [new, replaced] {
-                copy(&dir, &path);
-                assert_eq!(admits_readers(&path), is_admitted, "{path:?}");
-                assert!(is_admitted || mode(&path) & 0o077 == 0, "{path:?}");
-            }
-        }
+        tree(&dir).iter().skip(1).for_each(|file| chmod(file, 0o644));
+        File::create(path("pairs")).unwrap();
+        chmod(&path("pairs"), 0o644);
+        setfacl(&path("pairs"), list);
+        let before = entries(&path("pairs"));
+        EXPORTS[0](&dir, &path("pairs"));
+        assert!(!readers(&path("pairs")).iter().zip(expected).any(|(has, may)| *has && !may));
+        assert_eq!(entries(&path("pairs")).len(), before.len(), "{list}");
     }
 }
 
 #[test]
-fn the_default_list_that_the_manual_gives_admits_the_reader() {
-    let (parent, dir) = new_dir();
-    if !has_lists(parent.path(), "the_default_list_that_the_manual_gives_admits_the_reader") {
-        return;
-    }
-    public_store(&dir);
-    tree(&dir).iter().for_each(|path| setfacl(path, READER));
-    let target = prepared(parent.path().join("target"), 0o755);
-    let page = include_str!("../../../docs/backup.md");
-    let options = page.split_once("`setfacl ").unwrap().1.split_once(" DIR`").unwrap().0;
-    let options = options.replace("USER", "4712");
-    assert!(
-        Command::new("setfacl").args(options.split(' ')).arg(&target).status().unwrap().success()
-    );
-    let new = target.join("new");
-    COPIES[0](&dir, &new);
-    assert!(admits_readers(&new));
-    assert_eq!(mode(&new) & 0o007, 0);
-}
-
-#[test]
-fn a_private_directory_above_the_log_or_in_place_of_the_copy_withholds_the_mask() {
+fn a_private_directory_above_the_log_or_in_place_of_the_copy_keeps_a_listed_user_out() {
     let (parent, _) = new_dir();
     if !has_lists(parent.path(), "a_private_directory_above_the_log_or_in_place_of_the_copy") {
         return;
     }
-    let target = prepared(parent.path().join("target"), 0o755);
-    setfacl(&target, "d:u:4712:rx,d:g::-,d:o::-");
-    for (above, replaced) in [(0o700, 0o750), (0o755, 0o700)] {
+    for (above, replaced) in [(0o700, 0o755), (0o755, 0o700)] {
         let dir = prepared(parent.path().join(format!("{above:o}")), above).join("log");
         public_store(&dir);
         tree(&dir).iter().for_each(|path| setfacl(path, READER));
-        let new = prepared(target.join(format!("{above:o}")), replaced);
+        let new = prepared(parent.path().join(format!("copy-{above:o}")), replaced);
         COPIES[0](&dir, &new);
-        assert_eq!(mode(&new), 0o700, "{new:?}");
+        assert_eq!(readers(&new), [false; 3], "{new:?}");
     }
 }
 
 #[test]
-fn a_new_file_in_a_log_gets_the_mask_only_with_a_list_of_its_own() {
-    const TEST: &str = "a_new_file_in_a_log_gets_the_mask_only_with_a_list_of_its_own";
+fn the_files_of_a_restore_keep_out_the_users_that_the_directory_of_the_backup_did() {
+    let (parent, _) = new_dir();
+    if !has_lists(parent.path(), "the_files_of_a_restore_keep_out_the_users") {
+        return;
+    }
+    let lists =
+        [("g::-,o::-", [false; 3]), (READER, [true, false, false]), (DENIED, [false, true, true])];
+    for (case, (list, allowed)) in lists.into_iter().enumerate() {
+        for guard in ["backup", "."] {
+            let above = prepared(parent.path().join(format!("{case}-{}", guard.len())), 0o755);
+            let (backup, dir) = (above.join("backup"), above.with_extension("log"));
+            public_store(&backup);
+            public_store(&dir);
+            setfacl(&above.join(guard), list);
+            let before = entries(&dir);
+            assert_exit(&run(&["restore", dir.to_str().unwrap()], &backup), 0);
+            assert_eq!(entries(&dir), before);
+            for file in log_files(&dir) {
+                let gains = readers(&file).iter().zip(allowed).any(|(has, may)| *has && !may);
+                assert!(!gains, "{file:?}: {:?}", entries(&file));
+            }
+        }
+    }
+}
+
+#[test]
+fn a_log_that_is_replaced_keeps_its_lists_whatever_the_umask_is() {
+    let (parent, _) = new_dir();
+    if !has_lists(parent.path(), "a_log_that_is_replaced_keeps_its_lists_whatever_the_umask_is") {
+        return;
+    }
+    for (case, list) in [READER, DENIED, "u:4712:rwX,g::rX,o::-"].iter().enumerate() {
+        let root = prepared(parent.path().join(case.to_string()), 0o755);
+        let dir = root.join("log");
+        public_store(&dir);
+        tree(&dir).iter().for_each(|path| setfacl(path, list));
+        let (of_dir, of_files) = (entries(&dir), entries(&dir.join("state")));
+        for command in ["backup log monday", "restore monday log", "salvage log --replace"] {
+            let is_salvage = command.starts_with("salvage");
+            if is_salvage {
+                damage_the_middle(&dir);
+            }
+            let code = paste(&format!("umask 077 && ringwal {command}"), &root);
+            assert_eq!(code, i32::from(is_salvage), "{command}");
+            assert_eq!(entries(&dir), of_dir, "{command}");
+            for file in log_files(&dir) {
+                assert_eq!(entries(&file), of_files, "{command}: {file:?}");
+            }
+        }
+        // The old files are as accessible as they were.
+        let old: Vec<_> = tree(&dir).into_iter().skip(1).filter(|path| path.is_dir()).collect();
+        assert_eq!(old.len(), 2);
+        old.iter().for_each(|aside| assert_eq!(readers(aside), readers(&dir), "{aside:?}"));
+    }
+}
+
+#[test]
+fn a_new_file_in_a_log_gets_the_list_of_the_file_that_it_is_made_like() {
+    const TEST: &str = "a_new_file_in_a_log_gets_the_list_of_the_file_that_it_is_made_like";
     let (parent, _) = new_dir();
     if !has_lists(parent.path(), TEST) {
         return;
     }
-    // No umask gives a new file this mask.
-    for (default, expected) in [(None, 0o600), (Some("d:u:4712:r,d:g::-"), 0o650)] {
-        let dir = parent.path().join(format!("{expected:o}"));
+    for (case, default) in [None, Some("d:u:4713:r,d:g::r")].into_iter().enumerate() {
+        let dir = parent.path().join(case.to_string());
         let state = dir.join("state");
         raw_log(&dir, 1);
         if let Some(default) = default {
             setfacl(&dir, default);
         }
-        setfacl(&state, "u:4712:rx,g::-,o::-");
+        setfacl(&state, READER);
+        let before = entries(&state);
         fs::hard_link(&state, dir.with_extension("link")).unwrap();
         if give_to_service(&dir, TEST) {
             assert_exit(&run(&["consumers", "--set", "audit"], &dir), 0);
-            assert_eq!(mode(&dir.join("consumer-audit.cursor")), expected & 0o666);
+            assert_eq!(entries(&dir.join("consumer-audit.cursor")), before);
         }
         assert_exit(&run(&["recover"], &dir), 0);
-        assert_eq!(mode(&state), expected);
+        assert_eq!(entries(&state), before);
     }
 }

@@ -1,0 +1,243 @@
+//! [`Rights`]: what a file grants to users other than its owner, by its mode and, on Linux, by its
+//! POSIX access control list.
+//!
+//! ```text
+//! list:   version: u32 = 2, then entries, sorted by tag and id
+//! entry:  tag: u16, permissions: u16, id: u32     all little-endian
+//! ```
+//!
+//! The kernel gives a user the entry with their id, or else those of their groups, or else the one
+//! for others. So an entry can deny access as well as grant it. Nothing here knows who is in which
+//! group, so every result holds for any membership.
+//!
+//! A file without a list is read with `getxattr` and changed with `fchmod` alone, because a
+//! service's system call filter may kill the process for a call that it has never needed.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::ffi::CStr;
+use std::fs::{File, Metadata, Permissions};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::Path;
+
+use crate::sys::{read_acl, write_acl};
+
+const ACCESS: &CStr = c"system.posix_acl_access";
+const DEFAULT: &CStr = c"system.posix_acl_default";
+const VERSION: [u8; 4] = 2_u32.to_le_bytes();
+const ENTRY_BYTES: usize = 8;
+const OWNER: u16 = 1;
+const NAMED_USER: u16 = 2;
+const OWNING_GROUP: u16 = 4;
+const NAMED_GROUP: u16 = 8;
+const MASK: u16 = 16;
+const OTHERS: u16 = 32;
+const NO_ID: u32 = u32::MAX;
+
+pub(crate) const READ: u32 = 4;
+pub(crate) const WRITE: u32 = 2;
+pub(crate) const ENTER: u32 = 1;
+const ALL: u32 = 7;
+
+/// The permissions, from 0 to 7, of each class of users.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Rights {
+    /// The id of the owning group.
+    gid: u32,
+    group: u32,
+    others: u32,
+    users: BTreeMap<u32, u32>,
+    groups: BTreeMap<u32, u32>,
+    /// Limits all but `others`. Only a list has one.
+    mask: Option<u32>,
+}
+
+impl Rights {
+    /// The rights of a file of the group `gid` that has this mode and no list.
+    pub(crate) fn of_mode(mode: u32, gid: u32) -> Rights {
+        let (users, groups) = Default::default();
+        Rights { gid, group: mode >> 3 & ALL, others: mode & ALL, users, groups, mask: None }
+    }
+
+    /// The rights of the file at `path`, which has the metadata `found`. If its list cannot be
+    /// read, its mode decides. Fails only if the file is gone.
+    pub(crate) fn of(path: &Path, found: &Metadata) -> io::Result<Rights> {
+        let mut rights = Rights::of_mode(found.mode(), found.gid());
+        let list = match read_acl(path, ACCESS) {
+            Ok(list) => list,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Err(error),
+            Err(_) => return Ok(rights),
+        };
+        for entry in list.strip_prefix(&VERSION).unwrap_or_default().chunks_exact(ENTRY_BYTES) {
+            let granted = u32::from(entry[2]) & ALL;
+            let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
+            match u16::from_le_bytes([entry[0], entry[1]]) {
+                NAMED_USER => _ = rights.users.insert(id, granted),
+                NAMED_GROUP => _ = rights.groups.insert(id, granted),
+                OWNING_GROUP => rights.group = granted,
+                MASK => rights.mask = Some(granted),
+                _ => {}
+            }
+        }
+        Ok(rights)
+    }
+
+    pub(crate) fn has_list(&self) -> bool {
+        self.mask.is_some()
+    }
+
+    /// What every user may do.
+    pub(crate) fn of_everybody(&self) -> u32 {
+        let own = self.map(|granted| granted);
+        own.users.values().fold(own.least_of_unnamed(), |all, it| all & it)
+    }
+
+    /// Replaces the permissions that each entry really has, after the mask.
+    pub(crate) fn map(&self, change: impl Fn(u32) -> u32) -> Rights {
+        let mask = self.mask.unwrap_or(ALL);
+        let named = |entries: &BTreeMap<u32, u32>| {
+            entries.iter().map(|(&id, granted)| (id, change(granted & mask))).collect()
+        };
+        let new = Rights {
+            group: change(self.group & mask),
+            others: change(self.others),
+            users: named(&self.users),
+            groups: named(&self.groups),
+            ..*self
+        };
+        new.with_fitting_mask()
+    }
+
+    /// All permissions for those who have `permission`, and none for the rest.
+    pub(crate) fn admitting(&self, permission: u32) -> Rights {
+        self.map(|granted| if granted & permission == 0 { 0 } else { ALL })
+    }
+
+    /// These rights for a file of the group `gid`. With another group, a user may move between the
+    /// classes "group" and "others", so both get only what both had.
+    pub(crate) fn for_group(&self, gid: u32) -> Rights {
+        if gid == self.gid {
+            return self.clone();
+        }
+        let own = self.map(|granted| granted);
+        let (group, others) = (own.least_of_unnamed(), own.group & own.others);
+        Rights { gid, group, others, ..own }.with_fitting_mask()
+    }
+
+    /// What both grant. If `limit` takes nothing away, the result is exactly `self`.
+    pub(crate) fn within(&self, limit: &Rights) -> Rights {
+        let own = self.map(|granted| granted);
+        let limit = limit.for_group(self.gid).map(|granted| granted);
+        let (own_least, least) = (own.least_of_unnamed(), limit.least_of_unnamed());
+        let mut new = own.clone();
+        new.group &= limit.group;
+        new.others &= limit.others;
+        for (id, granted) in &mut new.groups {
+            *granted &= limit.groups.get(id).unwrap_or(&least);
+        }
+        for (id, granted) in &mut new.users {
+            *granted &= limit.users.get(id).unwrap_or(&least);
+        }
+        // An entry that only the limit has is taken over if it would make a difference. Groups come
+        // first, because their entries decide what a user gets without one.
+        let differs = |new: &Rights, allowed: u32| {
+            new.most_of_unnamed() & !allowed != 0
+                || own_least & allowed & !new.least_of_unnamed() != 0
+        };
+        for (&id, &allowed) in &limit.groups {
+            if differs(&new, allowed) {
+                new.groups.entry(id).or_insert(own_least & allowed);
+            }
+        }
+        for (&id, &allowed) in &limit.users {
+            if differs(&new, allowed) {
+                new.users.entry(id).or_insert(own_least & allowed);
+            }
+        }
+        let new = new.with_fitting_mask();
+        if new == own { self.clone() } else { new }
+    }
+
+    /// What a user without an entry gets at least, if the mask limits nothing.
+    fn least_of_unnamed(&self) -> u32 {
+        self.groups.values().fold(self.group & self.others, |all, it| all & it)
+    }
+
+    /// What such a user gets at most.
+    fn most_of_unnamed(&self) -> u32 {
+        self.groups.values().fold(self.group | self.others, |any, it| any | it)
+    }
+
+    /// Sets a mask that limits nothing, or none if no entry needs a list. It includes the rights of
+    /// others, because Linux ignores a list whose mask is empty, even its entries that deny access.
+    fn with_fitting_mask(self) -> Rights {
+        let mask = self.users.values().fold(self.most_of_unnamed(), |any, it| any | it);
+        let is_list = !self.users.is_empty() || !self.groups.is_empty();
+        Rights { mask: is_list.then_some(mask), ..self }
+    }
+
+    /// Gives these rights to `file`, which is at `path`, in place of any list that it has. The
+    /// owner's bits and the special ones come from `mode`. If the file cannot hold the list, only
+    /// its owner has access. Returns whether anything has changed.
+    pub(crate) fn apply(&self, file: &File, path: &Path, mode: u32) -> io::Result<bool> {
+        let found = file.metadata()?;
+        let old = Rights::of(path, &found)?;
+        let private = mode & 0o7700;
+        let mut mode = private | self.mask.unwrap_or(self.group) << 3 | self.others;
+        let has_new_list =
+            (self.has_list() || old.has_list()) && (Rights { gid: self.gid, ..old }) != *self;
+        // A list that a mode can express removes the old one, and sets the mode in the same step.
+        if has_new_list && write_acl(file, ACCESS, &self.encode(mode)).is_err() {
+            mode = private;
+        }
+        let has_new_mode = mode != found.mode() & 0o7777;
+        if has_new_mode {
+            file.set_permissions(Permissions::from_mode(mode))?;
+        }
+        Ok(has_new_list || has_new_mode)
+    }
+
+    fn encode(&self, mode: u32) -> Vec<u8> {
+        let mut list = VERSION.to_vec();
+        let mut add = |tag: u16, granted: u32, id: u32| {
+            list.extend(tag.to_le_bytes());
+            list.extend((granted as u16).to_le_bytes());
+            list.extend(id.to_le_bytes());
+        };
+        add(OWNER, mode >> 6 & ALL, NO_ID);
+        self.users.iter().for_each(|(&id, &granted)| add(NAMED_USER, granted, id));
+        add(OWNING_GROUP, self.group, NO_ID);
+        self.groups.iter().for_each(|(&id, &granted)| add(NAMED_GROUP, granted, id));
+        self.mask.into_iter().for_each(|mask| add(MASK, mask, NO_ID));
+        add(OTHERS, self.others, NO_ID);
+        list
+    }
+}
+
+/// The list that a directory passes on to its new files, if it has one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DefaultList(Option<Vec<u8>>);
+
+impl DefaultList {
+    pub(crate) fn of(dir: &Path) -> DefaultList {
+        DefaultList(read_acl(dir, DEFAULT).ok())
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Gives the directory `dir`, which is at `path`, this list or none. Returns whether that was a
+    /// change.
+    pub(crate) fn apply(&self, dir: &File, path: &Path) -> io::Result<bool> {
+        let differs = DefaultList::of(path) != *self;
+        if differs {
+            // A list without entries removes the old one.
+            write_acl(dir, DEFAULT, self.0.as_deref().unwrap_or(&VERSION))?;
+        }
+        Ok(differs)
+    }
+}
