@@ -29,7 +29,7 @@ use crate::engine::copy::replace::swap::{NEW, Swap};
 use crate::engine::dir::log_dir::{create_all, log_dir};
 use crate::engine::dir::partial_dir::PartialDir;
 #[cfg(unix)]
-use crate::engine::dir::target_dir::moved::MovedPermissions;
+use crate::engine::dir::target_dir::moved::{MovedPermissions, prepare_like};
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::read_guard;
 use crate::engine::manifest::summary::LogIdentity;
@@ -164,8 +164,11 @@ impl Replacement {
             }
         }
         let partial = PartialDir::beside(&dir, dir.join(REPLACEMENT))?;
-        new.inside = Some(Inside { dir, partial, locks });
+        new.inside = Some(Inside { dir: dir.clone(), partial, locks });
         create_all(&new.new_dir())?;
+        #[cfg(unix)]
+        prepare_like(&dir, &new.new_dir())
+            .map_err(|error| Error::io("set the permissions of", new.new_dir(), error))?;
         Ok(new)
     }
 
