@@ -39,7 +39,7 @@ const EPOCHS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EpochReason {
-    /// The log was opened for writing.
+    /// The log was opened for writing, or was made by a salvage or an import.
     Open,
     /// [`truncate_after`](crate::Log::truncate_after) removed records. This is the only reason
     /// for which a copy removes them too.
@@ -101,9 +101,9 @@ pub(crate) struct EpochLink {
 /// is known.
 ///
 /// - The file `history` has 32 KiB. If it is missing, damaged or cannot be written, the log still
-///   opens, and begins a new history when it can; so does a salvaged or imported log. A promotion,
-///   however, fails if it cannot write the file. An unrecognizable file of that name is renamed to
-///   `history.replaced`.
+///   opens, and begins a new history when it can. A promotion, however, fails if it cannot write
+///   the file. An unrecognizable file of that name is renamed to `history.replaced`.
+/// - A salvaged or imported log begins a new history, whose first epoch inherits its records.
 /// - A [`Position`](crate::Position) alone has no epochs. [`tail_after`](crate::Log::tail_after)
 ///   finds the last common record after a cut, but reports 0 after a restore.
 /// - A comparison is wrong between a [salvaged](crate::manual::recovery#after-a-salvage) log and a
@@ -143,7 +143,7 @@ impl History {
     }
 
     /// The id of the log in which the history began. A log that is restored from an archive has a
-    /// new id, and keeps its origin.
+    /// new id unless it was salvaged, and keeps its origin.
     pub fn origin(&self) -> Option<[u8; 16]> {
         (!self.epochs.is_empty()).then_some(self.origin)
     }

@@ -12,7 +12,11 @@ mod delivered;
 mod entries;
 mod examples;
 mod exports;
+#[cfg(unix)]
+mod imported;
 mod large_batches;
+#[cfg(unix)]
+mod lineage;
 pub(crate) mod machines;
 mod missing;
 #[cfg(unix)]

@@ -9,10 +9,12 @@
 //! | `replace` | exchanges a log for a new one inside its directory |
 //! | `salvage` | copies the intact records of a damaged log, or truncates its damage away |
 //! | `rebuild` | a log from records that already have sequence numbers and times |
+//! | `exported` | the consumers that an export takes |
 //! | `replica` | a log that takes another log's batches |
 //! | `new_log` | completes and verifies the new directory |
 
 pub(crate) mod backup;
+mod exported;
 mod new_log;
 pub(crate) mod rebuild;
 pub(crate) mod replace;

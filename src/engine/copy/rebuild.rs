@@ -2,9 +2,14 @@
 //!
 //! 1. Each pushed batch becomes one batch of the new log, with the given time. Records are numbered
 //!    consecutively from the caller's first sequence number.
-//! 2. The new log has its own id, so batches of another log are never valid in it.
+//! 2. The new log has its own id, so batches of another log are never valid in it. Only the restore
+//!    of a log with the mark of a salvage keeps that log's id, as a backup does.
 //! 3. Batches are not padded. Nothing is appended after them, because every open starts a new
 //!    segment.
+//! 4. The new log has a history whose newest epoch inherits its records. Its copies can therefore
+//!    be compared with it even if they are made before its first open.
+//! 5. Segments are small compared with the log, because space is freed only in whole segments. A
+//!    full spool in one segment would accept nothing until its sink had taken every record.
 //!
 //! Threading: one thread.
 
@@ -19,14 +24,20 @@ use crate::engine::options::{Builder, LogOptions};
 use crate::error::{Error, Result};
 use crate::format::consumer_table::ConsumerTable;
 use crate::format::{
-    self, BatchHeader, CutHistory, EpochReason, HEADER_SIZE, History, Place, RECORD_HEAD_SIZE,
-    RecordHead, State, seal,
+    self, BatchHeader, CutHistory, EpochReason, HEADER_SIZE, History, Lineage, Place,
+    RECORD_HEAD_SIZE, RecordHead, State, seal,
 };
 use crate::io::{Access, Storage, StorageFile};
 use crate::random::random_bytes;
 use crate::segment::name::segment_filename;
 use crate::seq::Seq;
 use crate::shard::ShardId;
+
+/// A segment ends once it has this fraction of the bytes written so far: invariant 5. The size of
+/// the log is not known in advance, and neither is its byte limit.
+const SEGMENT_PART: u64 = 16;
+/// The size below which only `segment_bytes` ends a segment.
+const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 
 /// A bulk loader: writes a new log from records that already have sequence numbers and times, as in
 /// an import or a partial copy.
@@ -57,6 +68,8 @@ pub struct Rebuild {
     state: State,
     segment_bytes: u64,
     segment: Option<OpenSegment>,
+    /// The size of all segments so far.
+    written_bytes: u64,
     next_seq: u64,
     frame: Frame,
     start: Instant,
@@ -78,7 +91,8 @@ struct OpenSegment {
 
 impl Builder {
     /// Starts a new log whose first record is `first_seq`. The directory must be missing or empty.
-    /// Only the options `shard`, `kind`, `label` and `segment_bytes` apply.
+    /// Only the options `shard`, `kind`, `label` and `segment_bytes` apply. The first segments are
+    /// smaller than that, so that a small log can free its space in steps.
     ///
     /// # Errors
     ///
@@ -121,6 +135,7 @@ impl Rebuild {
             state: options.identity.completed(&state),
             segment_bytes: options.segment_bytes,
             segment: None,
+            written_bytes: 0,
             next_seq: first_seq.get(),
             frame: Frame::default(),
             start: Instant::now(),
@@ -158,7 +173,8 @@ impl Rebuild {
 
     /// Seals the frame and writes it.
     fn write(&mut self, time_nanos: u64, count: u64) -> Result<()> {
-        let is_full = |segment: &OpenSegment| segment.bytes >= self.segment_bytes;
+        let share = (self.written_bytes / SEGMENT_PART).max(SEGMENT_BYTES_MIN);
+        let is_full = |segment: &OpenSegment| segment.bytes >= share.min(self.segment_bytes);
         let segment = match self.segment.take().filter(|segment| !is_full(segment)) {
             Some(segment) => segment,
             None => self.begin_segment()?,
@@ -182,6 +198,7 @@ impl Rebuild {
         let written = segment.file.write_at(frame, segment.bytes);
         written.map_err(|error| error.or_no_space(self.storage.dir().join(name), bytes))?;
         segment.bytes += bytes;
+        self.written_bytes += bytes;
         self.next_seq += count;
         self.end_nanos = time_nanos;
         Ok(())
@@ -270,7 +287,16 @@ impl Rebuild {
     /// Declares that the records are those of the log `source`, with their numbers and times. The
     /// new log then continues that log's `history`, which may be empty, so that the followers,
     /// consumers and archives of the old log can be compared with it.
+    ///
+    /// Call this before the first [`push`](Self::push). Otherwise the restore of a salvaged log
+    /// counts as another log if it ever loses its history.
     pub fn restores(&mut self, source: LogIdentity, history: History) {
+        // With a new id, only the history would have the mark, and relate the two logs.
+        match Lineage::new(source.id, history.origin()).marked_id() {
+            Some(id) if self.segment.is_none() => self.state.log_id = id,
+            Some(_) => self.mark_salvaged(),
+            None => {}
+        }
         self.source = Some((source.id, history));
     }
 
@@ -281,9 +307,24 @@ impl Rebuild {
         self.consumers = consumers;
     }
 
-    /// Gives the new log's id the mark of a salvage. The written batches stay valid.
-    pub(crate) fn mark_salvaged(&mut self) {
+    /// Gives the new log's id the mark of a salvage. The written batches stay valid. Only for the
+    /// commands.
+    #[doc(hidden)]
+    pub fn mark_salvaged(&mut self) {
         format::history::lineage::mark(&mut self.state.log_id);
+    }
+
+    /// [`keep_consumers`](Self::keep_consumers) for records that may have been renumbered. Only for
+    /// the commands.
+    #[doc(hidden)]
+    pub fn keep_consumers_of_edited(&mut self, mut consumers: ConsumerTable) {
+        // A cursor that knows its record notices another one in its place. One that knows only a
+        // number could skip records.
+        let cursors = consumers.cursors.values_mut().flatten();
+        for cursor in cursors.filter(|it| (it.time_nanos, it.crc) == (0, 0)) {
+            cursor.seq = cursor.seq.min(self.state.first_seq - 1);
+        }
+        self.keep_consumers(consumers);
     }
 
     /// Sets the checkpoint without checking it.
@@ -305,11 +346,12 @@ impl Rebuild {
         self.state.last_seq = last_seq;
         self.state.clean = true;
         self.state.set_whole_from(last_seq);
-        if let Some((id, mut history)) = self.source.take() {
-            let epoch = new_epoch(EpochReason::Restore, Seq::new(last_seq), Some(self.end_nanos))?;
-            history.begin(epoch, id);
-            store_history(&*self.storage, &mut self.state, &history)?;
-        }
+        let (reason, (origin, mut history)) = match self.source.take() {
+            Some(source) => (EpochReason::Restore, source),
+            None => (EpochReason::Open, (self.state.log_id, History::default())),
+        };
+        history.begin(new_epoch(reason, Seq::new(last_seq), Some(self.end_nanos))?, origin);
+        store_history(&*self.storage, &mut self.state, &history)?;
         self.consumers.write_into(&*self.storage, &self.state)?;
         let shard = ShardId(self.state.shard);
         let records = self.next_seq - first_seq;

@@ -12,6 +12,7 @@
 use crate::clock::Clock;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::{Error, Result};
+use crate::format::history::lineage;
 use crate::format::{Epoch, EpochReason, History, LogTime, State};
 use crate::io::{Access, Storage, StorageFile, Uncached};
 use crate::random::random_bytes;
@@ -55,11 +56,23 @@ pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
     if state.epoch() == 0 {
         return Ok(History::default());
     }
-    let file = storage.open(&history_name(ShardId(state.shard)), Access::Read);
-    match file.and_then(|file| read(&*file)) {
-        Ok(bytes) => Ok(current(&bytes, state).map(|(_, it)| it).unwrap_or_default()),
+    let bytes = read_if_possible(storage, ShardId(state.shard))?;
+    Ok(current(&bytes, state).map(|(_, it)| it).unwrap_or_default())
+}
+
+/// Whether either slot has an origin with the mark of a salvage, for a log that has lost its
+/// `state`. Fails as [`load`] does.
+pub(crate) fn has_mark(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
+    let bytes = read_if_possible(storage, shard)?;
+    let mut origins = bytes.chunks(SLOT_BYTES).filter_map(|slot| History::decode(slot)?.origin());
+    Ok(origins.any(|id| lineage::is_marked(&id)))
+}
+
+/// The bytes of the file; none if it is missing or cannot be read.
+fn read_if_possible(storage: &dyn Storage, shard: ShardId) -> Result<Vec<u8>> {
+    match storage.open(&history_name(shard), Access::Read).and_then(|file| read(&*file)) {
         Err(error) if error.is_shortage() => Err(error),
-        Err(_) => Ok(History::default()),
+        bytes => Ok(bytes.unwrap_or_default()),
     }
 }
 

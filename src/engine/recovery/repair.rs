@@ -6,10 +6,11 @@ use std::ops::Range;
 use super::lost::Keep;
 use super::recovered::SegmentInfo;
 use super::torn::TornTail;
-use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::manifest::state_file::StateFile;
+use crate::engine::manifest::{cuts_file, history_file};
 use crate::error::{Error, Result};
+use crate::format::history::lineage;
 use crate::format::{STATE_BYTES, State, dense};
 use crate::io::{Access, Storage, ballast};
 use crate::segment::name::{is_emergency, is_spare, parse_segment, state_name};
@@ -120,6 +121,12 @@ pub(crate) fn apply(
             error.or_no_space(storage.dir().join(state_name(shard)), STATE_BYTES as u64)
         };
         let mut first = StateFile::first_state(shard, plan.origin, first_seq)?;
+        // With a plain id, a salvaged log would pass for the damaged one. The tag of its batches
+        // and the mark make up the id that it had.
+        let has_tag = plan.origin.is_some_and(|origin| origin.tag.is_some());
+        if has_tag && history_file::has_mark(storage, shard)? {
+            lineage::mark(&mut first.log_id);
+        }
         first.set_dense(plan.identity.is_dense);
         let created = StateFile::create_with(storage, plan.completed(&first));
         *state = Some(created.map_err(no_space)?);

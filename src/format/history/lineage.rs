@@ -2,7 +2,11 @@
 //!
 //! The first 8 bytes of a log's id are random, and are the tag of its batches. The last 8 are
 //! random too, or else the *mark*: the ASCII bytes `salvaged`. A salvage marks the id of the new
-//! log, unless that log is provably a prefix of the old one.
+//! log, unless that log is provably a prefix of the old one, and an import does so if its export was
+//! edited or had the mark.
+//!
+//! A marked id is also the origin of its log's history, and a restore takes it as its own id. So
+//! `state` and `history` each have the mark, and either one can be lost.
 
 const MARK: [u8; 8] = *b"salvaged";
 
@@ -38,13 +42,22 @@ impl Lineage {
         !self.is_related_to(other) && (self.has_mark() || other.has_mark())
     }
 
-    pub(crate) fn has_mark(self) -> bool {
-        self.ids().any(|id| id.ends_with(&MARK))
+    /// Whether the id or the origin has the mark.
+    pub fn has_mark(self) -> bool {
+        self.marked_id().is_some()
+    }
+
+    pub(crate) fn marked_id(self) -> Option<[u8; 16]> {
+        self.ids().find(is_marked)
     }
 
     fn ids(self) -> impl Iterator<Item = [u8; 16]> {
         std::iter::once(self.id).chain(self.origin)
     }
+}
+
+pub(crate) fn is_marked(id: &[u8; 16]) -> bool {
+    id.ends_with(&MARK)
 }
 
 /// Gives `id` the mark, and leaves its tag as it is.

@@ -13,8 +13,9 @@ use crate::command::{assert_exit, damage_the_middle, new_dir, run, run_with, std
 
 const VERSION_1: &str = include_str!("golden/export_v1.jsonl");
 const VERSION_2: &str = include_str!("golden/export_v2.jsonl");
+const VERSION_2_1: &str = include_str!("golden/export_v2_1.jsonl");
 
-fn import(new: &Path, options: &[&str], input: impl AsRef<[u8]>) -> Output {
+pub(super) fn import(new: &Path, options: &[&str], input: impl AsRef<[u8]>) -> Output {
     let args = [&["import", new.to_str().unwrap(), "--from", "jsonl"], options].concat();
     run_with(&args, "-".as_ref(), input.as_ref())
 }
@@ -28,7 +29,7 @@ fn assert_refused(options: &[&str], input: impl AsRef<[u8]>, reason: &str) {
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
 }
 
-fn streams(dir: &Path, records: u64) {
+pub(super) fn streams(dir: &Path, records: u64) {
     let streams = Streams::open(dir).unwrap();
     (0..records).for_each(|_| _ = streams.stream(7).unwrap().append("data").unwrap());
     streams.close().unwrap();
@@ -109,12 +110,18 @@ fn the_export_of_a_damaged_log_imports_only_on_request() {
 }
 
 #[test]
-fn both_versions_import_and_the_current_one_exports_byte_for_byte() {
-    for (golden, shard, vote) in [(VERSION_1, 0, ""), (VERSION_2, 7, "term 7")] {
+fn all_versions_import_and_the_current_one_exports_byte_for_byte() {
+    let versions = [(VERSION_1, 0, ""), (VERSION_2, 7, "term 7"), (VERSION_2_1, 7, "term 7")];
+    for (golden, shard, vote) in versions {
         let (_parent, new) = new_dir();
-        assert_exit(&import(&new, &[], golden), 0);
+        let done = import(&new, &[], golden);
+        assert_exit(&done, 0);
+        let (said, is_current) = (stderr(&done), golden == VERSION_2_1);
+        assert_eq!(said.contains("left out: any consumers"), !is_current, "{said}");
+        assert_eq!(said.contains("consumers of shard 7: billing"), is_current, "{said}");
+        assert!(!said.contains("marked") && !said.contains("left out: fields"), "{said}");
         let export = stdout(&run(&["export", "--shard", &shard.to_string()], &new));
-        assert!(golden == VERSION_1 || export == golden, "{export}");
+        assert!(!is_current || export == golden, "{export}");
         let log = Log::builder(&new).shard(ShardId::new(shard)).open().unwrap();
         assert_eq!(support::contents(&log), [&b"one"[..], b"two", b""]);
         assert_eq!(log.last_checkpoint().unwrap().seq, Seq::new(5));
@@ -122,6 +129,9 @@ fn both_versions_import_and_the_current_one_exports_byte_for_byte() {
     }
     let newer = VERSION_2.replace("\"format_version\":2", "\"format_version\":3");
     assert_refused(&[], newer, "newer");
+    let later = VERSION_2_1.replace("\"minor_version\":1", "\"minor_version\":2,\"new\":0");
+    let (_parent, new) = new_dir();
+    assert_exit(&import(&new, &[], later), 0);
 }
 
 #[test]
@@ -150,7 +160,8 @@ fn exports_of_adjacent_ranges_import_as_one_log() {
     let parts = ranges.map(|[flag, seq]| stdout(&run(&["export", flag, seq], &dir)));
     let new = parent.path().join("new");
     assert_exit(&import(&new, &[], parts.concat()), 0);
-    assert_eq!(run(&["export"], &new).stdout, run(&["export"], &dir).stdout);
+    let marked = stdout(&run(&["export"], &dir)).replace("\"marked\":false", "\"marked\":true");
+    assert_eq!(stdout(&run(&["export"], &new)), marked);
 }
 
 #[test]

@@ -3,6 +3,9 @@
 //! The first line is a header, and every other line is a record. In format version 2, the last line
 //! also has the field `export_records`, which marks the export as complete. A separate trailer line
 //! would break programs that take every line after the header for a record.
+//!
+//! A new minor version adds fields that an earlier release may ignore. Version 2.1 has added
+//! `marked` and `consumers_b64` to the header, and `export_digest` to the last line.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,9 +14,9 @@ use std::process::ExitCode;
 use base64::Engine;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
-use ringwal::Recovery;
 use ringwal::format::newest;
-use ringwal::replication::ShardId;
+use ringwal::replication::{ConsumerTable, ShardId};
+use ringwal::{Log, Recovery};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log, state_path};
@@ -24,10 +27,12 @@ use crate::output::exit::Failure;
 use crate::output::json::{Integer, exact, kind_name};
 use crate::output::losses::{CopyKind, report_encryption, report_left_out, warn_of_part};
 use crate::output::reading::Reading;
-use crate::output::stdio::print;
+use crate::output::stdio::{print, say, say_also};
 use crate::output::view::View;
+use crate::util::records_digest::RecordsDigest;
 
 const FORMAT_VERSION: u64 = 2;
+const MINOR_VERSION: u64 = 1;
 
 /// `ringwal export`.
 #[derive(Debug, clap::Args)]
@@ -38,11 +43,12 @@ Examples:
   ringwal import --from jsonl log.jsonl /srv/copy         # the same log again
   ringwal export /srv/log | jq -r 'select(.seq).data_b64'
 
-The first line describes the log: its kind, label, shard, last checkpoint, vote and next sequence
-number. Every other line is a record, such as
+The first line describes the log: its kind, label, shard, last checkpoint, vote, consumers and next
+sequence number, and whether a salvage has marked it. Every other line is a record, such as
 {\"seq\":1,\"time_nanos\":\"1766026800000000000\",\"data_b64\":\"b25l\"}. Integers from 2^53 on are
 strings, because many JSON readers would round them. The last line also has the field
-export_records; without it, `import` refuses the export as incomplete.
+export_records, without which `import` refuses the export as incomplete, and export_digest, by which
+it notices changed records.
 
 An export takes no lock, changes nothing, and is one state of the log, even while the log is being
 written. If the writer overtakes the output and frees its next record, the exit code is 1: make a
@@ -71,28 +77,43 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let log = Reading::begin(view, &args.range, |_| true)?;
     let mut found = log.recovery().clone();
     found.kind = kind;
-    let header = header(&found, &dir, shard)?;
+    let source = Log::builder(&dir).shard(shard).consumers();
+    // A log without `state` may have lost its mark with that file.
+    let is_marked = source.lineage().map_or(true, |lineage| lineage.has_mark());
+    // The consumers are in the header, so that an export that is cut short has them too. If they
+    // cannot be read, the records matter more.
+    let consumers = source
+        .table_for_export(&found)
+        .inspect_err(|error| say_also(format_args!("left out: the consumers: {error}")))
+        .ok();
+    let header = header(&found, is_marked, consumers.as_ref(), &dir, shard)?;
     if !args.range.is_whole() {
         warn_of_part(found.kind)?;
     }
     // Each line stays open until it is known whether it is the last one.
     let (mut unprinted, mut records) = (header.trim_end_matches('}'), 0);
+    let mut digest = RecordsDigest::default();
     let printed = log.print(|out, record| {
+        digest.add(record.seq().get(), record.time_nanos(), record.data());
         let (seq, time) = (Integer(record.seq().get()), Integer(record.time_nanos()));
         let data = Base64Display::new(record.data(), &STANDARD);
         let header = std::mem::take(&mut unprinted);
         records += 1;
         Ok(write!(out, "{header}}}\n{{\"seq\":{seq},\"time_nanos\":{time},\"data_b64\":\"{data}\""))
     });
+    let end = format!("{unprinted},\"export_digest\":\"{}\"", digest.to_hex());
     let ended = match printed {
         Ok(_) | Err(Failure::Messages(_)) => {
-            print(format_args!("{unprinted},\"export_records\":{}}}\n", Integer(records)))
+            print(format_args!("{end},\"export_records\":{}}}\n", Integer(records)))
         }
         Err(Failure::Output(_)) => Ok(()),
-        Err(_) => print(format_args!("{unprinted}}}\n")),
+        Err(_) => print(format_args!("{end}}}\n")),
     };
     with_covered_hint(printed, &args.dir, shard)?;
     ended?;
+    if let Some(table) = consumers.filter(|table| table.names().len() > 0) {
+        say(format_args!("kept:     consumers: {}", Vec::from_iter(table.names()).join(", ")))?;
+    }
     report_left_out(&args.dir, shard, CopyKind::Export)?;
     // The other end of a pipe is unknown.
     let output = Path::new("/dev/stdout");
@@ -102,7 +123,13 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn header(found: &Recovery, dir: &Path, shard: ShardId) -> Result<String, Failure> {
+fn header(
+    found: &Recovery,
+    is_marked: bool,
+    consumers: Option<&ConsumerTable>,
+    dir: &Path,
+    shard: ShardId,
+) -> Result<String, Failure> {
     let checkpoint = found.checkpoint.as_ref().map(|last| {
         json!({
             "seq": last.seq.get(),
@@ -112,6 +139,9 @@ fn header(found: &Recovery, dir: &Path, shard: ShardId) -> Result<String, Failur
     });
     let value = json!({
         "format_version": FORMAT_VERSION,
+        "minor_version": MINOR_VERSION,
+        "marked": is_marked,
+        "consumers_b64": consumers.map(|table| STANDARD.encode(table.to_bytes())),
         "kind": found.kind.and_then(kind_name),
         "label_b64": found.label.map(|label| STANDARD.encode(label)),
         "shard": shard.get(),
@@ -140,9 +170,7 @@ fn vote(dir: &Path, shard: ShardId) -> Result<Option<Vec<u8>>, Failure> {
 /// If standard output is a file, makes it no more accessible than the log.
 #[cfg(unix)]
 fn restrict_output(dir: &Path) {
-    use crate::output::stdio::say_also;
-
-    match ringwal::Log::builder(dir).restrict_export(Path::new("/dev/stdout")) {
+    match Log::builder(dir).restrict_export(Path::new("/dev/stdout")) {
         Ok(false) => {}
         Ok(true) => say_also("mode:     made the output file as private as the log"),
         Err(error) => say_also(format_args!(

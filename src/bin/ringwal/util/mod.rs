@@ -4,6 +4,7 @@
 pub(crate) mod lock_holder;
 pub(crate) mod mount;
 pub(crate) mod random;
+pub(crate) mod records_digest;
 pub(crate) mod signal;
 pub(crate) mod system;
 pub(crate) mod text;

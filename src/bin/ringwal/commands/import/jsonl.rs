@@ -6,6 +6,10 @@
 //! 4. An export whose header announces an end mark must have one, with the right record count.
 //!    One of version 1 has none, so it must reach the header's `next_seq`.
 //! 5. After an error, no directory is left.
+//! 6. The new log gets the mark of a salvage if the exported log had it, or if a digest is missing
+//!    or is not that of all records up to its line. A standby of the exported log would otherwise
+//!    take one common record as proof of all earlier ones. Joined exports get the mark too, because
+//!    a cut or a restore may lie between them.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -13,6 +17,7 @@ use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::replication::ShardId;
 use ringwal::streams::StreamsStats;
@@ -24,6 +29,7 @@ use crate::output::exit::Failure;
 use crate::output::losses::warn_of_part;
 use crate::output::machine::MachineStats;
 use crate::output::stdio::{say, stdin};
+use crate::util::records_digest::RecordsDigest;
 use crate::util::text::count;
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -52,6 +58,14 @@ struct Importer<'a> {
     is_part: bool,
     /// The number of records since the last header or end mark, or since the start of the input.
     records: u64,
+    /// The digest of all records so far.
+    digest: RecordsDigest,
+    /// A header has announced a digest, which has not come yet.
+    is_digest_due: bool,
+    /// A digest has differed from that of the records before it.
+    is_edited: bool,
+    /// A header has said that its log had the mark of a salvage.
+    was_marked: bool,
     /// Starts with the first record, which sets its first sequence number.
     log: Option<Rebuild>,
     /// The records that are not written yet, their time and their memory.
@@ -130,6 +144,10 @@ impl<'a> Importer<'a> {
             is_export_open: false,
             is_part: false,
             records: 0,
+            digest: RecordsDigest::default(),
+            is_digest_due: false,
+            is_edited: false,
+            was_marked: false,
             log: None,
             batch: Vec::new(),
             time_nanos: 0,
@@ -189,12 +207,18 @@ impl<'a> Importer<'a> {
             Content::Header(header) => {
                 self.is_part |= self.is_export_open;
                 (self.is_export_open, self.records) = (header.marks_end, 0);
+                self.is_digest_due |= header.has_digest;
+                self.was_marked |= header.is_marked;
                 self.header = header;
             }
             Content::Record(record) => {
                 self.records += 1;
                 self.add_record(record)?;
             }
+        }
+        if let Some(stated) = line.digest {
+            self.is_edited |= stated != self.digest.to_hex();
+            self.is_digest_due = false;
         }
         if let Some(stated) = line.ends {
             self.is_part |= stated != self.records;
@@ -207,6 +231,8 @@ impl<'a> Importer<'a> {
         if self.log.is_none() {
             self.log = Some(self.start(record.seq)?);
         }
+        let seq = self.next_seq().expect("the log has been started");
+        self.digest.add(seq, record.time_nanos, &record.data);
         let bytes = record.data.len() + size_of::<Vec<u8>>();
         if record.time_nanos != self.time_nanos || self.bytes + bytes > BATCH_BYTES {
             self.write_batch()?;
@@ -262,6 +288,16 @@ impl<'a> Importer<'a> {
             Some(log) => log,
             None => self.start(self.header.next_seq)?,
         };
+        let is_edited = self.is_edited || self.is_digest_due;
+        let has_consumers = self.header.consumers.is_some();
+        match self.header.consumers.take() {
+            Some(consumers) if is_edited => log.keep_consumers_of_edited(consumers),
+            Some(consumers) => log.keep_consumers(consumers),
+            None => {}
+        }
+        if is_edited || self.was_marked {
+            log.mark_salvaged();
+        }
         let (header, shard, next) =
             (&self.header, self.shard_of(&self.header), log.next_seq().get());
         let missing_end = header.next_seq.filter(|end| *end > next);
@@ -304,7 +340,20 @@ impl<'a> Importer<'a> {
                 dir.display()
             )));
         }
-        if header.next_seq.is_some() {
+        if is_edited || self.was_marked {
+            let reason = match is_edited {
+                true => "the input is not one whole, unchanged export",
+                false => "the exported log was marked",
+            };
+            say(format_args!(
+                "marked:   as another log, because {reason}; standbys and archives of the exported \
+                 log must start anew"
+            ))?;
+        }
+        if let Some(kept) = kept_consumers(dir, &[shard]) {
+            say(kept)?;
+        }
+        if header.next_seq.is_some() && !has_consumers {
             say(format_args!("left out: any consumers of the exported log; {CREATE_CONSUMERS}"))?;
         }
         Ok(made)

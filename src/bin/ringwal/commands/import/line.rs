@@ -4,6 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringwal::format::machine::Entry;
 use ringwal::kv::KvRecord;
+use ringwal::replication::ConsumerTable;
 use ringwal::streams::Step;
 use ringwal::wal::format::EVENT_SIZE;
 use ringwal::{Checkpoint, Kind, LABEL_BYTES, Log, datawal};
@@ -18,15 +19,19 @@ const VALUES_MAX: usize = 1 << 16;
 /// The most characters of a user's value that an error message quotes.
 const QUOTED_MAX: usize = 40;
 /// The fields of a record that are imported, or that follow from those.
-const RECORD_FIELDS: [&str; 6] = ["seq", "time_nanos", "data_b64", "text", "bytes", END_FIELD];
+const RECORD_FIELDS: [&str; 7] =
+    ["seq", "time_nanos", "data_b64", "text", "bytes", END_FIELD, DIGEST_FIELD];
 /// The field that marks the last line of an export.
 const END_FIELD: &str = "export_records";
+/// The field with the digest of an export's records. Even an export that stops at damage has it.
+const DIGEST_FIELD: &str = "export_digest";
 
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) content: Content,
     /// The number of records in the export, if this is its last line.
     pub(super) ends: Option<u64>,
+    pub(super) digest: Option<String>,
 }
 
 #[derive(Debug)]
@@ -40,6 +45,11 @@ pub(super) enum Content {
 pub(super) struct Header {
     /// Whether the export marks its last line, which version 1 does not.
     pub(super) marks_end: bool,
+    /// Whether its last line has a digest, as it does from version 2.1 on.
+    pub(super) has_digest: bool,
+    /// Whether the exported log has the mark of a salvage.
+    pub(super) is_marked: bool,
+    pub(super) consumers: Option<ConsumerTable>,
     pub(super) kind: Option<Kind>,
     pub(super) label: Option<[u8; LABEL_BYTES]>,
     pub(super) shard: Option<u16>,
@@ -82,7 +92,8 @@ pub(super) fn parse(line: &[u8], now: u64) -> Result<Line, String> {
         Some(_) => Content::Header(header(&line)?),
         None => Content::Record(record(&line, now)?),
     };
-    Ok(Line { content, ends: integer(&line, END_FIELD)? })
+    let digest = line.get(DIGEST_FIELD).and_then(Value::as_str).map(str::to_owned);
+    Ok(Line { content, ends: integer(&line, END_FIELD)?, digest })
 }
 
 fn object(line: &[u8]) -> Result<Value, String> {
@@ -170,8 +181,14 @@ fn header(line: &Value) -> Result<Header, String> {
             Some((field("seq")?, field("time_nanos")?, payload))
         }
     };
+    let is_marked = line.get("marked").map_or(Some(false), Value::as_bool);
     Ok(Header {
         marks_end: version >= 2,
+        has_digest: integer(line, "minor_version")?.unwrap_or(0) >= 1,
+        is_marked: is_marked.ok_or("field marked: expected true or false")?,
+        consumers: consumers(line).map_err(|reason| {
+            format!("{reason}; to import the records without their consumers, remove that field")
+        })?,
         kind,
         label: label.map_err(|_| "field label_b64: expected 8 bytes")?,
         shard: shard.map_err(|_| "field shard: expected 0 to 65535")?,
@@ -179,6 +196,11 @@ fn header(line: &Value) -> Result<Header, String> {
         checkpoint,
         vote: limited(line, "vote_b64", Log::VOTE_BYTES_MAX)?,
     })
+}
+
+fn consumers(line: &Value) -> Result<Option<ConsumerTable>, String> {
+    let table = bytes(line, "consumers_b64")?.map(|bytes| ConsumerTable::from_bytes(&bytes));
+    table.transpose().map_err(|error| format!("field consumers_b64: {error}"))
 }
 
 fn seq(line: &Value, name: &str) -> Result<Option<u64>, String> {
@@ -250,6 +272,8 @@ mod tests {
             (r#"{"next_seq":1,"label_b64":"YQ=="}"#, "expected 8 bytes"),
             (r#"{"next_seq":1,"shard":65536}"#, "field shard"),
             (r#"{"next_seq":1,"checkpoint":{"seq":1}}"#, "checkpoint: no time_nanos"),
+            (r#"{"next_seq":1,"marked":"no"}"#, "field marked"),
+            (r#"{"next_seq":1,"consumers_b64":"YQ=="}"#, "damaged; to import the records without"),
         ] {
             let refused = parse(line.as_bytes(), 0).err().unwrap();
             assert!(refused.contains(reason), "{line}: {refused}");

@@ -35,9 +35,11 @@ Examples:
   ringwal import --from datawal /srv/old /srv/new
 
 The output of `ringwal export` recreates the log with its sequence numbers, times, kind, label,
-shard, last checkpoint and vote. An incomplete export and empty input are errors. In your own lines,
-a record needs data_b64 or text; seq defaults to the next number and time_nanos to the current time.
-Such a log takes the kind of the first program that opens it.
+shard, last checkpoint, vote and consumers. An incomplete export and empty input are errors. If the
+records were changed, or came from a salvage, the old log's standbys and archives refuse the new one.
+
+In your own lines, a record needs data_b64 or text; seq defaults to the next number and time_nanos
+to the current time. Such a log takes the kind of the first program that opens it.
 
 An imported datawal directory opens with ringwal::datawal. It also opens with ringwal::kv unless it
 has records that a key-value log cannot hold. The report counts those, and lists what was left out.
