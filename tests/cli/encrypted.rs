@@ -260,6 +260,7 @@ fn a_log_stays_encrypted_after_a_restore_and_a_salvage() {
         let log = Log::open("source/log").unwrap();
         (0..3).for_each(|_| _ = log.append(SECRET).unwrap());
         log.close().unwrap();
+        drop(log);
         assert_exit(&run("backup source/log plain"), 0);
         assert_exit(&run("restore plain source/log"), 0);
         damage_the_middle(Path::new("source/log"));
