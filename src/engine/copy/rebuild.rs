@@ -301,8 +301,8 @@ impl Rebuild {
     }
 
     /// Gives the new log the consumers of the log that its records come from, which must have the
-    /// same numbers and times there. A consumer past the new log's end gets [`Error::Diverged`], and
-    /// one before its first record is lost. A later call replaces the table.
+    /// same numbers and times there. A consumer past the new log's end gets [`Error::Diverged`],
+    /// and one before its first record is lost. A later call replaces the table.
     pub fn keep_consumers(&mut self, consumers: ConsumerTable) {
         self.consumers = consumers;
     }

@@ -36,7 +36,7 @@ Examples:
 
 The output of `ringwal export` recreates the log with its sequence numbers, times, kind, label,
 shard, last checkpoint, vote and consumers. An incomplete export and empty input are errors. If the
-records were changed, or came from a salvage, the old log's standbys and archives refuse the new one.
+records were changed or came from a salvage, the old log's standbys and archives refuse the new one.
 
 In your own lines, a record needs data_b64 or text; seq defaults to the next number and time_nanos
 to the current time. Such a log takes the kind of the first program that opens it.
