@@ -124,6 +124,16 @@ fn only_garbage_in_place_of_the_greeting_and_an_intact_wrong_message_are_final()
     assert_fails(follow(&[&old_welcome]), "the leader runs ringwal 0.1.0");
 }
 
+#[test]
+fn a_follower_that_knows_no_histories_is_told_to_upgrade() {
+    let (_parent, leader, _) = dirs();
+    let log = Log::open(leader).unwrap();
+    let hello = signed(&[&[1, 1][..], &1_u64.to_le_bytes(), &[0], NAME.as_bytes()].concat());
+    let served = WalShipper::new(log.consumers()).serve(peer(&hello));
+    assert_fails(served, "the follower runs ringwal 0.1.0");
+    assert!(log.consumers().list().unwrap().is_empty());
+}
+
 /// A log whose three records make three updates, within one segment.
 fn backlog(dir: &std::path::Path) -> Log {
     let log = Log::builder(dir).first_segment_bytes(8 << 20).open().unwrap();
