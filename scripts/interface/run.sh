@@ -6,7 +6,7 @@
 #   scripts/interface/run.sh --complete  also fails if --record would add anything
 #   scripts/interface/run.sh --record    adds what is new in the API, the command and the metrics
 #
-# Recording never removes a line. The last two forms build cargo-public-api once, unless it is on
+# Recording only adds lines, so that a removal is deliberate. The last two forms build cargo-public-api once, unless it is on
 # the PATH. tests/cli/interface.rs checks the snapshots of the command and the metrics.
 set -euo pipefail
 cd "$(dirname "$0")/../.."

@@ -261,7 +261,7 @@ impl<S: StateMachine> Snapshots<S> {
                 tried.iter().all(|it| it.and(codec.relevant) != next.and(codec.relevant))
             };
             if written.is_ok() {
-                // A state that no longer needs a choice becomes readable for 0.1.2 again.
+                // A state that no longer needs a choice returns to plain MessagePack.
                 progress.encoding = encoding.and(codec.relevant);
             } else if is_refused(&written)
                 && let Some(next) = Encoding::ALL.into_iter().find(is_new)
