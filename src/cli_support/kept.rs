@@ -4,6 +4,8 @@ use std::path::Path;
 
 use crate::Log;
 use crate::cli_support::log_dir;
+use crate::engine::copy::backup::GENERATION;
+use crate::format::EpochReason;
 use crate::shard::ShardId;
 use crate::shell::shell_word;
 
@@ -38,4 +40,12 @@ pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
         shell_word(dir)
     ));
     Some(lines.join("\n"))
+}
+
+/// Whether `backup` is from a release whose backups leave the consumers out.
+pub fn omits_consumers(backup: &Path, shard: ShardId) -> bool {
+    let consumers = Log::builder(log_dir(backup)).shard(shard).consumers();
+    let (Ok(state), Ok(history)) = (consumers.state(), consumers.history()) else { return false };
+    let is_backup = history.epochs().last().is_none_or(|it| it.reason == EpochReason::Backup);
+    is_backup && state.generation < GENERATION
 }

@@ -66,6 +66,13 @@ pub enum ConsumerError {
         /// The consumer.
         name: String,
     },
+    /// The consumer is a follower whose replica the log could not continue when it last connected.
+    /// Only [`Consumers::list`](crate::Consumers::list) reports this, until a follower of that name
+    /// connects.
+    Refused {
+        /// The consumer.
+        name: String,
+    },
 }
 
 impl ConsumerError {
@@ -124,6 +131,11 @@ impl fmt::Display for ConsumerError {
                 f,
                 "the log has {limit} consumers, which is the limit; find one that nothing uses any \
                  more, and remove it first"
+            ),
+            ConsumerError::Refused { name } => write!(
+                f,
+                "follower {name} has stopped, because this log cannot continue its replica; see \
+                 its own message for the next step, such as `ringwal follow --start-anew`"
             ),
             ConsumerError::OnLeader { name } => write!(
                 f,

@@ -22,7 +22,7 @@
 //!  80    1  version of the extension: 1
 //!  81    1  role: 0 unknown, 1 consumer, 2 copy, 3 unconfirmed copy, 4 copy of another leader
 //!  82    1  n, at most 24
-//!  83    1  flags: 1 an archiver's, 2 a follower's, 4 copied; others are written as 0, and ignored
+//!  83    1  flags: 1 an archiver's, 2 a follower's, 4 copied, 8 refused; the others are ignored
 //!  84    4  the end of the first copy: low half
 //!  88    8  the first record that the copy or the consumer was given; 0 if it is unknown
 //!  96  16n  trail, oldest first: an epoch's id, and the last record that it inherits; zeros
@@ -49,10 +49,13 @@ const FLAGS_AT: usize = 83;
 const FLAG_ARCHIVER: u8 = 1;
 const FLAG_FOLLOWER: u8 = 2;
 const FLAG_COPIED: u8 = 4;
+const FLAG_REFUSED: u8 = 8;
 const FIRST_COPY_HIGH_AT: usize = 36;
 const FIRST_COPY_LOW_AT: usize = 84;
 const TRAIL_AT: usize = 96;
 const LINKS_MAX: usize = 24;
+/// The id of an empty history. No epoch has it.
+const NO_EPOCH: u64 = 0;
 const EXTENSION_DIGEST_AT: usize = TRAIL_AT + 16 * LINKS_MAX;
 
 /// The version of the cursor format, which is independent of the log's.
@@ -80,6 +83,16 @@ impl Trail {
 
     pub(crate) fn links(&self) -> &[EpochLink] {
         &self.links[..self.len]
+    }
+
+    /// This trail in a new log whose history has the id `epoch`; see [`Cursor::parted_after`].
+    pub(crate) fn attached_to(self, epoch: u64) -> Trail {
+        match *self.links() {
+            [parted @ EpochLink { id: NO_EPOCH, .. }] if epoch != NO_EPOCH => {
+                Trail::of(&[EpochLink { id: epoch, after: 0 }, parted])
+            }
+            _ => self,
+        }
     }
 }
 
@@ -141,6 +154,8 @@ pub(crate) struct Cursor {
     pub(crate) copier: Option<Copier>,
     /// Whether the cursor came with a copy of the log, and has not been moved since.
     pub(crate) is_copied: bool,
+    /// Whether the log could not continue the follower's replica when that last connected.
+    pub(crate) is_refused: bool,
     /// The log's last record when the follower first connected, or when the log was copied with
     /// this cursor; 0 once the cursor has reached it. The records up to it count against no limit.
     /// All ones in a copy that waits for its archiver.
@@ -170,6 +185,36 @@ impl Cursor {
         self.seq == 0 || self.placed_seq.checked_sub(1) == Some(self.seq)
     }
 
+    /// The part of the cursor that means something in a copy of the log.
+    pub(crate) fn for_copy(&self) -> Cursor {
+        let copied = Cursor { is_copied: true, ..*self };
+        if !self.is_of_copy() {
+            return Cursor { generation: 0, first_copy_end: 0, ..copied };
+        }
+        // An archive knows its own position, and may be behind the cursor or a new one.
+        let Cursor { copier, lag_bytes_max, idle_nanos_max, is_copied, .. } = copied;
+        let role = CursorRole::Unconfirmed;
+        Cursor { role, copier, lag_bytes_max, idle_nanos_max, is_copied, ..Cursor::default() }
+    }
+
+    /// This cursor for a new log that has its records only up to `last_common`, and none of its
+    /// epochs. The trail gets an epoch that no log has, so the consumer is found to have diverged
+    /// there, once the trail is [attached](Trail::attached_to) to the new log's history.
+    pub(crate) fn parted_after(&self, last_common: Seq) -> Cursor {
+        Cursor {
+            seq: self.seq.max(last_common.next().get()),
+            // No record may match, because an equal record outranks the histories.
+            time_nanos: u64::MAX,
+            trail: Trail::of(&[EpochLink { id: NO_EPOCH, after: last_common.get() }]),
+            ..*self
+        }
+    }
+
+    /// Whether this is the result of [`parted_after`](Self::parted_after).
+    pub(crate) fn has_parted(&self) -> bool {
+        self.trail.links().last().is_some_and(|link| link.id == NO_EPOCH)
+    }
+
     /// The record after which the limits count, if the cursor needs those after `kept`.
     pub(crate) fn counted_after(&self, kept: Seq) -> Seq {
         kept.max(Seq::new(self.first_copy_end))
@@ -197,6 +242,7 @@ impl Cursor {
         slot[FIRST_COPY_HIGH_AT..][..4].copy_from_slice(&first_copy_end[4..]);
         slot[FLAGS_AT] = self.copier.map_or(0, Copier::flag);
         slot[FLAGS_AT] |= if self.is_copied { FLAG_COPIED } else { 0 };
+        slot[FLAGS_AT] |= if self.is_refused { FLAG_REFUSED } else { 0 };
         sign(&mut slot, DIGEST_AT);
         let extension = [EXTENSION_VERSION, self.role as u8, self.trail.len as u8];
         slot[SLOT_BYTES..][..3].copy_from_slice(&extension);
@@ -263,6 +309,7 @@ impl Cursor {
             role,
             copier: [Copier::Archiver, Copier::Follower].into_iter().find(has_flag),
             is_copied: slot[FLAGS_AT] & FLAG_COPIED != 0,
+            is_refused: slot[FLAGS_AT] & FLAG_REFUSED != 0,
             first_copy_end: u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32
                 | u64::from(u32_at(slot, FIRST_COPY_LOW_AT)),
             start_seq,
@@ -307,7 +354,7 @@ pub(super) fn is_signed(slot: &[u8], at: usize) -> bool {
 mod tests {
     use super::*;
 
-    fn golden() -> [(Vec<u8>, Cursor); 2] {
+    fn golden() -> [(Vec<u8>, Cursor); 4] {
         let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors");
         let read = |name| std::fs::read(format!("{dir}/v1-{name}.cursor")).unwrap();
         let archiver = Cursor {
@@ -332,7 +379,10 @@ mod tests {
             first_copy_end: 0x0102_0304_0506_0708,
             ..archiver
         };
-        [(read("archiver"), archiver), (read("follower"), follower)]
+        let copied = Cursor { is_copied: true, first_copy_end: u64::MAX, ..archiver };
+        let refused = Cursor { is_refused: true, ..follower };
+        [("archiver", archiver), ("follower", follower), ("copied", copied), ("refused", refused)]
+            .map(|(name, cursor)| (read(name), cursor))
     }
 
     #[test]
@@ -347,7 +397,7 @@ mod tests {
     fn unknown_flags_are_ignored() {
         for (_, cursor) in golden() {
             let mut slot = cursor.encode();
-            slot[FLAGS_AT] |= !(FLAG_ARCHIVER | FLAG_FOLLOWER | FLAG_COPIED);
+            slot[FLAGS_AT] |= !(FLAG_ARCHIVER | FLAG_FOLLOWER | FLAG_COPIED | FLAG_REFUSED);
             sign(&mut slot, EXTENSION_DIGEST_AT);
             assert_eq!(Cursor::decode(&slot), Ok(cursor));
         }

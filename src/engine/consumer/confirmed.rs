@@ -133,13 +133,19 @@ impl Consumers {
 
     /// Records that the copy `name`, which ends at `end`, was turned away with `error`. If that
     /// contradicts its cursor, the cursor confirms nothing until the copy continues. It still holds
-    /// its records, because another copy may have used the name by mistake.
+    /// its records, because another copy may have used the name by mistake. If the copy cannot
+    /// continue at all, the cursor says so, because its position may look sound.
     pub(crate) fn doubt(&self, name: &str, end: Option<Position>, error: &Error) -> Result<()> {
         let Ok(Some(cursor)) = self.cursor(name) else { return Ok(()) };
+        let is_refused = matches!(
+            error,
+            Error::Replication(ReplicationError::Gap { .. } | ReplicationError::Diverged { .. })
+        );
         let role = match error {
             _ if cursor.role == CursorRole::Consumer => return Ok(()),
             Error::Replication(ReplicationError::Superseded { .. }) => CursorRole::Superseded,
             _ if end.map_or(0, |end| end.seq.get()) < cursor.seq => CursorRole::Unconfirmed,
+            _ if is_refused => cursor.role,
             _ => return Ok(()),
         };
         match self.0.dir.lock(name, false) {
@@ -147,7 +153,8 @@ impl Consumers {
             Err(Error::Consumer(ConsumerError::InUse { .. })) => Ok(()),
             locked => {
                 let mut file = locked?;
-                file.load()?.map_or(Ok(()), |stored| file.write(Cursor { role, ..stored }))
+                let Some(stored) = file.load()? else { return Ok(()) };
+                file.write(Cursor { role, is_refused: is_refused || stored.is_refused, ..stored })
             }
         }
     }

@@ -20,7 +20,7 @@ use crate::clock::Clock;
 use crate::engine::read::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
-    CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Trail,
+    CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Copier, Cursor, CursorError, State, Trail,
     is_consumer_name,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
@@ -46,8 +46,28 @@ pub(super) fn cursor_at(cursor: Cursor, position: Position, cuts: u64, trail: Tr
     let seq = seq.get();
     // Otherwise a cut or a reset would exempt records from the limits a second time.
     let first_copy_end = if seq < cursor.first_copy_end { cursor.first_copy_end } else { 0 };
-    let cursor = Cursor { first_copy_end, is_copied: false, ..cursor };
+    let cursor = Cursor { first_copy_end, is_copied: false, is_refused: false, ..cursor };
     Cursor { seq, time_nanos, crc, cuts, trail, committed_nanos, ..cursor }
+}
+
+/// Returns a copied `cursor` as it begins in a log that has `state` and ends at `last_seq`.
+pub(super) fn begun_in(cursor: &Cursor, state: &State, last_seq: Seq) -> Cursor {
+    let cuts = state.cuts.count();
+    let first_copy_end = last_seq.get();
+    if !cursor.is_of_copy() {
+        let trail = cursor.trail.attached_to(state.epoch());
+        // A higher count would hide the copy's own cuts.
+        return Cursor { cuts: cursor.cuts.min(cuts), trail, first_copy_end, ..*cursor };
+    }
+    // An unmarked cursor may be a follower's, and then nothing would ever release its records.
+    let is_archiver = cursor.copier == Some(Copier::Archiver);
+    Cursor {
+        seq: state.first_seq - 1,
+        cuts,
+        committed_nanos: Clock::start().now_nanos(),
+        first_copy_end: if is_archiver { u64::MAX } else { first_copy_end },
+        ..cursor.for_copy()
+    }
 }
 
 /// The cursor files of one log.
@@ -108,6 +128,13 @@ impl CursorDir {
     /// process is short of descriptors or memory, which says nothing about a file.
     pub(super) fn read_all(&self) -> Result<Vec<(String, Result<Cursor>)>> {
         self.read_each(self.names()?)
+    }
+
+    /// Whether a cursor that was `read` here holds records. A leader's cursor that came with a copy
+    /// does not, because it would fill the disk if nothing renewed it. One that cannot be read may
+    /// be such a cursor.
+    pub(super) fn may_hold(&self, read: &Result<Cursor>) -> bool {
+        self.kind != ConsumerFile::Leader || read.as_ref().is_ok_and(|cursor| !cursor.is_copied)
     }
 
     /// Like [`read_all`](Self::read_all), for the consumers `names`.

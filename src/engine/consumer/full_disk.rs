@@ -61,10 +61,19 @@ impl ExplainFullDisk for HolderSearch {
 }
 
 impl Consumers {
-    /// Adds to the `error` of a full disk the consumer that needs the first of `oldest`.
-    pub(crate) fn explain_full_disk(&self, error: Error, oldest: &[Span]) -> Error {
-        let dir = &self.0.dir;
-        with_holder(error, dir.names().and_then(|names| holder(dir, names, oldest, false)))
+    /// Adds to the `error` of a replica's full disk the consumer that needs the first of `oldest`.
+    /// If `leader_holds`, that may be one of the leader's.
+    pub(crate) fn explain_full_disk(
+        &self,
+        error: Error,
+        oldest: &[Span],
+        leader_holds: bool,
+    ) -> Error {
+        let holder_in = |dir: &CursorDir| holder(dir, dir.names()?, oldest, false);
+        match holder_in(&self.0.dir) {
+            Ok(None) if leader_holds => with_holder(error, holder_in(&self.of_leader())),
+            own => with_holder(error, own),
+        }
     }
 }
 
@@ -92,7 +101,8 @@ fn holder(
         let is_lost = kept.next() < first.first_seq;
         kept < first.last_seq && (is_unlimited || !is_lost && is_surely_within(cursor, oldest))
     };
-    let holders = dir.read_each(names)?.into_iter().filter_map(|(name, read)| match read {
+    let cursors = dir.read_each(names)?.into_iter().filter(|(_, read)| dir.may_hold(read));
+    let holders = cursors.filter_map(|(name, read)| match read {
         Ok(cursor) => holds(&cursor).then_some((Seq::new(cursor.seq), name)),
         Err(_) => Some((Seq::NONE, name)),
     });

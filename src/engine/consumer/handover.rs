@@ -2,7 +2,8 @@
 //!
 //! A replica keeps its leader's cursors as `consumer-NAME.leader`, in the format of a cursor file.
 //! While a follower keeps them current they hold no records, because the replica frees only what
-//! its leader has freed. Promotion and demotion rename the files, which needs no disk space.
+//! its leader has freed. Nor do those that came with a backup or from an archive. Promotion and
+//! demotion rename the files, which needs no disk space.
 //!
 //! A cursor that arrives late repeats records. One that is ahead of the promoted replica has a
 //! trail, so its consumer learns exactly which records it must undo.
@@ -12,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::engine::consumer::cursor_file::{CursorDir, CursorFile};
+use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, begun_in};
 use crate::engine::consumer::hold::Intent;
 use crate::engine::consumer::registry::{ConsumerInfo, Consumers};
 use crate::engine::consumer::view::ConsumedLog;
@@ -31,7 +32,8 @@ impl Consumers {
     }
 
     /// Like [`list`](Self::list), for the cursors that a replica has received from its leader, or
-    /// had before it was demoted. They are compared with the replica's records.
+    /// had before it was demoted. They are compared with the replica's records, so one that is ahead
+    /// of the replica has [`Error::Diverged`].
     ///
     /// ```
     /// use ringwal::Log;
@@ -130,6 +132,19 @@ impl Consumers {
             }
         }
         created
+    }
+
+    /// Makes the leader's cursors that came with a copy begin in this replica, which ends at
+    /// `last_seq`, as they would in a copy that was made now.
+    pub(crate) fn begin_copied_cursors(&self, last_seq: Seq) -> Result<()> {
+        let dir = self.of_leader();
+        for (name, read) in dir.read_all()? {
+            let Some(cursor) = read.ok().filter(|cursor| cursor.is_copied) else { continue };
+            let mut file = dir.unlocked(&name)?;
+            file.load_or_replace()?;
+            file.write(begun_in(&cursor, &self.state()?, last_seq))?;
+        }
+        Ok(())
     }
 
     /// Fails if an open consumer would stop [`take_over_cursors`](Self::take_over_cursors). A

@@ -64,7 +64,9 @@ pub(super) fn released(
             return Ok(released);
         }
     }
-    let released = released_by(&consumed.dir.read_all()?, consumed, oldest, intent)?;
+    let mut cursors = consumed.dir.read_all()?;
+    cursors.retain(|(_, read)| consumed.dir.may_hold(read));
+    let released = released_by(&cursors, consumed, oldest, intent)?;
     if let Some(log) = &consumed.log {
         log.inner.holder.lock().clone_from(&released.held_by);
     }

@@ -61,7 +61,7 @@ impl ConsumerOptions {
     /// see [`ConsumerInfo::lag_bytes`](crate::ConsumerInfo::lag_bytes).
     ///
     /// For a follower, the records that the log had when it first connected count against neither
-    /// limit.
+    /// limit. Nor do the records of a copy, for the consumers that it has kept.
     ///
     /// In a store or in streams, and on their replicas, only the bytes that the consumer keeps from
     /// being freed count. So the copies of a compaction count once a later one has copied them

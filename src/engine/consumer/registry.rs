@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::Log;
-use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, cursor_at, position_of};
+use crate::engine::consumer::cursor_file::{
+    CursorDir, CursorFile, begun_in, cursor_at, position_of,
+};
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
@@ -88,7 +90,8 @@ pub struct ConsumerInfo {
     pub limit_used: f64,
     /// Whether [`limit_used`](Self::limit_used) is the share of the disk.
     pub is_limited_by_disk: bool,
-    /// Why the consumer cannot resume: it is lost or has diverged, or its cursor cannot be read.
+    /// Why the consumer cannot resume: it is lost or has diverged, its cursor cannot be read, or it
+    /// is a follower that was [refused](ConsumerError::Refused).
     pub error: Option<Error>,
 }
 
@@ -184,13 +187,24 @@ impl Consumers {
 
     /// Durably removes a consumer that is not open. The next truncation may free its records.
     ///
+    /// If a replica has no consumer of this name, the call removes the cursor that it has from its
+    /// leader. That returns if the leader still has the consumer, so remove it there too.
+    ///
     /// # Errors
     ///
     /// [`ConsumerError::NotFound`], [`ConsumerError::InUse`], [`Error::Io`].
     pub fn remove(&self, name: &str) -> Result<()> {
         may_block()?;
         self.require_log()?;
-        self.0.dir.lock(name, false)?.remove()
+        let of_leader = self.of_leader();
+        match self.0.dir.lock(name, false) {
+            Err(Error::Consumer(ConsumerError::NotFound { .. }))
+                if of_leader.names()?.iter().any(|it| it == name) =>
+            {
+                of_leader.unlocked(name)?.remove()
+            }
+            locked => locked?.remove(),
+        }
     }
 
     /// All consumers, open or not, sorted by name. Takes no lock and changes nothing.
@@ -225,8 +239,18 @@ impl Consumers {
             None => None,
         };
         let info = |(name, read): (String, Result<Cursor>)| {
+            let read = read.map(|cursor| match self.0.dir.kind {
+                // This is what a promotion would make of it.
+                ConsumerFile::Leader if cursor.is_copied => {
+                    begun_in(&cursor, &view.state, view.tail.written_seq())
+                }
+                _ => cursor,
+            });
             let stored = read.as_ref().ok().copied();
-            let error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
+            let mut error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
+            if error.is_none() && stored.is_some_and(|cursor| cursor.is_refused) {
+                error = Some(ConsumerError::Refused { name: name.clone() }.into());
+            }
             let whole_log = Seq::new(view.state.first_seq).prev();
             let kept = match (&error, stored) {
                 (_, None) => whole_log,

@@ -12,15 +12,15 @@
 //!
 //! A copy gets no `.leader` files, because those hold nothing in a log that can be written.
 
-use crate::clock::Clock;
-use crate::engine::consumer::cursor_file::position_of;
+use crate::engine::consumer::cursor_file::{begun_in, position_of};
+use crate::engine::consumer::handover::Cursors;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::unlimited;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::consumer_table::{ConsumerTable, TABLE_CONSUMERS_MAX};
-use crate::format::{CURSOR_BYTES, Copier, Cursor, CursorRole, History, State};
+use crate::format::{CURSOR_BYTES, Copier, Cursor, History, State};
 use crate::io::{Access, Storage};
 use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
@@ -39,14 +39,17 @@ impl Consumers {
     /// [damaged](ConsumerError::Damaged) in the copy.
     pub fn table(&self) -> Result<ConsumerTable> {
         self.require_own_process()?;
-        let mut cursors = self.with_those_of_leader()?;
+        self.table_of(self.with_those_of_leader()?)
+    }
+
+    pub(super) fn table_of(&self, mut cursors: Cursors) -> Result<ConsumerTable> {
         cursors.retain(|_, cursor| cursor.is_none_or(|it| it.copier != Some(Copier::Follower)));
         if cursors.len() > TABLE_CONSUMERS_MAX {
             return Err(ConsumerError::TooMany { limit: TABLE_CONSUMERS_MAX }.into());
         }
         let mut view = None;
         for cursor in cursors.values_mut().flatten() {
-            *cursor = in_table(cursor);
+            *cursor = cursor.for_copy();
             // Without a trail, only the count of cuts relates a cursor to the log, and a copy may
             // count anew.
             if !cursor.is_of_copy()
@@ -62,36 +65,6 @@ impl Consumers {
     }
 }
 
-/// The part of `cursor` that means something in another directory.
-fn in_table(cursor: &Cursor) -> Cursor {
-    if !cursor.is_of_copy() {
-        return Cursor { generation: 0, first_copy_end: 0, is_copied: true, ..*cursor };
-    }
-    // An archive knows its own position, and may be behind the cursor or a new one.
-    let Cursor { copier, lag_bytes_max, idle_nanos_max, .. } = *cursor;
-    let role = CursorRole::Unconfirmed;
-    Cursor { role, copier, lag_bytes_max, idle_nanos_max, is_copied: true, ..Cursor::default() }
-}
-
-/// The cursor with which a copied consumer begins in a log that has `state` and ends at `last_seq`.
-pub(super) fn in_copy(cursor: &Cursor, state: &State, last_seq: Seq) -> Cursor {
-    let cuts = state.cuts.count();
-    let first_copy_end = last_seq.get();
-    if !cursor.is_of_copy() {
-        // A higher count would hide the copy's own cuts.
-        return Cursor { cuts: cursor.cuts.min(cuts), first_copy_end, ..*cursor };
-    }
-    // An unmarked cursor may be a follower's, and then nothing would ever release its records.
-    let is_archiver = cursor.copier == Some(Copier::Archiver);
-    Cursor {
-        seq: state.first_seq - 1,
-        cuts,
-        committed_nanos: Clock::start().now_nanos(),
-        first_copy_end: if is_archiver { u64::MAX } else { first_copy_end },
-        ..in_table(cursor)
-    }
-}
-
 impl ConsumerTable {
     /// Moves each consumer that is ahead of `end` back to it, for a copy of a running log that ends
     /// there. `history` is the copy's. A consumer that has processed records which the log has since
@@ -99,7 +72,10 @@ impl ConsumerTable {
     pub fn clamp(&mut self, end: Position, history: &History) {
         for cursor in self.cursors.values_mut().flatten() {
             let seq = Seq::new(cursor.seq);
-            if seq > end.seq && history.leads_to(end.seq, cursor.trail.links(), seq) {
+            if seq > end.seq
+                && !cursor.has_parted()
+                && history.leads_to(end.seq, cursor.trail.links(), seq)
+            {
                 let Position { seq, time_nanos, crc } = end;
                 *cursor = Cursor { seq: seq.get(), time_nanos, crc, ..*cursor };
             }
@@ -135,7 +111,7 @@ impl ConsumerTable {
             let file = copy.open(&name, Access::Create).map_err(no_space)?;
             // An empty file counts as damaged.
             if let Some(cursor) = cursor {
-                let cursor = in_copy(cursor, state, Seq::new(state.last_seq));
+                let cursor = begun_in(cursor, state, Seq::new(state.last_seq));
                 file.write_at(&cursor.encode_file(), 0).map_err(no_space)?;
             }
         }

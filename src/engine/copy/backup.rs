@@ -9,7 +9,8 @@
 //!    Otherwise the backup retries, and keeps the segments that it has copied.
 //! 3. The copy's `state` has the log's id, which keeps its batches valid, and the same first live
 //!    record, cuts and checkpoint. It also names the last record, so that damage to the end of the
-//!    copy is detected.
+//!    copy is detected. The consumers are read after the snapshot, so that none that is sound is
+//!    before the first record.
 //! 4. The copy is written under a temporary name, synced, verified, and then renamed. The log is
 //!    not changed.
 //!
@@ -24,16 +25,19 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::Log;
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::new_log::{NewDir, complete, store_history, verify};
 use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
+use crate::engine::read::position::Position;
 use crate::engine::recovery::live::{Suspect, Suspicion};
 use crate::engine::recovery::snapshot::{DirSnapshot, changes_all_the_time};
 use crate::engine::recovery::{self, Loss, Recovered, SegmentInfo, known};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::filesystem::encryption::no_log_in;
+use crate::format::consumer_table::ConsumerTable;
 use crate::format::{EpochReason, HEADER_SIZE, History, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::segment::name::{LostName, parse_segment, state_name};
@@ -48,6 +52,9 @@ const CHUNK_BYTES: usize = 1 << 20;
 const TRIES_MAX: u32 = 100;
 /// The number of attempts before truncations are blocked, if the log is open in this process.
 const TRIES_UNLOCKED: u32 = 3;
+/// The generation of a backup's `state`. Releases up to 0.1.16 write 1, which tells a backup that
+/// has left its log's consumers out from that of a log without any.
+pub(crate) const GENERATION: u64 = 2;
 
 /// What a backup, a salvage or a rebuild wrote; see [`Log::backup_to`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -127,6 +134,9 @@ impl Log {
     /// checkpoint and every record up to [`written_seq`](Self::written_seq) at the time of the
     /// call, with the same sequence numbers. That includes all durable records. It may also have
     /// records that are written during the call.
+    ///
+    /// The copy [keeps the log's consumers](crate::manual::backup#consumers-in-a-copy), except
+    /// its followers.
     ///
     /// Appends continue. If truncations keep interrupting the backup, it blocks truncations,
     /// checkpoints and `close` until it is done.
@@ -251,6 +261,7 @@ fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupRepor
         copied: BTreeMap::new(),
         suspicion: Suspicion::default(),
         history: History::default(),
+        consumers: ConsumerTable::default(),
     };
     for tries in 0..TRIES_MAX {
         let held = source.log.filter(|_| tries >= TRIES_UNLOCKED);
@@ -273,6 +284,7 @@ struct Copier<'a> {
     suspicion: Suspicion,
     /// The history at the time of the last snapshot.
     history: History,
+    consumers: ConsumerTable,
 }
 
 impl Copier<'_> {
@@ -324,6 +336,8 @@ impl Copier<'_> {
             }
         }
         self.remove_truncated(&recovered)?;
+        self.consumers = Consumers::of_files(Arc::clone(&self.source.storage), shard).table()?;
+        self.consumers.clamp(Position::unidentified(recovered.report.last_seq), &self.history);
         Ok(self.is_consistent(&snapshot, &recovered)?.then_some(recovered))
     }
 
@@ -444,12 +458,13 @@ impl Copier<'_> {
         let mut state = recovered.state.as_ref().map(|file| {
             let last_seq = last_seq.get();
             let known = known(file.current());
-            State { generation: 1, last_seq, clean: true, cutting: false, ..known }
+            State { generation: GENERATION, last_seq, clean: true, cutting: false, ..known }
         });
         if let Some(state) = &mut state {
             let mut history = self.history.clone();
             history.begin(new_epoch(EpochReason::Backup, last_seq, None)?, state.log_id);
             store_history(self.copy, state, &history)?;
+            self.consumers.write_into(self.copy, state)?;
         }
         let seqs = first_seq.get()..=last_seq.get();
         let back = complete(self.copy, shard, state.as_ref(), seqs, records)?;

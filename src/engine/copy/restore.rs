@@ -30,6 +30,9 @@ impl Log {
     /// then move to a subdirectory ([`Replaced::old_dir`]), and nothing is deleted. Other files,
     /// and the shards that the backup lacks, stay as they are.
     ///
+    /// The log has the [consumers](crate::manual::backup#consumers-in-a-copy) of the backup and
+    /// those of the replaced log.
+    ///
     /// After a crash, `dir` has the old log or the new one, or an open fails with
     /// [`Error::Replacing`]. Repeat the call then.
     ///

@@ -14,7 +14,7 @@ use crate::options::log_dir::{log_dir, require_log};
 use crate::output::advice::set_shard;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
-use crate::output::losses::{CopyKind, report_encryption, report_left_out};
+use crate::output::losses::{CopyKind, report_consumers, report_encryption, report_left_out};
 use crate::output::new_dir;
 use crate::output::shards::AllShards;
 use crate::output::stdio::say;
@@ -32,6 +32,8 @@ process is killed, the next backup to NEWDIR removes that directory.
 The copy is no more accessible than the log, or than NEWDIR if that exists. When root runs the
 command, the copy belongs to the owner of NEWDIR or, if that is missing or root's, of the log. On
 Linux, it keeps the fscrypt encryption of NEWDIR, but does not take that of the log.
+
+The copy keeps the log's consumers, except its followers. That of a standby has its leader's too.
 
 Shards are copied one after the other, not at one instant. If one is missing, the copy has the
 others, and the exit code is 1.
@@ -76,7 +78,8 @@ fn copy_one(args: &BackupArgs, dir: &Path, shard: ShardId) -> Result<(), Failure
         let config = WalConfig { dir: args.dir.clone(), ..WalConfig::default() };
         WalHandle::builder(config).shard(shard).backup_to(&args.newdir)
     };
-    say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)
+    say(with_covered_hint(report.map_err(Failure::from), &args.dir, shard)?)?;
+    report_consumers(&args.newdir, &[shard])
 }
 
 fn copy_all(args: &BackupArgs, dir: &Path, shards: &AllShards<'_>) -> Result<(), Failure> {
@@ -104,5 +107,5 @@ fn copy_all(args: &BackupArgs, dir: &Path, shards: &AllShards<'_>) -> Result<(),
     if reports.len() > 1 {
         say("note:     the shards were copied one after the other, not at one instant")?;
     }
-    Ok(())
+    report_consumers(&args.newdir, &Vec::from_iter(reports.iter().map(|(shard, _)| *shard)))
 }

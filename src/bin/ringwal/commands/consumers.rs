@@ -31,7 +31,9 @@ Examples:
   ringwal consumers /srv/log --remove billing
 
 The log may be in use, but a consumer that is to be changed may not. After a change, the command \
-prints that consumer. Without one, the exit code is 1 if any consumer cannot resume.")]
+prints that consumer. Without one, the exit code is 1 if any consumer cannot resume.
+
+A replica also lists its leader's consumers, which do not affect the exit code.")]
 pub(crate) struct ConsumersArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
@@ -41,7 +43,7 @@ pub(crate) struct ConsumersArgs {
     /// Move this consumer, forwards or backwards. This repairs a lost, diverged or damaged one.
     #[arg(long, value_name = "NAME", requires = "from")]
     reset: Option<String>,
-    /// Remove this consumer, so that its records can be freed.
+    /// Remove this consumer, so that its records can be freed. On a replica, it may be the leader's.
     #[arg(long, value_name = "NAME", conflicts_with = "places")]
     remove: Option<String>,
     /// The next record of the consumer that is reset or created [default for --set: first, or on a
@@ -88,17 +90,23 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     let changed = args.set.as_ref().or(args.reset.as_ref()).or(args.remove.as_ref());
     let mut listed = consumers.list()?;
     listed.retain(|info| changed.is_none_or(|name| *name == info.name));
+    let lists_leader = changed.is_none() && consumers.is_replica()?;
+    let of_leader = if lists_leader { consumers.list_of_leader()? } else { Vec::new() };
     if listed.iter().any(|info| has_suspended_limit(args, info)) {
         say("ringwal: the limit is stored, but a log that refuses appends when full ignores it")?;
     }
     print(match &args.remove {
         _ if args.json => {
-            let listed: Vec<_> = listed.iter().map(to_json).collect();
-            format!("{}\n", exact(json!({ "consumers": listed })))
+            let own: Vec<_> = listed.iter().map(|info| to_json(info, status(info))).collect();
+            let of_leader: Vec<_> = of_leader.iter().map(leader_json).collect();
+            format!("{}\n", exact(json!({ "consumers": own, "leader_consumers": of_leader })))
         }
         Some(name) => format!("removed consumer {name}\n"),
-        None if listed.is_empty() => "the log has no consumers\n".to_owned(),
-        None => listed.iter().map(show).collect::<Vec<_>>().join("\n"),
+        None if listed.is_empty() && of_leader.is_empty() => {
+            "the log has no consumers\n".to_owned()
+        }
+        None => Vec::from_iter(listed.iter().map(show).chain(of_leader.iter().map(show_of_leader)))
+            .join("\n"),
     })?;
     let has_failed = listed.iter().any(|info| info.error.is_some());
     Ok(if has_failed { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
@@ -134,11 +142,37 @@ fn show(info: &ConsumerInfo) -> String {
         Some(problem) => writeln!(text, ": {problem}"),
         None => writeln!(text),
     };
-    let (Some(position), Some(nanos)) = (info.committed, info.committed_nanos) else { return text };
+    text + &details(info)
+}
+
+/// Gives no advice, because only the leader can run or reset its consumers.
+fn show_of_leader(info: &ConsumerInfo) -> String {
+    let (name, status) = (&info.name, leader_status(info));
+    format!("consumer:  {name} (of the leader)\nstatus:    {status}\n{}", details(info))
+}
+
+/// The status that a consumer of the leader would have after a promotion.
+fn leader_status(info: &ConsumerInfo) -> &'static str {
+    match info.error {
+        // The replica may simply have yet to receive its records.
+        Some(Error::Diverged { .. }) if info.lag_records == 0 => "ahead",
+        _ => status(info),
+    }
+}
+
+fn leader_json(info: &ConsumerInfo) -> Value {
+    to_json(info, leader_status(info))
+}
+
+/// The lines with the position, the lag and the limits, if the cursor can be read.
+fn details(info: &ConsumerInfo) -> String {
+    let (Some(position), Some(nanos)) = (info.committed, info.committed_nanos) else {
+        return String::new();
+    };
     let lag_max = info.lag_bytes_max.map_or("none".to_owned(), |it| BinaryBytes(it).to_string());
     let idle_max = info.idle_max.map_or("none".to_owned(), |it| HumanDuration(it).to_string());
     format!(
-        "{text}next:      record {}, since {}\nlag:       {}, {}\nlimits:    lag {lag_max}, idle \
+        "next:      record {}, since {}\nlag:       {}, {}\nlimits:    lag {lag_max}, idle \
          {idle_max}\n",
         position.seq().next(),
         time::show(nanos),
@@ -147,10 +181,10 @@ fn show(info: &ConsumerInfo) -> String {
     )
 }
 
-fn to_json(info: &ConsumerInfo) -> Value {
+fn to_json(info: &ConsumerInfo, status: &str) -> Value {
     json!({
         "name": info.name,
-        "status": status(info),
+        "status": status,
         "error": info.error.as_ref().map(Error::to_string),
         "committed_seq": info.committed.map(|position| position.seq().get()),
         "committed_nanos": info.committed_nanos,

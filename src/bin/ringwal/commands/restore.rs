@@ -4,14 +4,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use ringwal::cli_support::ShardSet;
-use ringwal::cli_support::left_out::list;
+use ringwal::cli_support::kept::omits_consumers;
+use ringwal::cli_support::left_out::{CREATE_CONSUMERS, list};
 use ringwal::cli_support::replaced::{AFTER_RESTORE, describe};
 use ringwal::replication::ShardId;
 use ringwal::{Log, Replaced};
 
 use crate::options::log_dir::log_dir;
 use crate::output::exit::Failure;
-use crate::output::losses::{other_files, report_encryption, report_files};
+use crate::output::losses::{other_files, report_consumers, report_encryption, report_files};
 use crate::output::new_dir;
 use crate::output::stdio::say;
 
@@ -25,6 +26,8 @@ Examples:
 Stop the service, its archiver, its followers and its consumers first; the command refuses while one
 of them runs. It copies the backup into DIR and verifies the copy, so both logs must fit on that
 disk. It then moves the old files to a subdirectory, which it names, and deletes nothing.
+
+The log gets the consumers of the backup and of the replaced log, each at its newer position.
 
 DIR itself, other files in it, and the shards that are not restored stay as they are. If the command
 is interrupted, repeat it.")]
@@ -57,6 +60,13 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     }
     say(describe(&done))?;
     report_other_shards(&done)?;
+    report_consumers(&args.dir, &done.shards)?;
+    if done.shards.iter().any(|shard| omits_consumers(&args.backup, *shard)) {
+        say(format_args!(
+            "left out: any consumers of the backup, because an earlier release has made it; \
+             {CREATE_CONSUMERS}"
+        ))?;
+    }
     for (dir, names) in other_files(&args.backup, ShardId::new(args.shard.unwrap_or(0))) {
         report_files(&dir, &names)?;
     }

@@ -17,6 +17,7 @@ pub(crate) fn status(info: &ConsumerInfo) -> &'static str {
         Some(Error::Consumer(ConsumerError::Lost { .. })) => "lost",
         Some(Error::Diverged { .. }) => "diverged",
         Some(Error::Consumer(ConsumerError::Damaged { .. })) => "damaged",
+        Some(Error::Consumer(ConsumerError::Refused { .. })) => "refused",
         Some(_) => "unreadable",
     }
 }

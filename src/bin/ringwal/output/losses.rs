@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use ringwal::cli_support::left_out::{CREATE_CONSUMERS, list};
+use ringwal::cli_support::kept::kept_consumers;
+use ringwal::cli_support::left_out::list;
 use ringwal::cli_support::{encryption_note, is_harmless, may_hold_state};
 use ringwal::replication::ShardId;
 use ringwal::{Kind, Log, Recovery};
@@ -48,7 +49,6 @@ pub(crate) enum CopyKind {
     /// It includes the files of unacknowledged losses.
     Backup,
     Export,
-    /// It may renumber records.
     Salvage,
 }
 
@@ -70,22 +70,15 @@ pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Res
     for (dir, names) in &others {
         report_files(dir, names)?;
     }
-    // The salvage of a replica takes its leader's place.
-    let has_leaders = copy == CopyKind::Salvage && own("consumer-", ".leader").next().is_some();
-    if has_leaders || own("consumer-", ".cursor").next().is_some() {
-        let positions = match copy {
-            CopyKind::Salvage => "add `--from SEQ` with the new number of its next record",
-            _ => {
-                "or, unless the old log was salvaged, keep their positions and limits with `cp -p` \
-                 of *consumer-*.cursor"
-            }
-        };
-        say(format_args!("left out: the consumers; {CREATE_CONSUMERS}; {positions}"))?;
-    }
     if own("lost-", ".seen").next().is_some() {
         say("left out: the bytes of acknowledged losses (*.seen)")?;
     }
     Ok(())
+}
+
+/// Lists the consumers that the new log in `dir` has kept.
+pub(crate) fn report_consumers(dir: &Path, shards: &[ShardId]) -> Result<(), Failure> {
+    kept_consumers(dir, shards).map_or(Ok(()), say)
 }
 
 /// Warns of a part of a log, unless a log of that kind works without its other records.

@@ -229,6 +229,9 @@ impl Replacement {
         let Inside { dir, partial, mut locks } = self.inside.take().expect("it was checked");
         // A consumer can be created without any lock but its own.
         locks.take_consumers()?;
+        for &shard in &self.shards {
+            consumers(&made, shard).keep_those_of(&consumers(&dir, shard))?;
+        }
         let storage = StdStorage::new(&made);
         for name in storage.list()? {
             if !is_replaced_with_log(&name) {

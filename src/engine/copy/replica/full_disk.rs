@@ -11,7 +11,7 @@ impl Replica {
     pub(super) fn explain_full_disk(&self, error: Error) -> Error {
         match &self.open {
             Some(open) if error.is_disk_full() && !open.unneeded().is_empty() => {
-                self.consumers().explain_full_disk(error, open.unneeded())
+                self.consumers().explain_full_disk(error, open.unneeded(), !open.gets_cursors)
             }
             _ => error,
         }

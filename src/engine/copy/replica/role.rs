@@ -255,6 +255,7 @@ impl Replica {
             self.change(|_, storage| storage.sync_dir())?;
         }
         let marker = replica_name(self.options.shard);
+        self.consumers().begin_copied_cursors(last.seq)?;
         self.consumers().check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
         ballast::release_if_needed(&*self.storage)?;

@@ -17,6 +17,7 @@
 //! Threading: one thread. It reads a snapshot, so a writer may be active.
 
 mod bad_sectors;
+mod consumers;
 mod needed;
 mod plan;
 mod read;
@@ -40,6 +41,7 @@ use crate::engine::options::{Builder, LogOptions};
 use crate::engine::recovery::snapshot::{DirSnapshot, look_again};
 use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, known};
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
+use crate::format::consumer_table::ConsumerTable;
 use crate::format::{CutHistory, State};
 use crate::io::{Access, StdStorage, Storage};
 use crate::kind::Kind;
@@ -116,6 +118,8 @@ pub struct Salvage {
     damaged: Vec<Arc<DamagedBatch>>,
     /// The records whose numbers a second writer has used too.
     displaced: Vec<RangeInclusive<u64>>,
+    /// The consumers at the time of the snapshot, with the old numbers.
+    consumers: ConsumerTable,
 }
 
 impl Builder {
@@ -149,11 +153,14 @@ impl Builder {
     pub(crate) fn salvage_on(self, storage: Arc<dyn Storage>) -> Result<Salvage> {
         let options = self.options;
         recovery::list(&*storage)?;
+        let consumers = Consumers::of_files(Arc::clone(&storage), options.shard);
         let disk = Arc::new(FailingDisk::new(storage));
         let storage: Arc<dyn Storage> = Arc::clone(&disk) as _;
         let mut found = look_again(disk.dir(), || {
             let snapshot = DirSnapshot::of(Arc::clone(&storage), options.shard)?;
-            let found = Salvage::of(Arc::new(snapshot), &options)?;
+            // Before the scan, so that a running consumer does not pass the end that it finds.
+            let consumers = consumers.table()?;
+            let found = Salvage { consumers, ..Salvage::of(Arc::new(snapshot), &options)? };
             let damage = found.recovery.corruption.clone();
             Ok((found, damage))
         })?;
@@ -197,6 +204,7 @@ impl Salvage {
             missing: Missing::default(),
             damaged: Vec::new(),
             displaced: Vec::new(),
+            consumers: ConsumerTable::default(),
             next_seq: Seq::NONE,
             is_state_lost: false,
             bad_blocks: Vec::new(),

@@ -14,7 +14,7 @@ use crate::seq::Seq;
 
 /// A verified record, and the offset of its head in its file.
 pub(super) struct Saved<'a> {
-    seq: u64,
+    pub(super) seq: u64,
     offset: u64,
     pub(super) bytes: &'a [u8],
 }

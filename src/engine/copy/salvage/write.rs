@@ -6,13 +6,14 @@ use std::path::Path;
 use crate::engine::copy::backup::BackupReport;
 use crate::engine::copy::rebuild::Rebuild;
 use crate::engine::copy::salvage::Salvage;
+use crate::engine::copy::salvage::consumers::Committed;
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::Identity;
 use crate::engine::options::{Builder, LogOptions};
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
-use crate::format::{Checkpoint, Lineage};
+use crate::format::{Checkpoint, History, Lineage};
 #[cfg(any(test, feature = "sim"))]
 use crate::io::Storage;
 use crate::kind::NO_LABEL;
@@ -72,7 +73,8 @@ impl Salvage {
     /// Records before a gap get higher numbers ([`Island::new_first_seq`](crate::Island)), even if
     /// the gap is at the end. The others keep theirs. The checkpoint moves with its record.
     ///
-    /// The new log has no consumers, and the old log's replicas and archives
+    /// The new log [keeps the consumers](crate::manual::backup#consumers-in-a-copy), at the new
+    /// numbers of their records. The old log's replicas and archives
     /// [must start anew](crate::manual::recovery#after-a-salvage).
     ///
     /// # Errors
@@ -133,11 +135,18 @@ impl Salvage {
 
     fn fill(&self, mut new: Rebuild, replace: &Replace<'_>) -> Result<Rebuild> {
         let mut is_prefix = self.is_prefix()?;
+        let mut committed = Committed::of(&self.consumers);
         for run in &self.runs {
             self.scan(run, &mut |header, records| {
                 let records = records.map(|record| {
                     let replacement = replace(record.bytes);
                     is_prefix &= replacement.is_none();
+                    committed.note(
+                        record.seq,
+                        header.time_nanos,
+                        record.bytes,
+                        replacement.is_some(),
+                    );
                     replacement.map_or(record.bytes.into(), Cow::Owned)
                 });
                 new.push(header.time_nanos, records).map(drop)
@@ -146,11 +155,14 @@ impl Salvage {
         if !is_prefix {
             new.mark_salvaged();
         }
+        let mut history = History::default();
         if let Some(state) = &self.state {
+            history = history_file::load(&*self.storage, state)?;
             let moved = state.checkpoint.clone().zip(self.new_checkpoint_seq());
             new.set_checkpoint(moved.map(|(last, seq)| Checkpoint { seq: seq.get(), ..last }));
             new.save_vote(&state.vote)?;
         }
+        new.keep_consumers(self.renumbered_consumers(&history, &committed));
         Ok(new)
     }
 }

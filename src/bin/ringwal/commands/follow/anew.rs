@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use ringwal::ReplicationError::{Diverged, Gap, LateStart, NotReplica, OtherLog, Superseded};
+use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::replaced::describe;
 use ringwal::cli_support::{Replacement, absolute_word, argument_word};
 use ringwal::replication::ShardId;
-use ringwal::{Builder, Error, Log};
+use ringwal::{Builder, Error, Log, Replaced};
 
 use crate::commands::follow::args::FollowArgs;
 use crate::options::log_dir::log_dir;
@@ -30,9 +31,16 @@ fn command(args: &FollowArgs) -> String {
 /// Finishes a replacement that was interrupted.
 pub(super) fn resume(args: &FollowArgs) -> Result<(), Failure> {
     if let Some(done) = Replacement::resume(&args.dir, &command(args))? {
-        say_also(describe(&done));
+        report(args, &done);
     }
     Ok(())
+}
+
+fn report(args: &FollowArgs, done: &Replaced) {
+    say_also(describe(done));
+    if let Some(kept) = kept_consumers(&args.dir, &done.shards) {
+        say_also(kept);
+    }
 }
 
 fn builder(dir: &Path, args: &FollowArgs) -> Builder {
@@ -69,7 +77,7 @@ pub(super) fn replace(
     if let Some(damage) = builder(&replacement.new_dir(), args).verify()?.corruption {
         return Err(Error::Corrupt(damage).into());
     }
-    say_also(describe(&replacement.finish()?));
+    report(args, &replacement.finish()?);
     say_also("next:     Start the follower without --start-anew, and the replica's consumers.");
     Ok(true)
 }

@@ -23,7 +23,9 @@ use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
 use crate::output::advice::{log_arguments, shard_option};
 use crate::output::exit::{FAILED, Failure};
-use crate::output::losses::{CopyKind, report_encryption, report_left_out, report_losses};
+use crate::output::losses::{
+    CopyKind, report_consumers, report_encryption, report_left_out, report_losses,
+};
 use crate::output::new_dir;
 use crate::output::stdio::{print, say};
 use crate::util::text::count;
@@ -46,8 +48,8 @@ names. It deletes nothing, and leaves other files and shards as they are. It ref
 a follower or a consumer runs. If it is interrupted, repeat it. The other forms never change DIR.
 
 Sequence numbers have no gaps, so records before a gap get higher numbers, which the report lists.
-No number is reused: a consumer may see some records twice, but misses none. Damaged records that
-the last checkpoint covers count as lost only if a consumer still needs them.
+The consumers are kept, and move with their records. Damaged records that the last checkpoint covers
+count as lost only if a consumer still needs them.
 
 Each standby must then start anew, and each archive needs a new prefix. Keep the old ones, which may
 have the lost records.
@@ -153,7 +155,9 @@ fn report_resumed(args: &SalvageArgs, done: &Replaced) -> Result<ExitCode, Failu
     if args.json {
         print(format_args!("{}\n", json!({ "old_dir": old_dir(Some(done)) })))?;
     }
-    say(format_args!("{}\n{AFTER_SALVAGE}", describe(done)))?;
+    say(describe(done))?;
+    report_consumers(&args.dir, &done.shards)?;
+    say(AFTER_SALVAGE)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -204,6 +208,7 @@ fn conclude(
         report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;
     }
     if let Some(target) = target {
+        report_consumers(target, &[ShardId::new(args.shard)])?;
         report_encryption(&log_dir(&args.dir), target)?;
     }
     if let Some(refusal) = refusal {

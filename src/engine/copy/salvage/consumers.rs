@@ -1,0 +1,92 @@
+//! Moves the consumers of a damaged log to the numbers that their records have in the new one.
+//!
+//! The new log shares no history with the old one, so this is the last chance to compare a cursor
+//! with that history. A consumer that is lost, has diverged or is past the end keeps an error.
+
+use std::collections::BTreeMap;
+
+use crate::engine::copy::salvage::Salvage;
+use crate::format::consumer_table::ConsumerTable;
+use crate::format::{Comparison, Cursor, History, RecordHead, Trail};
+use crate::seq::Seq;
+
+/// The saved records at which consumers stand, by their old numbers.
+pub(super) struct Committed(BTreeMap<u64, Option<SavedRecord>>);
+
+#[derive(Clone, Copy)]
+struct SavedRecord {
+    time_nanos: u64,
+    crc: u32,
+    is_replaced: bool,
+}
+
+impl Committed {
+    pub(super) fn of(table: &ConsumerTable) -> Committed {
+        Committed(table.cursors.values().flatten().map(|cursor| (cursor.seq, None)).collect())
+    }
+
+    /// Takes note of a saved record, if a consumer stands at it.
+    pub(super) fn note(&mut self, seq: u64, time_nanos: u64, bytes: &[u8], is_replaced: bool) {
+        if let Some(saved) = self.0.get_mut(&seq) {
+            *saved = Some(SavedRecord { time_nanos, crc: RecordHead::of(bytes).crc, is_replaced });
+        }
+    }
+}
+
+impl Salvage {
+    /// The consumers of the new log. `history` is the old log's.
+    pub(super) fn renumbered_consumers(
+        &self,
+        history: &History,
+        committed: &Committed,
+    ) -> ConsumerTable {
+        let mut table = self.consumers.clone();
+        for cursor in table.cursors.values_mut().flatten().filter(|it| !it.is_of_copy()) {
+            // A lost consumer is before the new log's first record too, because no number falls.
+            if cursor.seq.saturating_add(1) >= self.old_first_seq() {
+                *cursor = self.renumbered(cursor, history, committed.0[&cursor.seq]);
+            }
+        }
+        table
+    }
+
+    fn renumbered(&self, cursor: &Cursor, history: &History, saved: Option<SavedRecord>) -> Cursor {
+        let seq = Seq::new(cursor.seq);
+        let last_seq = self.next_seq.prev();
+        let saved = saved.filter(|_| cursor.time_nanos != 0);
+        let is_same = saved.map(|it| (it.time_nanos, it.crc) == (cursor.time_nanos, cursor.crc));
+        let common = match history.compare_links(last_seq, cursor.trail.links(), seq, is_same) {
+            Comparison::Prefix => seq,
+            Comparison::Cut(common) | Comparison::Diverged(common) => common,
+            Comparison::Unknown if is_same.is_some() => Seq::NONE,
+            // Neither the record nor the history is left, so only `state` can show a cut.
+            Comparison::Unknown => {
+                let cut = self.cuts.lowest_since(cursor.cuts, self.old_first_seq());
+                cut.map_or(seq, Seq::new).min(seq).min(last_seq)
+            }
+        };
+        if common < seq {
+            return cursor.parted_after(self.new_seq(common));
+        }
+        let (time_nanos, crc) = match saved {
+            Some(saved) if !saved.is_replaced => (saved.time_nanos, saved.crc),
+            _ => (0, 0),
+        };
+        let placed_seq = match cursor.placed_seq {
+            0 => 0,
+            placed => self.new_seq(Seq::new(placed).prev()).next().get(),
+        };
+        let seq = self.new_seq(seq).get();
+        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail: Trail::default(), ..*cursor }
+    }
+
+    /// The first record that the old log had, or is known to have lost.
+    fn old_first_seq(&self) -> u64 {
+        if let Some(state) = &self.state {
+            return state.first_seq;
+        }
+        let saved = self.islands.first().map(|island| island.first_seq);
+        let lost = self.lost.first().map(|lost| lost.first_seq);
+        saved.into_iter().chain(lost).min().unwrap_or(self.next_seq).get()
+    }
+}
