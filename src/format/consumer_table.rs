@@ -148,3 +148,68 @@ fn decode(bytes: &[u8]) -> Option<ConsumerTable> {
     let is_whole = cursors.len() == count && count <= TABLE_CONSUMERS_MAX;
     is_whole.then_some(ConsumerTable { cursors, spool_bytes })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::{Copier, CursorRole, EpochLink, Trail};
+
+    fn golden() -> (Vec<u8>, ConsumerTable) {
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors/v1.table");
+        let billing = Cursor {
+            seq: 42,
+            time_nanos: 1_700_000_000_000_000_000,
+            crc: 0x1122_3344,
+            cuts: 1,
+            committed_nanos: 1_700_000_000_000_000_001,
+            lag_bytes_max: 123_456,
+            idle_nanos_max: u64::MAX,
+            role: CursorRole::Consumer,
+            placed_seq: 41,
+            trail: Trail::of(&[EpochLink { id: 5, after: 40 }]),
+            ..Cursor::default()
+        };
+        let archive = Cursor { role: CursorRole::Copy, copier: Some(Copier::Archiver), ..billing };
+        let cursors = [("archive", Some(archive)), ("billing", Some(billing)), ("damaged", None)]
+            .map(|(name, cursor)| (name.to_owned(), cursor.map(|it| it.for_copy())));
+        let table = ConsumerTable { cursors: cursors.into(), spool_bytes: Some(1 << 20) };
+        (std::fs::read(path).unwrap(), table)
+    }
+
+    /// The golden file with a change, and a digest that fits.
+    fn edited(change: impl FnOnce(&mut [u8])) -> Result<ConsumerTable, ConsumerTableError> {
+        let (mut bytes, _) = golden();
+        change(&mut bytes);
+        let digest_at = bytes.len() - DIGEST_BYTES;
+        sign(&mut bytes, digest_at);
+        ConsumerTable::from_bytes(&bytes)
+    }
+
+    #[test]
+    fn the_golden_table_is_read_and_equals_what_this_version_writes() {
+        let (bytes, table) = golden();
+        assert_eq!(table.to_bytes(), bytes);
+        assert_eq!(ConsumerTable::from_bytes(&bytes), Ok(table));
+    }
+
+    #[test]
+    fn a_damaged_or_shortened_table_is_refused() {
+        let (bytes, _) = golden();
+        for at in 0..bytes.len() {
+            let mut damaged = bytes.clone();
+            damaged[at] ^= 0x42;
+            for bytes in [&damaged[..], &bytes[..at]] {
+                assert_eq!(ConsumerTable::from_bytes(bytes), Err(ConsumerTableError::Damaged));
+            }
+        }
+    }
+
+    #[test]
+    fn a_newer_version_a_wrong_count_and_a_path_for_a_name_are_refused() {
+        assert_eq!(edited(|bytes| bytes[4] = 2), Err(ConsumerTableError::NewerVersion(2)));
+        assert_eq!(edited(|bytes| bytes[6] = 2), Err(ConsumerTableError::Damaged));
+        let name = HEADER_BYTES + 1;
+        let with_path = edited(|bytes| bytes[name..name + 3].copy_from_slice(b"../"));
+        assert_eq!(with_path, Err(ConsumerTableError::Damaged));
+    }
+}

@@ -1,5 +1,8 @@
 //! `consumers`, `tail --consumer`, and the retention options of `append` and `truncate`.
 
+#[cfg(unix)]
+mod copies;
+
 use std::io::{BufRead, Read};
 use std::path::Path;
 use std::process::Output;
@@ -53,8 +56,6 @@ fn tail_prints_each_record_once_and_truncate_waits_for_it() {
     follower.child.kill().unwrap();
     follower.end();
     assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"");
-    let backup = run(&["backup", dir.with_extension("copy").to_str().unwrap()], &dir);
-    assert!(stderr(&backup).contains("left out: the consumers"), "{}", stderr(&backup));
     expect(0, "consumers --remove audit", &dir);
     assert_eq!(expect(0, "consumers", &dir).stdout, b"the log has no consumers\n");
 }

@@ -8,6 +8,7 @@ mod clocks;
 mod compacted_lag;
 mod consumers;
 mod cooperation;
+mod copied_consumers;
 #[cfg(feature = "datawal")]
 mod datawal;
 #[cfg(unix)]

@@ -127,7 +127,7 @@ fn a_log_restored_from_a_backup_says_where_the_histories_differ() {
     log.backup_to(&copy).unwrap();
     append(&log, 2);
     let position = Position::from_bytes(consume(&mut billing, 3).to_bytes());
-    assert!(builder(&copy).consumers().list().unwrap().is_empty());
+    assert_eq!(builder(&copy).consumers().list().unwrap()[0].committed, Some(common));
     let cursor = "consumer-billing.cursor";
     fs::copy(dir.join(cursor), copy.join(cursor)).unwrap();
     let restored = builder(&copy).open().unwrap();

@@ -120,7 +120,7 @@ pub(crate) const CONSUMER_GAUGES: [(&str, &str); 4] = [
     ("ringwal_consumer_lag_records", "Records after the consumer's committed position."),
     ("ringwal_consumer_lag_bytes", "Bytes of the log after the consumer's committed position."),
     ("ringwal_consumer_limit_used_ratio", "Share of its limit or the disk that the consumer uses."),
-    ("ringwal_consumer_lost", "1 if the consumer cannot resume until it is reset, else 0."),
+    ("ringwal_consumer_lost", "1 if the consumer or follower cannot resume, else 0."),
 ];
 
 /// Each factor converts the recorded unit to the exported one.

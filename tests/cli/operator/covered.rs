@@ -110,7 +110,6 @@ fn on_a_replica_the_consumers_of_its_leader_need_covered_records_too() {
     let done = run(&["salvage", "--dry-run"], &replica);
     assert_exit(&done, 1);
     assert!(stdout(&done).contains("needs them: billing\n"), "{}", stdout(&done));
-    assert!(stderr(&done).contains("left out: the consumers"), "{}", stderr(&done));
 }
 
 #[test]

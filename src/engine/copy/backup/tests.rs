@@ -228,6 +228,7 @@ fn a_copy_that_reads_back_otherwise_is_refused() {
         copied: BTreeMap::new(),
         suspicion: Suspicion::default(),
         history: History::default(),
+        consumers: ConsumerTable::default(),
     };
     let recovered = copier.attempt().unwrap().unwrap();
     copy.edit(&segment_filename(SINGLE, 5), |bytes| bytes[64 + 8] ^= 1);

@@ -61,6 +61,8 @@ fn prepared(parent: &Path) -> PathBuf {
     for shard in SHARDS {
         write_log(&dir, shard, "old", 3);
         write_log(&backup, shard, "new", 2);
+        drop(builder(&dir, shard).consumer("of-old").unwrap());
+        drop(builder(&backup, shard).consumer("of-new").unwrap());
     }
     write_log(&dir, ShardId(1), "same", 1);
     let replacement = Replacement::begin(&dir, BTreeSet::from(SHARDS), None, COMMAND).unwrap();
@@ -139,7 +141,13 @@ fn each_crash(dir: &Path, may_lose_steps: bool, check: &mut dyn FnMut(&Path)) {
 fn outcomes(dir: &Path) -> BTreeSet<String> {
     assert_eq!(read(dir, ShardId(1)).unwrap(), "s");
     let outcome = |shard| match read(dir, shard) {
-        Ok(records) => records,
+        Ok(records) => {
+            let listed = builder(dir, shard).consumers().list().unwrap();
+            let sound = listed.iter().filter(|info| info.error.is_none());
+            let expected = if records == "nn" { &["of-new", "of-old"][..] } else { &["of-old"] };
+            assert_eq!(Vec::from_iter(sound.map(|info| &info.name)), expected);
+            records
+        }
         Err(Error::Replacing { command, .. }) if command == COMMAND => "refused".to_owned(),
         Err(error) => panic!("{error}"),
     };

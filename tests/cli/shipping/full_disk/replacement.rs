@@ -104,7 +104,10 @@ impl Pair {
             fs::copy(backup.join(&name), leader.join(&name)).unwrap();
         }
         assert_exit(&self.hosts.run_line(db1, "ringwal verify /srv/orders", shard), 0);
-        self.services.insert(shard.into(), self.hosts.open(db1, shard));
+        let service = self.hosts.open(db1, shard);
+        // The backup has kept this consumer, which would stop the leader from freeing records.
+        service.consumers().remove("audit").unwrap();
+        self.services.insert(shard.into(), service);
     }
 
     /// Step 1. The error has the message that stops the reader.
