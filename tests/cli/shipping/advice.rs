@@ -137,7 +137,7 @@ fn a_demoted_log_does_not_start_a_consumer_anew() {
         pair.follow();
         let refused = job(&pair.replica);
         assert_says(&refused, 2, "belongs to its leader");
-        assert_says(&run(&["consumers"], &pair.replica), 0, "no consumers");
+        assert_says(&run(&["consumers"], &pair.replica), 0, "mail (of the leader)");
         assert!(!all.is_empty() && refused.stdout.is_empty() && records(&pair.leader).is_empty());
 
         // Setting a limit on both machines does not bring the records back either.
