@@ -95,7 +95,9 @@ pub(crate) fn complete(
     if let Some(state) = state {
         cuts_file::store(storage, state)?;
         let file = storage.open(&state_name(shard), Access::Create)?;
-        file.write_at(&state_file(state, None), 0)?;
+        // After the first generation, an empty slot would count as a torn one.
+        let before = State { generation: state.generation - 1, ..state.clone() };
+        file.write_at(&state_file(state, Some(&before).filter(|it| it.generation > 0)), 0)?;
     }
     for name in storage.list()? {
         // The other shards of a backup are already durable.

@@ -1,6 +1,7 @@
 //! The commands that copy or replace a log keep its consumers, and say so.
 
 use std::fs;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use super::{append, expect, json};
@@ -60,6 +61,23 @@ fn only_the_backup_of_an_earlier_release_gets_a_note_that_it_has_no_consumers() 
         assert_exit(&done, 0);
         assert_eq!(stderr(&done).contains("--set NAME"), has_note, "{}", stderr(&done));
     }
+}
+
+#[test]
+fn a_cursor_of_the_replaced_log_gets_the_rights_of_the_other_files() {
+    let (root, dir) = new_dir();
+    consumed_log(&dir);
+    for path in support::files(&dir).iter().map(|name| dir.join(name)) {
+        fs::set_permissions(path, fs::Permissions::from_mode(0o640)).unwrap();
+    }
+    // Only root can do this. The new cursor is then created in another group than the log's.
+    for path in support::tree(&dir).iter().chain([&dir]) {
+        let _changed = std::os::unix::fs::chown(path, None, Some(4711));
+    }
+    assert_eq!(paste("ringwal backup log backup", root.path()), 0);
+    assert_eq!(paste("ringwal restore backup log", root.path()), 0);
+    let rights = |name| fs::metadata(dir.join(name)).map(|it| (it.gid(), it.mode())).unwrap();
+    assert_eq!(rights("consumer-billing.cursor"), rights("state"));
 }
 
 #[test]

@@ -23,6 +23,7 @@ fn a_consumer_keeps_its_position_and_limits_and_holds_its_records() {
     open.commit(second).unwrap();
     log.backup_to(&copy).unwrap();
 
+    assert!(!builder(&copy).shard(shard).verify().unwrap().state_torn);
     let copied = builder(&copy).shard(shard).open().unwrap();
     let info = copied.consumers().list().unwrap().remove(0);
     assert_eq!(info.committed, Some(second));
