@@ -4,6 +4,7 @@
 //! directory keeps others out. They leave that directory, so unless the log's directory keeps the
 //! same users out, each file must do so by itself.
 
+use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -11,7 +12,8 @@ use std::path::Path;
 
 use super::permissions::{Files, open_unfollowed};
 use crate::io::{ENTER, Rights, WRITE, try_set_owner};
-use crate::segment::name::is_replaced_with_log;
+use crate::segment::name::{is_replaced_with_log, state_name};
+use crate::shard::ShardId;
 
 #[derive(Debug)]
 pub(crate) struct MovedPermissions {
@@ -62,8 +64,20 @@ impl MovedPermissions {
     /// Applies the permissions to the files in `made`, durably. The directory `aside`, which gets
     /// the old files, admits the same users as the one that they leave.
     pub(crate) fn apply(&self, made: &Path, aside: &Path) -> io::Result<()> {
+        // The cursors of the replaced log were added after the copy had got its rights, so each
+        // file takes those of its shard's `state`.
+        let mut of_shard = BTreeMap::new();
         for entry in fs::read_dir(made)? {
-            self.change(&entry?.path(), self.group, 0o600, |own| own.within(&self.limit))?;
+            let entry = entry?;
+            let shard = ShardId::of_file(&entry.file_name().to_string_lossy());
+            let rights = match of_shard.entry(shard) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) => {
+                    let state = made.join(state_name(shard));
+                    new.insert(Rights::of(&state, &fs::metadata(&state)?)?.within(&self.limit))
+                }
+            };
+            self.change(&entry.path(), self.group, 0o600, |_| rights.clone())?;
         }
         // The log's owner may have to finish the replacement.
         self.change(made, self.group, 0o700, |own| own.map(|_| 0))?;
