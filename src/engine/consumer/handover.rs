@@ -32,8 +32,8 @@ impl Consumers {
     }
 
     /// Like [`list`](Self::list), for the cursors that a replica has received from its leader, or
-    /// had before it was demoted. They are compared with the replica's records, so one that is ahead
-    /// of the replica has [`Error::Diverged`].
+    /// had before it was demoted. They are compared with the replica's records, so one that is
+    /// ahead of the replica has [`Error::Diverged`].
     ///
     /// ```
     /// use ringwal::Log;

@@ -5,7 +5,7 @@
 //! | a consumer's | keeps its position and its limits, or its error |
 //! | an archiver's | is at the first record, and holds all records until an archiver connects |
 //! | a follower's | is left out: its replica can be copied again, and may never connect |
-//! | a copy's, of an earlier release | is at the first record, and holds records within its limits |
+//! | a copy's, of an earlier release | is at the first record, and holds records within limits |
 //!
 //! The records that the copy has count against no limit. Otherwise an old backup's consumer would
 //! be idle for too long at the first open, and one that was moved back could be too far behind.
@@ -67,8 +67,8 @@ impl Consumers {
 
 impl ConsumerTable {
     /// Moves each consumer that is ahead of `end` back to it, for a copy of a running log that ends
-    /// there. `history` is the copy's. A consumer that has processed records which the log has since
-    /// lost or cut stays where it is, so that it gets [`Error::Diverged`].
+    /// there. `history` is the copy's. A consumer that has processed records which the log has
+    /// since lost or cut stays where it is, so that it gets [`Error::Diverged`].
     pub fn clamp(&mut self, end: Position, history: &History) {
         for cursor in self.cursors.values_mut().flatten() {
             let seq = Seq::new(cursor.seq);

@@ -43,7 +43,8 @@ pub(crate) struct ConsumersArgs {
     /// Move this consumer, forwards or backwards. This repairs a lost, diverged or damaged one.
     #[arg(long, value_name = "NAME", requires = "from")]
     reset: Option<String>,
-    /// Remove this consumer, so that its records can be freed. On a replica, it may be the leader's.
+    /// Remove this consumer, so that its records can be freed. On a replica, it may be one of
+    /// the leader's.
     #[arg(long, value_name = "NAME", conflicts_with = "places")]
     remove: Option<String>,
     /// The next record of the consumer that is reset or created [default for --set: first, or on a

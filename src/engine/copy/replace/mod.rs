@@ -4,8 +4,8 @@
 //! volume or encrypted, or what else it contains.
 //!
 //! 1. The locks of the shards and of their consumers are held from the start.
-//! 2. The caller makes the new log in a private subdirectory, with any call that makes a copy. Until
-//!    that is complete, durable and verified, the old log is unchanged.
+//! 2. The caller makes the new log in a private subdirectory, with any call that makes a copy.
+//!    Until that is complete, durable and verified, the old log is unchanged.
 //! 3. Then [`swap`] exchanges the files. After a crash in that, each shard is the old log, the new
 //!    one, or refuses to open, and [`Replacement::resume`] finishes the work.
 //!
@@ -198,8 +198,8 @@ impl Replacement {
     ///
     /// # Errors
     ///
-    /// As [`begin`](Self::begin) and [`require_fit`](Self::require_fit), which change nothing. After
-    /// [`Error::Io`] or [`Error::NoSpace`], the log may refuse to open until the command is
+    /// As [`begin`](Self::begin) and [`require_fit`](Self::require_fit), which change nothing.
+    /// After [`Error::Io`] or [`Error::NoSpace`], the log may refuse to open until the command is
     /// repeated.
     pub fn finish(self) -> Result<Replaced> {
         let command = self.command.clone();

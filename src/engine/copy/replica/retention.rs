@@ -38,9 +38,10 @@ impl Replica {
         self.store(state, Intent::Free)
     }
 
-    /// Durably replaces the consumers of the replica's leader, which a promotion makes its own. They
-    /// hold no records here. So pass each table before the [point](Self::retain) that came with it,
-    /// or its consumers may be lost at a promotion. A call costs a sync for each changed consumer.
+    /// Durably replaces the consumers of the replica's leader, which a promotion makes its own.
+    /// They hold no records here. So pass each table before the [point](Self::retain) that came
+    /// with it, or its consumers may be lost at a promotion. A call costs a sync for each changed
+    /// consumer.
     ///
     /// # Errors
     ///
@@ -128,9 +129,9 @@ impl Replica {
             let old = open.unneeded();
             let _announced = (!old.is_empty()).then(|| DirLock::for_truncation(storage));
             let mut freed = consumers.released(old, intent)?.segments;
-            // A follower gets current cursors, and the leader frees only what those have passed. The
-            // archive of an earlier release brings none, so the cursors here may be old. A promotion
-            // continues the consumers from them, and would find their records freed.
+            // A follower gets current cursors, and the leader frees only what those have passed.
+            // The archive of an earlier release brings none, so the cursors here may be old. A
+            // promotion continues the consumers from them, and would find their records freed.
             if !open.gets_cursors {
                 freed = consumers.released_by_leader(&old[..freed])?;
             }
