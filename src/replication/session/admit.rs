@@ -3,7 +3,7 @@
 use crate::engine::consumer::feed::Feed;
 use crate::engine::read::position::Position;
 use crate::error::{Error, ReplicationError, Result};
-use crate::format::{CursorRole, History, State};
+use crate::format::{CursorRole, State};
 use crate::replication::protocol::{Reply, Standing, violation};
 use crate::replication::session::{Open, Session};
 use crate::seq::Seq;
