@@ -67,6 +67,7 @@ pub mod replication;
 pub mod streams;
 pub mod wal;
 
+#[cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "`io` exports some of it"))]
 mod buf;
 mod changes;
 mod clock;

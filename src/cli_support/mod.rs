@@ -1,8 +1,5 @@
 //! What the commands `ringwal` and `ringwal-archive` share, so that they read and print values
 //! alike. Not for other programs.
-//!
-//! An installed `ringwal-archive` may be built with any later compatible version of this crate, so
-//! keep what it uses.
 
 #[cfg(feature = "cli-support")]
 pub mod escape;

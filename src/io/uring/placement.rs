@@ -86,6 +86,7 @@ impl Placement {
             Mask::ALL.apply()?;
             // That may have erased a `taskset` to the disk's CPU, or one between the two calls.
             if Mask::of_main_thread()? != self.main {
+                #[allow(clippy::disallowed_methods, reason = "a taskset reports no end")]
                 thread::sleep(TASKSET_TAKES);
             }
             let wanted = Mask::of_thread(sibling)?;

@@ -54,7 +54,7 @@ impl Trials {
             self.lead = (self.lead + step).clamp(1 - LEAD_MAX, LEAD_MAX);
             self.commits = 0;
         }
-        if self.commits % RUN == 0 {
+        if self.commits.is_multiple_of(RUN) {
             self.waited_before = std::mem::take(&mut self.waited);
         }
     }
