@@ -105,8 +105,7 @@ pub(crate) fn free_pages<T: Copy>(items: Vec<T>) {
     let items = {
         let mut items = items;
         let bytes = items.as_mut_ptr().cast::<u8>();
-        // SAFETY: `sysconf` takes no pointer, and this name is always valid.
-        let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+        let page = crate::sys::page_bytes() as usize;
         let skipped = bytes.align_offset(page);
         let len = (items.capacity() * size_of::<T>()).saturating_sub(skipped) / page * page;
         if len > 0 {

@@ -4,21 +4,22 @@ use std::ffi::{CString, c_int};
 use std::fs::File;
 use std::io;
 use std::mem::{MaybeUninit, offset_of};
-use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+use nix::errno::Errno;
+use nix::fcntl::{OFlag, openat, renameat};
+use nix::sys::stat::Mode;
+use nix::unistd::{UnlinkatFlags, unlinkat};
 
 use crate::sys::streams::above_standard_streams;
 
 /// Opens `path` relative to `dir` with these flags of `open(2)`, on a descriptor above 2.
 pub(crate) fn open(dir: &File, path: impl AsRef<Path>, flags: c_int) -> io::Result<File> {
-    let dir = dir.as_raw_fd();
-    let path = c_path(path.as_ref())?;
-    let flags = flags | libc::O_CLOEXEC | libc::O_LARGEFILE;
-    // SAFETY: `dir` is open, and `path` is a C string.
-    let create = || unsafe { libc::openat(dir, path.as_ptr(), flags, 0o666 as libc::c_uint) };
-    // SAFETY: `openat` returns a new descriptor or fails.
-    unsafe { new_descriptor(create) }
+    let flags = OFlag::from_bits_retain(flags) | OFlag::O_CLOEXEC | OFlag::O_LARGEFILE;
+    let mode = Mode::from_bits_retain(0o666);
+    above_standard_streams(|| retry(|| openat(dir, path.as_ref(), flags, mode)).map(File::from))
 }
 
 /// The status of `path` relative to `dir`. Does not follow a final symbolic link.
@@ -28,26 +29,22 @@ pub(crate) fn stat(dir: &File, path: impl AsRef<Path>) -> io::Result<libc::stat6
     let mut found = MaybeUninit::<libc::stat64>::zeroed();
     let flags = libc::AT_SYMLINK_NOFOLLOW;
     // SAFETY: `dir` is open, `path` is a C string, and `found` is large enough for one `stat64`.
-    retry(|| unsafe { libc::fstatat64(dir, path.as_ptr(), found.as_mut_ptr(), flags) })?;
+    let mut call = || unsafe { libc::fstatat64(dir, path.as_ptr(), found.as_mut_ptr(), flags) };
+    retry(|| Errno::result(call()))?;
     // SAFETY: the kernel filled it, and zeros are a valid value of this plain C struct.
     Ok(unsafe { found.assume_init() })
 }
 
 pub(crate) fn rename(dir: &File, from: &str, to: &str) -> io::Result<()> {
-    let dir = dir.as_raw_fd();
-    let from = c_path(from.as_ref())?;
-    let to = c_path(to.as_ref())?;
-    // SAFETY: `dir` is open, and both names are C strings.
-    retry(|| unsafe { libc::renameat(dir, from.as_ptr(), dir, to.as_ptr()) }).map(drop)
+    retry(|| renameat(dir, from, dir, to))
 }
 
 pub(crate) fn remove(dir: &File, name: &str) -> io::Result<()> {
-    let name = c_path(name.as_ref())?;
-    // SAFETY: `dir` is open, and `name` is a C string.
-    retry(|| unsafe { libc::unlinkat(dir.as_raw_fd(), name.as_ptr(), 0) }).map(drop)
+    retry(|| unlinkat(dir, name, UnlinkatFlags::NoRemoveDir))
 }
 
-/// The names in `dir`, without `.` and `..`. Invalid UTF-8 is replaced.
+/// The names in `dir`, without `.` and `..`. Invalid UTF-8 is replaced. The `Dir` of `nix` fails on
+/// 32 bits if an inode's number has more.
 pub(crate) fn list(dir: &File) -> io::Result<Vec<String>> {
     const LENGTH_AT: usize = offset_of!(libc::dirent64, d_reclen);
     const NAME_AT: usize = offset_of!(libc::dirent64, d_name);
@@ -56,10 +53,11 @@ pub(crate) fn list(dir: &File) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     let mut buf = vec![0_u8; 32 << 10];
     loop {
-        // SAFETY: the descriptor is open, and the kernel writes at most `buf.len()` bytes.
-        let read = retry(|| unsafe {
-            libc::syscall(libc::SYS_getdents64, own.as_raw_fd(), buf.as_mut_ptr(), buf.len())
-                as c_int
+        let read = retry(|| {
+            // SAFETY: the descriptor is open, and the kernel writes at most `buf.len()` bytes.
+            Errno::result(unsafe {
+                libc::syscall(libc::SYS_getdents64, own.as_raw_fd(), buf.as_mut_ptr(), buf.len())
+            })
         });
         let mut rest = match read {
             Ok(len @ 1..) => &buf[..len as usize],
@@ -80,30 +78,16 @@ pub(crate) fn list(dir: &File) -> io::Result<Vec<String>> {
     }
 }
 
-/// Takes ownership of the descriptor that `create` returns, and keeps it above 2.
-///
-/// # Safety
-///
-/// `create` must return a descriptor that nothing else owns, or a negative number with `errno` set.
-pub(super) unsafe fn new_descriptor(create: impl FnMut() -> c_int) -> io::Result<File> {
-    // SAFETY: the caller guarantees that nothing else owns the descriptor.
-    above_standard_streams(|| retry(create).map(|fd| unsafe { File::from_raw_fd(fd) }))
-}
-
 pub(super) fn c_path(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
 /// Repeats a system call while a signal interrupts it.
-fn retry(mut call: impl FnMut() -> c_int) -> io::Result<c_int> {
+fn retry<T>(mut call: impl FnMut() -> nix::Result<T>) -> io::Result<T> {
     loop {
-        let result = call();
-        if result >= 0 {
-            return Ok(result);
-        }
-        let error = io::Error::last_os_error();
-        if error.kind() != io::ErrorKind::Interrupted {
-            return Err(error);
+        match call() {
+            Err(Errno::EINTR) => {}
+            result => return Ok(result?),
         }
     }
 }

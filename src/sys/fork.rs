@@ -15,6 +15,10 @@
 use std::fs::File;
 use std::io;
 #[cfg(unix)]
+use std::os::fd::{AsFd as Descriptor, AsRawFd};
+#[cfg(windows)]
+use std::os::windows::io::AsHandle as Descriptor;
+#[cfg(unix)]
 use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::atomic::{AtomicPtr, AtomicU32, Ordering};
 
@@ -64,8 +68,8 @@ extern "C" fn in_the_child() {
 }
 
 #[cfg(unix)]
-fn set_owned(file: &File, is_owned: bool) {
-    let descriptor = std::os::fd::AsRawFd::as_raw_fd(file).cast_unsigned();
+fn set_owned(file: &impl Descriptor, is_owned: bool) {
+    let descriptor = file.as_fd().as_raw_fd().cast_unsigned();
     let index = (descriptor / u32::BITS) as usize;
     let bit = 1 << (descriptor % u32::BITS);
     let Some(word) = OWNED.get(index) else { return };
@@ -78,25 +82,25 @@ fn set_owned(file: &File, is_owned: bool) {
 }
 
 #[cfg(not(unix))]
-fn set_owned(_file: &File, _is_owned: bool) {}
+fn set_owned(_file: &impl Descriptor, _is_owned: bool) {}
 
 /// An open file that a forked child does not inherit. Wrap each file that may be locked.
 #[derive(Debug)]
-pub(crate) struct ProcessFile {
+pub(crate) struct ProcessFile<F: Descriptor = File> {
     /// `None` only during the drop.
-    file: Option<File>,
+    file: Option<F>,
     forks: u32,
 }
 
-impl ProcessFile {
-    pub(crate) fn new(file: File) -> ProcessFile {
+impl<F: Descriptor> ProcessFile<F> {
+    pub(crate) fn new(file: F) -> ProcessFile<F> {
         let forks = watch_forks();
         set_owned(&file, true);
         ProcessFile { file: Some(file), forks }
     }
 
     /// Fails in a forked child. Do not keep the reference while user code runs, which may fork.
-    pub(crate) fn get(&self) -> io::Result<&File> {
+    pub(crate) fn get(&self) -> io::Result<&F> {
         match &self.file {
             Some(file) if self.forks == forks() => Ok(file),
             _ => Err(io::Error::other("it was opened before this process was forked")),
@@ -104,7 +108,7 @@ impl ProcessFile {
     }
 }
 
-impl Drop for ProcessFile {
+impl<F: Descriptor> Drop for ProcessFile<F> {
     fn drop(&mut self) {
         match self.get() {
             Ok(file) => set_owned(file, false),

@@ -6,6 +6,9 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+#[cfg(unix)]
+use nix::{fcntl, fcntl::OFlag, sys::stat::Mode};
+
 /// Opens a file on a descriptor above 2; see [`fill_standard_streams`].
 pub(crate) fn open_file(options: &OpenOptions, path: &Path) -> io::Result<File> {
     above_standard_streams(|| options.open(path))
@@ -35,16 +38,15 @@ pub(crate) fn fill_standard_streams() {
         if unsafe { libc::fcntl(stream, libc::F_GETFD) } >= 0 {
             continue;
         }
-        // SAFETY: the path is a constant C string.
-        let mut filler = unsafe { libc::open(c"/dev/null".as_ptr(), libc::O_RDWR) };
-        if filler < 0 {
-            // A chroot may have no `/dev`. A directory rejects writes as a closed stream does.
-            // SAFETY: the path is a constant C string.
-            filler = unsafe { libc::open(c"/".as_ptr(), libc::O_RDONLY | libc::O_CLOEXEC) };
-        }
-        if filler > libc::STDERR_FILENO {
-            // SAFETY: the descriptor was just opened; another thread filled the gap first.
-            unsafe { libc::close(filler) };
+        let open = |path, flags| fcntl::open(path, flags, Mode::empty());
+        // A chroot may have no `/dev`. A directory rejects writes as a closed stream does.
+        let filler = open("/dev/null", OFlag::O_RDWR)
+            .or_else(|_| open("/", OFlag::O_RDONLY | OFlag::O_CLOEXEC));
+        // With a higher number, it is closed again: another thread has filled the gap first.
+        if let Ok(filler) = filler
+            && filler.as_raw_fd() <= libc::STDERR_FILENO
+        {
+            std::mem::forget(filler);
         }
     }
 }

@@ -65,18 +65,19 @@ fn files_may_be_larger_than_memory_has_addresses_on_32_bits() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_watched_directory_tells_which_entry_changed_until_the_watch_ends() {
+    use inotify::{WatchEvent, new_inotify, watch_dir, watch_events};
     let dir = tempfile::tempdir().unwrap();
     let events = new_inotify().unwrap();
     let watch = watch_dir(&events, dir.path()).unwrap();
     std::fs::write(dir.path().join("one"), "x").unwrap();
     let found = watch_events(&events, 30_000).unwrap();
     assert_eq!(found, [WatchEvent::Entry { watch, name: "one".into() }]);
-    unwatch(&events, watch);
+    events.rm_watch(watch).unwrap();
     assert_eq!(watch_events(&events, 30_000).unwrap(), [WatchEvent::Changed { watch }]);
     assert!(watch_dir(&events, &dir.path().join("absent")).is_err());
 }
 
-#[cfg(target_os = "linux")]
+#[cfg(all(target_os = "linux", ringwal_uring))]
 #[test]
 fn an_eventfd_counts() {
     use std::io::{Read, Write};

@@ -15,14 +15,8 @@ pub(crate) fn uptime() -> Option<(u64, u64)> {
         let hash = blake3::hash(&boot_uuid().filter(|uuid| !uuid.is_empty())?);
         let _raced = BOOT.set(u64::from_le_bytes(*hash.as_bytes().first_chunk()?));
     }
-    let mut time = std::mem::MaybeUninit::<libc::timespec>::uninit();
-    // SAFETY: the pointer is valid for a write of one `timespec`.
-    (unsafe { libc::clock_gettime(CLOCK, time.as_mut_ptr()) } == 0).then_some(())?;
-    // SAFETY: the call succeeded, so it filled the value.
-    let time = unsafe { time.assume_init() };
-    let seconds = u64::try_from(time.tv_sec).ok()?;
-    let nanos = u64::try_from(time.tv_nsec).ok()?;
-    Some((*BOOT.get()?, seconds.checked_mul(1_000_000_000)?.checked_add(nanos)?))
+    let time = std::time::Duration::from(nix::time::ClockId::from_raw(CLOCK).now().ok()?);
+    Some((*BOOT.get()?, u64::try_from(time.as_nanos()).ok()?))
 }
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]

@@ -19,7 +19,8 @@ use crate::io::DirWatch;
 use crate::io::dir::Dir;
 use crate::shard::ShardId;
 use crate::sync::plain::{Condvar, Mutex};
-use crate::sys::{self, PerProcess, ProcessFile, WatchEvent};
+use crate::sys::inotify::{self, Events, Watch, WatchEvent};
+use crate::sys::{PerProcess, ProcessFile};
 
 /// The maximum length of a wait. Linux before 6.0 does not report io_uring writes, and some file
 /// systems do not report writes by other machines.
@@ -29,7 +30,7 @@ static INSTANCE: PerProcess<Mutex<Weak<Instance>>> = PerProcess::new();
 
 #[derive(Debug)]
 struct Instance {
-    events: ProcessFile,
+    events: ProcessFile<Events>,
     table: Mutex<Table>,
 }
 
@@ -46,18 +47,18 @@ struct Table {
 /// Leads from a watch of the kernel to a subscriber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Route {
-    watch: i32,
+    watch: Watch,
     shard: ShardId,
     id: u64,
 }
 
 impl Route {
-    fn of_watch(watch: i32) -> RangeInclusive<Route> {
+    fn of_watch(watch: Watch) -> RangeInclusive<Route> {
         let last = Route { watch, shard: ShardId(u16::MAX), id: u64::MAX };
         Route { watch, shard: ShardId(0), id: 0 }..=last
     }
 
-    fn of_shard(watch: i32, shard: ShardId) -> RangeInclusive<Route> {
+    fn of_shard(watch: Watch, shard: ShardId) -> RangeInclusive<Route> {
         Route { watch, shard, id: 0 }..=Route { watch, shard, id: u64::MAX }
     }
 }
@@ -68,14 +69,14 @@ struct Subscriber {
     /// One of their names may have passed to another file since it was watched.
     is_outdated: bool,
     /// The watches of those files and of the directory.
-    watches: BTreeSet<i32>,
+    watches: BTreeSet<Watch>,
     has_changed: bool,
     woken: Arc<Condvar>,
 }
 
 impl Instance {
     fn new() -> io::Result<Arc<Instance>> {
-        let events = ProcessFile::new(sys::new_inotify()?);
+        let events = ProcessFile::new(inotify::new_inotify()?);
         Ok(Arc::new(Instance { events, table: Mutex::default() }))
     }
 
@@ -91,7 +92,7 @@ impl Instance {
 
     fn read(&self, timeout: Duration) -> io::Result<Vec<WatchEvent>> {
         let millis = timeout.as_micros().div_ceil(1000) as i32;
-        match sys::watch_events(self.events.get()?, millis) {
+        match inotify::watch_events(self.events.get()?, millis) {
             Err(error) if error.kind() == ErrorKind::Interrupted => Ok(Vec::new()),
             read => read,
         }
@@ -157,7 +158,7 @@ impl Inotify {
         Ok(inotify)
     }
 
-    fn route(&self, watch: i32) -> Route {
+    fn route(&self, watch: Watch) -> Route {
         Route { watch, shard: self.shard, id: self.id }
     }
 
@@ -168,10 +169,10 @@ impl Inotify {
         let events = self.instance.events.get()?;
         let dir = self.dir.upgrade().ok_or(ErrorKind::NotFound)?;
         let path = dir.real_path();
-        let mut watches = BTreeSet::from([sys::watch_dir(events, &path)?]);
+        let mut watches = BTreeSet::from([inotify::watch_dir(events, &path)?]);
         let mut result = Ok(());
         for name in &subscriber.files {
-            match sys::watch_file(events, &path.join(name)) {
+            match inotify::watch_file(events, &path.join(name)) {
                 Ok(watch) => {
                     watches.insert(watch);
                 }
@@ -189,13 +190,13 @@ impl Inotify {
     }
 
     /// Ends these subscriptions, and removes each watch that has no other (invariant 3).
-    fn unwatch(&self, table: &mut Table, watches: BTreeSet<i32>) {
+    fn unwatch(&self, table: &mut Table, watches: BTreeSet<Watch>) {
         for watch in watches {
             table.routes.remove(&self.route(watch));
             if table.routes.range(Route::of_watch(watch)).next().is_none()
                 && let Ok(events) = self.instance.events.get()
             {
-                sys::unwatch(events, watch);
+                let _was_gone = events.rm_watch(watch);
             }
         }
     }

@@ -11,7 +11,7 @@ use std::io;
 use std::time::Duration;
 
 use io_uring::squeue::Entry;
-use io_uring::{IoUring, types};
+use io_uring::{EnterFlags, IoUring, types};
 
 use crate::io::uring::setup::{self, SetupRefused};
 
@@ -67,7 +67,8 @@ impl Ring {
     pub(super) fn new(entries: u32) -> Result<Ring, SetupRefused> {
         let setup::SetUpRing { ring, flags, skips_success } = setup::set_up(entries)?;
         // SAFETY: the call submits nothing and has no argument.
-        let tried = unsafe { ring.submitter().enter::<()>(0, 0, ENTER_NO_IOWAIT, None) };
+        let tried =
+            unsafe { ring.submitter().enter::<()>(0, 0, EnterFlags::NO_IOWAIT.bits(), None) };
         Ok(Ring {
             has_no_iowait: tried.is_ok(),
             ring,
@@ -157,10 +158,11 @@ impl Ring {
         if let Some(timespec) = &timespec {
             args = args.timespec(timespec);
         }
-        let no_iowait = if self.has_no_iowait && !wait.is_io { ENTER_NO_IOWAIT } else { 0 };
+        let mut flags = EnterFlags::GETEVENTS | EnterFlags::EXT_ARG;
+        flags.set(EnterFlags::NO_IOWAIT, self.has_no_iowait && !wait.is_io);
+        let flags = flags.bits();
         let want = wait.completions;
-        let flags = ENTER_GETEVENTS | ENTER_EXT_ARG | no_iowait;
-        // SAFETY: `args` has the type that ENTER_EXT_ARG requires, and it and its timespec outlive
+        // SAFETY: `args` has the type that `EXT_ARG` requires, and it and its timespec outlive
         // the call. The contract of `push` covers the entries.
         let taken = unsafe { self.ring.submitter().enter(to_submit, want, flags, Some(&args)) }?;
         Ok(taken as u32)
@@ -180,8 +182,3 @@ impl Ring {
         reaped.extend(self.ring.completion().map(|cqe| (cqe.user_data(), cqe.result())));
     }
 }
-
-// Flags of `io_uring_enter`, which older versions of the `io-uring` crate keep private.
-const ENTER_GETEVENTS: u32 = 1 << 0;
-const ENTER_EXT_ARG: u32 = 1 << 3;
-const ENTER_NO_IOWAIT: u32 = 1 << 7;

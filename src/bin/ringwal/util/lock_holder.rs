@@ -11,7 +11,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::util::mount::{Mount, device_numbers};
+use crate::util::mount::Mount;
 use crate::util::system::process_exists;
 
 /// The size of a read of `/proc/locks`. The kernel returns at most a page.
@@ -68,7 +68,7 @@ fn granted_locks() -> io::Result<Vec<Lock>> {
 
 fn holder_among(locks: &[Lock], path: &Path, mount: &OnceCell<Option<Mount>>) -> Option<u32> {
     let file = fs::metadata(path).ok()?;
-    let own_device = device_numbers(file.dev());
+    let own_device = (libc::major(file.dev()), libc::minor(file.dev()));
     for lock in locks.iter().filter(|lock| lock.inode == file.ino()) {
         // On btrfs and on overlays, a lock has the mount's device, and `stat` reports another.
         let mount_device = mount.get_or_init(|| Mount::of(path).ok()).as_ref().map(|it| it.device);

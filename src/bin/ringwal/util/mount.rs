@@ -24,15 +24,6 @@ impl Mount {
     }
 }
 
-/// The major and minor number of an `st_dev`. The oldest supported `libc` has no safe function for
-/// them.
-#[cfg(target_os = "linux")]
-pub(crate) fn device_numbers(dev: u64) -> (u32, u32) {
-    let major = ((dev >> 8) & 0xfff) | ((dev >> 32) & 0xffff_f000);
-    let minor = (dev & 0xff) | ((dev >> 12) & 0xffff_ff00);
-    (major as u32, minor as u32)
-}
-
 #[cfg(target_os = "linux")]
 fn mount_line(path: &Path) -> Result<String, String> {
     use std::os::unix::fs::OpenOptionsExt;
@@ -99,14 +90,6 @@ mod tests {
         assert_eq!((&*mount.point, mount.device), (Path::new("/my disk"), (254, 16)));
         assert_eq!(mount.options, ["rw", "relatime", "discard"]);
         assert_eq!(parse("not a line"), None);
-    }
-
-    #[cfg(target_os = "linux")]
-    #[test]
-    fn a_device_is_split_as_the_c_library_joins_it() {
-        for (major, minor) in [(0, 300), (259, 26), (4095, 0xf_ffff)] {
-            assert_eq!(device_numbers(libc::makedev(major, minor)), (major, minor));
-        }
     }
 
     #[cfg(target_os = "linux")]

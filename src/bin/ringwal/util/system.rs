@@ -1,10 +1,21 @@
-//! System calls that the standard library does not wrap. All unsafe code of the command is here,
-//! because the library's own wrappers are private.
+//! System calls that the standard library does not wrap, through `nix` where it has them. All
+//! unsafe code of the command is here, because the library's own wrappers are private.
 //!
 //! Each function is safe to call with any arguments. On a platform without the call, the function
 //! is absent or returns `None`.
 
 #![allow(unsafe_code)]
+
+#[cfg(target_os = "linux")]
+use std::{io::stdout, os::fd::AsFd};
+
+#[cfg(target_os = "linux")]
+use nix::{
+    errno::Errno,
+    fcntl::{FcntlArg, fcntl},
+    poll::{PollFd, PollFlags, PollTimeout, poll},
+    sys::socket::{setsockopt, sockopt},
+};
 
 /// A resource limit of a process.
 #[derive(Clone, Copy, Debug)]
@@ -87,17 +98,13 @@ pub(crate) fn share_heap_if_limited() {
 #[cfg(target_os = "linux")]
 pub(crate) fn process_exists(pid: u32) -> bool {
     let Ok(pid @ 1..) = libc::pid_t::try_from(pid) else { return false };
-    // SAFETY: the call takes only numbers, and signal 0 is not sent.
-    let code = unsafe { libc::kill(pid, 0) };
-    code == 0 || !has_errno(&std::io::Error::last_os_error(), Some(libc::ESRCH))
+    nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), None) != Err(Errno::ESRCH)
 }
 
 /// The capacity of standard output, if it is a pipe.
 #[cfg(target_os = "linux")]
 fn stdout_pipe_bytes() -> Option<i32> {
-    // SAFETY: the call takes only numbers.
-    let bytes = unsafe { libc::fcntl(libc::STDOUT_FILENO, libc::F_GETPIPE_SZ) };
-    if bytes > 0 { Some(bytes) } else { None }
+    fcntl(stdout(), FcntlArg::F_GETPIPE_SZ).ok().filter(|&bytes| bytes > 0)
 }
 
 /// The capacity of the pipe at standard output, if it is empty.
@@ -118,11 +125,7 @@ pub(crate) fn empty_stdout_pipe_bytes() -> Option<usize> {
 #[cfg(target_os = "linux")]
 pub(crate) fn enlarge_stdout_pipe(mut bytes: i32) {
     let Some(current_bytes) = stdout_pipe_bytes() else { return };
-    while bytes > current_bytes {
-        // SAFETY: the call takes only numbers.
-        if unsafe { libc::fcntl(libc::STDOUT_FILENO, libc::F_SETPIPE_SZ, bytes) } >= 0 {
-            return;
-        }
+    while bytes > current_bytes && fcntl(stdout(), FcntlArg::F_SETPIPE_SZ(bytes)).is_err() {
         bytes /= 2;
     }
 }
@@ -134,16 +137,18 @@ pub(crate) fn enlarge_stdout_pipe(_bytes: i32) {}
 /// may kill the process for that call, so it is made only if the reader lags.
 #[cfg(target_os = "linux")]
 pub(crate) fn enlarge_filling_stdout_socket(bytes: i32) {
-    let fd = libc::STDOUT_FILENO;
-    let mut wanted = libc::pollfd { fd, events: libc::POLLOUT, revents: 0 };
-    // SAFETY: `wanted` is one valid `pollfd`.
-    if unsafe { libc::poll(&raw mut wanted, 1, 0) } != 0 {
-        return;
+    if poll_stdout(PollFlags::POLLOUT) == Ok(PollFlags::empty()) {
+        let _refused = setsockopt(&stdout(), sockopt::SndBuf, &(bytes as usize));
     }
-    let value = (&raw const bytes).cast();
-    let len = size_of_val(&bytes) as libc::socklen_t;
-    // SAFETY: the kernel reads `len` bytes at `value`, which is a local of that size.
-    unsafe { libc::setsockopt(fd, libc::SOL_SOCKET, libc::SO_SNDBUF, value, len) };
+}
+
+/// Which of `events` standard output has now, together with any error or hangup.
+#[cfg(target_os = "linux")]
+fn poll_stdout(events: PollFlags) -> nix::Result<PollFlags> {
+    let stdout = stdout();
+    let mut asked = [PollFd::new(stdout.as_fd(), events)];
+    poll(&mut asked, PollTimeout::ZERO)?;
+    asked[0].revents().ok_or(Errno::EINVAL)
 }
 
 #[cfg(not(target_os = "linux"))]
@@ -165,18 +170,15 @@ pub(crate) enum Peer {
 pub(crate) fn stdout_backlog() -> Option<(u64, Peer)> {
     #[cfg(target_os = "linux")]
     {
-        let bytes = unread_bytes(std::os::fd::AsFd::as_fd(&std::io::stdout()))?;
-        let mut asked = libc::pollfd { fd: libc::STDOUT_FILENO, events: 0, revents: 0 };
-        // SAFETY: `asked` is one valid `pollfd`.
-        while unsafe { libc::poll(&raw mut asked, 1, 0) } < 0 {
-            if !has_errno(&std::io::Error::last_os_error(), Some(libc::EINTR)) {
-                return None;
+        let bytes = unread_bytes(stdout().as_fd())?;
+        let peer = loop {
+            match poll_stdout(PollFlags::empty()) {
+                Err(Errno::EINTR) => {}
+                Err(_) => return None,
+                Ok(events) if events.is_empty() => break Peer::Open,
+                Ok(PollFlags::POLLHUP) => break Peer::Closed,
+                Ok(_) => break Peer::Broken,
             }
-        }
-        let peer = match asked.revents {
-            0 => Peer::Open,
-            libc::POLLHUP => Peer::Closed,
-            _ => Peer::Broken,
         };
         Some((u64::try_from(bytes).ok()?, peer))
     }
@@ -192,8 +194,11 @@ pub(crate) use interruption::{interrupt, interruptible};
 mod interruption {
     use std::sync::{Mutex, MutexGuard, PoisonError};
 
+    use nix::sys::pthread::{Pthread, pthread_kill, pthread_self};
+    use nix::sys::signal::{SaFlags, SigAction, SigHandler, SigSet, Signal, sigaction};
+
     /// It is ignored by default, so a handler that does nothing changes nothing for other senders.
-    const SIGNAL: libc::c_int = libc::SIGURG;
+    const SIGNAL: Signal = Signal::SIGURG;
 
     /// The thread that is inside [`interruptible`]. With musl, a `pthread_t` is not `Send`.
     static THREAD: Mutex<Option<usize>> = Mutex::new(None);
@@ -213,10 +218,9 @@ mod interruption {
     /// Runs `work` as the target of [`interrupt`]. There is one target at a time.
     pub(crate) fn interruptible<T>(work: impl FnOnce() -> T) -> T {
         // The parent process may have left the signal blocked.
-        super::unix::change_mask(libc::SIG_UNBLOCK, &[SIGNAL]);
+        let _refused = SigSet::from(SIGNAL).thread_unblock();
         let _entered = Entered;
-        // SAFETY: the call has no arguments and cannot fail.
-        *thread() = Some(unsafe { libc::pthread_self() } as usize);
+        *thread() = Some(pthread_self() as usize);
         work()
     }
 
@@ -227,13 +231,13 @@ mod interruption {
 
         let locked = thread();
         let Some(target) = *locked else { return };
-        // SAFETY: zeros are a valid value of this plain C struct. Its flags lack `SA_RESTART`.
-        let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
-        action.sa_sigaction = do_nothing as *const () as libc::sighandler_t;
-        // SAFETY: `action` is valid, and its handler does nothing.
-        unsafe { libc::sigaction(SIGNAL, &raw const action, std::ptr::null_mut()) };
-        // SAFETY: the thread is alive, because it needs the lock to leave `interruptible`.
-        unsafe { libc::pthread_kill(target as libc::pthread_t, SIGNAL) };
+        // Without `SA_RESTART`, the call returns.
+        let action =
+            SigAction::new(SigHandler::Handler(do_nothing), SaFlags::empty(), SigSet::empty());
+        // SAFETY: the handler does nothing, and the previous one is not used.
+        let _before = unsafe { sigaction(SIGNAL, &action) };
+        // The thread is alive, because it needs the lock to leave `interruptible`.
+        let _refused = pthread_kill(target as Pthread, SIGNAL);
     }
 }
 
@@ -274,13 +278,7 @@ mod cpu_clock {
 
         /// `None` once its thread has ended.
         pub(crate) fn read(self) -> Option<Duration> {
-            let mut time = std::mem::MaybeUninit::<libc::timespec>::zeroed();
-            // SAFETY: `time` is valid for writing one `timespec`. An unknown clock returns an
-            // error.
-            let code = unsafe { libc::clock_gettime(self.0, time.as_mut_ptr()) };
-            // SAFETY: it was zeroed, which is a valid value of this plain C struct.
-            let time = unsafe { time.assume_init() };
-            (code == 0).then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+            nix::time::ClockId::from_raw(self.0).now().ok().map(Duration::from)
         }
     }
 }
@@ -307,14 +305,18 @@ mod cpu_clock {
 
 #[cfg(unix)]
 mod unix {
-    use std::ffi::CString;
     use std::io::{self, Seek};
     use std::os::fd::{AsRawFd, BorrowedFd};
-    use std::os::unix::ffi::OsStrExt;
     use std::os::unix::fs::{FileExt, FileTypeExt};
     use std::os::unix::process::ExitStatusExt;
     use std::path::Path;
     use std::process::ExitStatus;
+
+    use nix::errno::Errno;
+    use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+    use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
+    use nix::sys::signal::{SigSet, SigmaskHow, Signal};
+    use nix::sys::socket::{MsgFlags, recv, send};
 
     use super::Limit;
 
@@ -355,69 +357,36 @@ mod unix {
 
     /// Runs `work` with `signals` blocked in this thread. Threads that it starts keep them blocked.
     pub(crate) fn with_blocked<T>(signals: &[i32], work: impl FnOnce() -> T) -> T {
-        let before = change_mask(libc::SIG_BLOCK, signals);
+        let set: SigSet = signals.iter().flat_map(|&signal| Signal::try_from(signal)).collect();
+        let before = set.thread_swap_mask(SigmaskHow::SIG_BLOCK);
         let result = work();
-        // SAFETY: `before` is a valid set, and the previous mask is not asked for.
-        unsafe {
-            libc::pthread_sigmask(libc::SIG_SETMASK, &raw const before, std::ptr::null_mut())
-        };
+        let _refused = before.and_then(|before| before.thread_set_mask());
         result
-    }
-
-    /// Blocks or unblocks `signals` in this thread, and returns its previous mask.
-    pub(super) fn change_mask(how: libc::c_int, signals: &[i32]) -> libc::sigset_t {
-        // SAFETY: zeros are a valid value of this plain C type.
-        let mut set: libc::sigset_t = unsafe { std::mem::zeroed() };
-        // SAFETY: `set` is valid for writing one `sigset_t`.
-        unsafe { libc::sigemptyset(&raw mut set) };
-        let mut before = set;
-        for &signal in signals {
-            // SAFETY: `set` is initialized.
-            unsafe { libc::sigaddset(&raw mut set, signal) };
-        }
-        // SAFETY: `set` is initialized, and `before` is valid for writing one `sigset_t`.
-        unsafe { libc::pthread_sigmask(how, &raw const set, &raw mut before) };
-        before
     }
 
     /// The soft limit; `None` if there is none or it is unknown.
     #[allow(clippy::unnecessary_cast, reason = "the type varies by platform")]
     pub(crate) fn soft_limit(limit: Limit) -> Option<u64> {
         let resource = match limit {
-            Limit::FileBytes => libc::RLIMIT_FSIZE,
-            Limit::Descriptors => libc::RLIMIT_NOFILE,
+            Limit::FileBytes => Resource::RLIMIT_FSIZE,
+            Limit::Descriptors => Resource::RLIMIT_NOFILE,
             #[cfg(all(target_os = "linux", target_env = "gnu"))]
-            Limit::AddressBytes => libc::RLIMIT_AS,
+            Limit::AddressBytes => Resource::RLIMIT_AS,
         };
-        let mut found = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-        // SAFETY: `found` is valid for writing one `rlimit`.
-        let code = unsafe { libc::getrlimit(resource, &raw mut found) };
-        (code == 0 && found.rlim_cur != libc::RLIM_INFINITY).then_some(found.rlim_cur as u64)
+        let (soft, _hard) = getrlimit(resource).ok()?;
+        (soft != RLIM_INFINITY).then_some(soft as u64)
     }
 
     /// Returns the disk space available to this user on the file system of `path`, if known.
     #[allow(clippy::unnecessary_cast, reason = "the types vary by platform")]
     pub(crate) fn available_bytes(path: &Path) -> Option<u64> {
-        let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-        let mut stats = std::mem::MaybeUninit::<libc::statvfs>::zeroed();
-        // SAFETY: `path` is a C string that outlives the call, and `stats` is valid for writing one
-        // `statvfs`.
-        let code = unsafe { libc::statvfs(path.as_ptr(), stats.as_mut_ptr()) };
-        if code != 0 {
-            return None;
-        }
-        // SAFETY: the call filled it, and zeros are a valid value of this plain C struct.
-        let stats = unsafe { stats.assume_init() };
-        (stats.f_frsize as u64).checked_mul(stats.f_bavail as u64)
+        let stats = nix::sys::statvfs::statvfs(path).ok()?;
+        (stats.fragment_size() as u64).checked_mul(stats.blocks_available() as u64)
     }
 
     /// Writes some of `bytes` in one call.
     pub(crate) fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
-        let len = bytes.len().min(CALL_BYTES_MAX);
-        // SAFETY: the descriptor and `len` bytes are borrowed for the call, and the kernel only
-        // reads them.
-        let written = unsafe { libc::write(fd.as_raw_fd(), bytes.as_ptr().cast(), len) };
-        usize::try_from(written).map_err(|_| io::Error::last_os_error())
+        Ok(nix::unistd::write(fd, &bytes[..bytes.len().min(CALL_BYTES_MAX)])?)
     }
 
     /// Like [`write()`], to a socket, which takes up to [`super::ATOMIC_WRITE_BYTES`] whole.
@@ -428,29 +397,19 @@ mod unix {
         if !cfg!(target_os = "linux") {
             return write(fd, bytes);
         }
-        let len = bytes.len().min(CALL_BYTES_MAX);
-        // SAFETY: the descriptor and `len` bytes are borrowed for the call, and the kernel only
-        // reads them.
-        let sent = unsafe { libc::send(fd.as_raw_fd(), bytes.as_ptr().cast(), len, libc::MSG_EOR) };
-        if let Ok(sent) = usize::try_from(sent) {
-            return Ok(sent);
-        }
-        let error = io::Error::last_os_error();
-        match error.raw_os_error() {
+        match send(fd.as_raw_fd(), &bytes[..bytes.len().min(CALL_BYTES_MAX)], MsgFlags::MSG_EOR) {
             // The protocol refuses the flag, or a seccomp filter the call.
-            Some(libc::EOPNOTSUPP | libc::EINVAL | libc::EPERM | libc::EACCES | libc::ENOSYS) => {
-                write(fd, bytes)
-            }
-            _ => Err(error),
+            Err(
+                Errno::EOPNOTSUPP | Errno::EINVAL | Errno::EPERM | Errno::EACCES | Errno::ENOSYS,
+            ) => write(fd, bytes),
+            sent => Ok(sent?),
         }
     }
 
     /// Reads into `buf` in one call.
     pub(crate) fn read(fd: BorrowedFd<'_>, buf: &mut [u8]) -> io::Result<usize> {
         let len = buf.len().min(CALL_BYTES_MAX);
-        // SAFETY: the descriptor is borrowed for the call, and `len` bytes are valid for writing.
-        let read = unsafe { libc::read(fd.as_raw_fd(), buf.as_mut_ptr().cast(), len) };
-        usize::try_from(read).map_err(|_| io::Error::last_os_error())
+        Ok(nix::unistd::read(fd, &mut buf[..len])?)
     }
 
     /// Copies the next bytes of a file, a socket or, on Linux, a pipe, and leaves them there. Fails
@@ -462,20 +421,14 @@ mod unix {
             let offset = file.stream_position()?;
             return file.read_at(buf, offset);
         }
-        let from = fd.as_raw_fd();
         if kind.is_socket() {
-            let flags = libc::MSG_PEEK | libc::MSG_DONTWAIT;
-            // SAFETY: the descriptor is borrowed for the call, and `buf` is valid for writing.
-            let copied = unsafe { libc::recv(from, buf.as_mut_ptr().cast(), buf.len(), flags) };
-            return usize::try_from(copied).map_err(|_| io::Error::last_os_error());
+            return Ok(recv(fd.as_raw_fd(), buf, MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT)?);
         }
         #[cfg(target_os = "linux")]
         if kind.is_fifo() {
             let (mut copy, writer) = io::pipe()?;
-            let flags = libc::SPLICE_F_NONBLOCK;
-            // SAFETY: the call takes only numbers, and both descriptors are open.
-            let copied = unsafe { libc::tee(from, writer.as_raw_fd(), buf.len(), flags) };
-            let copied = usize::try_from(copied).map_err(|_| io::Error::last_os_error())?;
+            let flags = nix::fcntl::SpliceFFlags::SPLICE_F_NONBLOCK;
+            let copied = nix::fcntl::tee(fd, &writer, buf.len(), flags)?;
             return io::Read::read_exact(&mut copy, &mut buf[..copied]).map(|()| copied);
         }
         Err(io::ErrorKind::Unsupported.into())
@@ -500,6 +453,7 @@ mod unix {
         let mut found = None;
         loop {
             let mut status = 0;
+            // The `waitpid` of `nix` loses a child that a real-time signal has killed.
             // SAFETY: the call writes one number to a local.
             let pid = unsafe { libc::waitpid(-1, &raw mut status, libc::WNOHANG) };
             if pid <= 0 {
@@ -513,15 +467,12 @@ mod unix {
 
     /// Waits until a descriptor is ready or at its end. A signal makes it fail with `Interrupted`.
     pub(crate) fn wait_until(fd: BorrowedFd<'_>, ready: Ready) -> io::Result<()> {
-        const NO_TIMEOUT: libc::c_int = -1;
         let events = match ready {
-            Ready::ToRead => libc::POLLIN,
-            Ready::ToWrite => libc::POLLOUT,
+            Ready::ToRead => PollFlags::POLLIN,
+            Ready::ToWrite => PollFlags::POLLOUT,
         };
-        let mut request = libc::pollfd { fd: fd.as_raw_fd(), events, revents: 0 };
-        // SAFETY: the descriptor is borrowed for the call, and `request` is one valid `pollfd`.
-        let code = unsafe { libc::poll(&raw mut request, 1, NO_TIMEOUT) };
-        if code >= 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+        poll(&mut [PollFd::new(fd, events)], PollTimeout::NONE)?;
+        Ok(())
     }
 }
 

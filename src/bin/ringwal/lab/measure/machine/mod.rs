@@ -77,7 +77,8 @@ pub(crate) fn block_device(dir: &Path) -> Result<(String, PathBuf), String> {
     use std::os::unix::fs::MetadataExt;
 
     let dev = fs::metadata(dir).map_err(|error| error.to_string())?.dev();
-    let (major, minor) = crate::util::mount::device_numbers(dev);
+    let major = libc::major(dev);
+    let minor = libc::minor(dev);
     let path = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"))
         .map_err(|_| "the file system is not on a single block device".to_owned())?;
     let whole = match path.parent() {
