@@ -69,7 +69,7 @@ impl Shared {
             log,
             options,
             streams,
-            accounts: CachePadded(Mutex::new(accounts)),
+            accounts: CachePadded::new(Mutex::new(accounts)),
             compacting: Mutex::default(),
             closing: AtomicBool::new(false),
         })

@@ -26,7 +26,6 @@ mod real {
 }
 
 mod futex;
-mod padded;
 pub(crate) mod plain;
 mod process;
 mod ranked;
@@ -39,7 +38,7 @@ pub(crate) use model::*;
 #[cfg(not(any(ringwal_loom, ringwal_shuttle)))]
 pub(crate) use real::*;
 
+pub(crate) use crossbeam_utils::CachePadded;
 pub(crate) use futex::Futex;
-pub(crate) use padded::CachePadded;
 pub(crate) use process::Process;
 pub(crate) use ranked::{Rank, Ranked, RankedGuard};

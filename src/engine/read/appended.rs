@@ -25,7 +25,7 @@ impl Log {
     /// Call this before the first append.
     pub(crate) fn keep_recent(&self, bytes_max: usize) {
         let batch_cache = BatchCache::new(self.appended_seq().next().get(), bytes_max);
-        self.shared().batch_cache.get_or_init(|| CachePadded(RwLock::new(batch_cache)));
+        self.shared().batch_cache.get_or_init(|| CachePadded::new(RwLock::new(batch_cache)));
     }
 
     /// Whether record `seq` and all later ones are in memory.
