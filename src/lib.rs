@@ -132,6 +132,9 @@ pub use io::{Backend, BackendKind, Blocks, Refusal, Strategy};
 #[cfg(any(test, feature = "sim"))]
 pub use io::{SimDisk, SimFault};
 pub use kind::{Kind, LABEL_BYTES};
+#[cfg(feature = "internals")]
+#[doc(hidden)]
+pub use random::splitmix64;
 pub use seq::Seq;
 
 // Private items for the facades, which may not import the engine's modules directly.

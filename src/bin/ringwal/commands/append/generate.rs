@@ -5,8 +5,9 @@
 
 use crossbeam_channel::Sender;
 
+use ringwal::splitmix64;
+
 use crate::commands::append::input::{Chunk, Message};
-use crate::util::random::splitmix64;
 
 /// Sends `count` records of `size` bytes. Returns early when the receiver is gone.
 pub(crate) fn generate_records(count: u64, size: usize, chunks: &Sender<Message>) {

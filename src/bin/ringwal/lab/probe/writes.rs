@@ -11,6 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ringwal::io::Strategy;
+use ringwal::splitmix64;
 
 use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
 use crate::lab::measure::baseline::ring::Ring;
@@ -20,7 +21,6 @@ use crate::lab::measure::setting::Setting;
 use crate::lab::probe::findings::{DurableWrites, Files, Job, Method, Times, figure, late_share};
 use crate::output::exit::Failure;
 use crate::output::progress::Progress;
-use crate::util::random::splitmix64;
 
 /// A typical small batch, and a batch from many appenders.
 pub(crate) const SIZES: [usize; 2] = [4 << 10, 64 << 10];

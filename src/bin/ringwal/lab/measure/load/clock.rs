@@ -18,12 +18,13 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::RwLockWriteGuard;
 
+use ringwal::splitmix64;
+
 use crate::lab::measure::load::time_slices::{REST, TimeSlices};
 use crate::lab::measure::machine::Mark;
 use crate::lab::measure::sample::{Counts, Sample, Tick};
 use crate::lab::measure::setting::Setting;
 use crate::output::exit::Failure;
-use crate::util::random::splitmix64;
 
 /// Measures a raw baseline on this thread, for the duration in the setting.
 pub(crate) type Raw<'a> = Box<dyn Fn(&Setting<'_>) -> Result<Sample, Failure> + 'a>;

@@ -6,10 +6,11 @@
 
 use std::path::PathBuf;
 
+use ringwal::splitmix64;
+
 use crate::lab::measure::records::content::fill;
 use crate::lab::soak::workload::records::RecordFile;
 use crate::output::exit::Failure;
-use crate::util::random::splitmix64;
 
 /// A class of generated records.
 struct SizeClass {
