@@ -4,6 +4,8 @@
 #[cfg(feature = "cli-support")]
 pub mod escape;
 #[cfg(feature = "cli-support")]
+pub mod hex;
+#[cfg(feature = "cli-support")]
 pub mod kept;
 #[cfg(feature = "cli-support")]
 pub mod left_out;

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use indicatif::{BinaryBytes, HumanCount};
+use ringwal::cli_support::hex::hex;
 use ringwal::cli_support::time;
 use ringwal::format::machine::{Body, Encoding, Entry, SOME_EXTENSION, Survey};
 use ringwal::replication::ShardId;
@@ -99,9 +100,7 @@ fn write_list<T>(
 }
 
 fn write_hex(out: &mut dyn Write, bytes: &[u8]) -> io::Result<()> {
-    out.write_all(b"\"")?;
-    bytes.iter().try_for_each(|byte| write!(out, "{byte:02x}"))?;
-    out.write_all(b"\"")
+    write!(out, "\"{}\"", hex(bytes))
 }
 
 /// The last snapshot and the commands in the log of a state machine.

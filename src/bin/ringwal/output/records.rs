@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use ringwal::cli_support::escape::Escaped;
+use ringwal::cli_support::hex::hex;
 use ringwal::format::machine::Entry;
 use ringwal::kv::KvRecord;
 use ringwal::streams::{Step, StreamId};
@@ -38,7 +39,7 @@ impl Digest {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", hex(&self.0))
     }
 }
 
@@ -176,11 +177,7 @@ fn write_bytes(
             write!(out, "\"{text_name}\":")?;
             Ok(serde_json::to_writer(&mut out, text)?)
         }
-        Err(_) => {
-            write!(out, "\"{hex_name}\":\"")?;
-            bytes.iter().try_for_each(|byte| write!(out, "{byte:02x}"))?;
-            out.write_all(b"\"")
-        }
+        Err(_) => write!(out, "\"{hex_name}\":\"{}\"", hex(bytes)),
     }
 }
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use ringwal::cli_support::hex::hex;
 use ringwal::cli_support::time;
 use ringwal::format::BatchHeader;
 use ringwal::format::v1::{is_v1, parse_either};
@@ -89,8 +90,7 @@ impl Page<'_> {
         ];
         writeln!(f, "    byte  bytes             field         meaning")?;
         for (at, len, name, meaning) in rows {
-            let bytes: String =
-                batch.bytes[at..at + len].iter().map(|b| format!("{b:02x}")).collect();
+            let bytes = hex(&batch.bytes[at..at + len]).to_string();
             writeln!(f, "{:>8}  {bytes:<16}  {name:<12}  {meaning}", batch.offset + at as u64)?;
         }
         writeln!(f)

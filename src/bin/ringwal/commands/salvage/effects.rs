@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use ringwal::cli_support::hex::hex;
 use ringwal::format::RecordHead;
 use ringwal::kv::KvRecord;
 use ringwal::streams::{Step, StreamId};
@@ -124,7 +125,7 @@ impl Effects {
             let mut value = json!({ "seq": key.lost.seq.get(), "effect": key.effect() });
             match str::from_utf8(name) {
                 Ok(text) => value["key"] = text.into(),
-                Err(_) => value["key_hex"] = name.iter().map(hex).collect::<String>().into(),
+                Err(_) => value["key_hex"] = hex(name).to_string().into(),
             }
             value
         };
@@ -197,8 +198,4 @@ pub(super) fn fmt_more(total: usize, f: &mut fmt::Formatter<'_>) -> fmt::Result 
         0 => Ok(()),
         more => writeln!(f, "           and {more} more (--json)"),
     }
-}
-
-fn hex(byte: &u8) -> String {
-    format!("{byte:02x}")
 }

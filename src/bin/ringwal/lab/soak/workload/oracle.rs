@@ -25,7 +25,7 @@ impl ValueDigest {
 
 impl fmt::Display for ValueDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.to_le_bytes().iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", hex(&self.0.to_le_bytes()))
     }
 }
 
