@@ -319,6 +319,8 @@ fn a_case_that_outgrows_its_prepared_space_is_flagged() {
         let prepared_and_growing: Vec<bool> = rows(&table, "mode").iter().map(says).collect();
         assert_eq!(prepared_and_growing, [is_outgrown, false], "{table}");
         assert_eq!(table.contains("OUTGROWN"), is_outgrown, "{table}");
+        let suggested = table.split_once("Use --prepare ").and_then(|it| it.1.split_once("MiB"));
+        assert_eq!(suggested.is_some_and(|it| it.0.parse::<u32>().is_ok()), is_outgrown, "{table}");
     }
 }
 

@@ -46,6 +46,14 @@ Columns (latencies are in microseconds):
   x-first     latency of a growing log's first append, in units of one pwrite + fdatasync
   stolen      share of CPU time withheld by the hypervisor; latencies include those pauses
   explained   whether the device's flush count can account for the throughput
+  at-once     records or reads that a raw baseline has in flight
+
+Columns of --mode recovery and --mode age (times are in seconds):
+  raw-s       a raw read of the log's files; x-raw is the speed of the open relative to it
+  opened-s    from the start of the open until it returns
+  reported-s  the recovery alone, as the log reports it; recovered-s in --mode age
+  first-s     from the start of the open until the first record is read
+  last-s      from the start of the open until all records are read and compared
 
 --mode arrivals uses --rate, --size and --window, with one thread that submits and one that waits. \
 Latency counts from the time at which a record was due, so it includes any backlog, and the time \

@@ -286,11 +286,12 @@ impl<'a> Bench<'a> {
         [floor, batch_bound]: [Option<f64>; 2],
         prepared: Option<f64>,
     ) -> Option<CaseRound> {
-        let LoadResult { sample, compared, is_outgrown, engine } = loaded.next()?;
+        let LoadResult { sample, compared, outgrown_to, engine } = loaded.next()?;
         let Engine { backend, metrics, first_append } = engine?;
         let others =
             [self.comparisons.std, self.comparisons.wal].map(|it| it.then(|| loaded.next())?);
-        let is_outgrown = is_outgrown || others.iter().flatten().any(|it| it.is_outgrown);
+        let outgrown_to =
+            others.iter().flatten().map(|it| it.outgrown_to).fold(outgrown_to, Ord::max);
         let [on_std, wal] = others;
         let on_std = on_std.map(|it| it.sample);
         let wal = wal.map(|it| WalRound {
@@ -308,7 +309,7 @@ impl<'a> Bench<'a> {
             to_std: to(on_std.as_ref().and_then(rate)),
             first_append_flushes: floor.filter(|_| case.grow).map(flushes),
             unexplained: self.is_unexplained(case, &sample),
-            is_outgrown,
+            outgrown_to,
             sample,
             compared,
             backend,

@@ -80,8 +80,12 @@ impl Run {
             let (label, names) = (flag.to_uppercase(), names.collect::<Vec<_>>().join("; "));
             (!names.is_empty()).then(|| format!("{label} in the {which} run ({names}): {text}"))
         };
-        let flags =
-            [("outgrown", OUTGROWN), ("overloaded", OVERLOADED), ("unexplained", UNEXPLAINED)];
+        let outgrown = format!("{OUTGROWN} Repeat that run with the --prepare that it suggested.");
+        let flags = [
+            ("outgrown", outgrown.as_str()),
+            ("overloaded", OVERLOADED),
+            ("unexplained", UNEXPLAINED),
+        ];
         // The JSON has the warnings about the mount only in the text of the backend's report.
         let report = self.json["cases"][0]["rounds"][0]["backend_report"].as_str();
         let mount =

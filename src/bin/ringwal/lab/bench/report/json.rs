@@ -88,7 +88,7 @@ fn case_round(round: &CaseRound) -> Value {
         object.insert(name.to_owned(), json!(ratio(round)));
     }
     object.insert("unexplained".to_owned(), json!(round.unexplained));
-    object.insert("outgrown".to_owned(), json!(round.is_outgrown));
+    object.insert("outgrown".to_owned(), json!(round.outgrown_to.is_some()));
     object.insert("by_hand".to_owned(), json!(round.wal.as_ref().map(wal_round)));
     object.insert("on_std".to_owned(), json!(round.on_std.as_ref().map(sample)));
     Value::Object(object)

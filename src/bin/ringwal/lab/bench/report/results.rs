@@ -17,7 +17,7 @@ use crate::lab::measure::sample::{Figure, Sample, median};
 
 /// The warning for a case that wrote more than was prepared.
 pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew during the \
-    measurement. Raise --prepare.";
+    measurement.";
 /// The warning for a case that could not keep up with its arrivals.
 pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived, so its latency \
     grows with --secs. Lower --rate, or raise --window.";
@@ -68,8 +68,8 @@ pub(crate) struct CaseRound {
     pub(crate) first_append_flushes: Option<f64>,
     /// Whether the device flushed too rarely for this throughput. `None` if it cannot be judged.
     pub(crate) unexplained: Option<bool>,
-    /// The log, or one that it is compared with, wrote more than was prepared.
-    pub(crate) is_outgrown: bool,
+    /// The most bytes that the log or one that it is compared with wrote, if fewer were prepared.
+    pub(crate) outgrown_to: Option<u64>,
     /// The baseline WAL under the same load.
     pub(crate) wal: Option<WalRound>,
     /// The same log on the std backend.
@@ -168,7 +168,7 @@ impl CaseResult {
     }
 
     pub(crate) fn is_outgrown(&self) -> bool {
-        self.rounds.iter().any(|round| round.is_outgrown)
+        self.rounds.iter().any(|round| round.outgrown_to.is_some())
     }
 
     pub(crate) fn is_unexplained(&self) -> bool {
@@ -265,8 +265,11 @@ impl Results {
         if self.cases.iter().any(CaseResult::is_overloaded) {
             lines.push(format!("OVERLOADED: {OVERLOADED}"));
         }
-        if self.cases.iter().any(CaseResult::is_outgrown) {
-            lines.push(format!("OUTGROWN: {OUTGROWN}"));
+        let rounds = self.cases.iter().flat_map(|case| &case.rounds);
+        if let Some(bytes) = rounds.filter_map(|round| round.outgrown_to).max() {
+            // Twice as much, because a log that need not grow is faster.
+            let mib = (2 * bytes).div_ceil(1 << 20);
+            lines.push(format!("OUTGROWN: {OUTGROWN} Use --prepare {mib}MiB, or lower --secs."));
         }
         if self.cases.iter().any(CaseResult::is_unexplained)
             || self.baselines.iter().any(BaselineResult::is_unexplained)

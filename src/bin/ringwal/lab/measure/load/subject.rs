@@ -42,8 +42,8 @@ pub(crate) struct LoadResult {
     pub(crate) sample: Sample,
     /// Records verified after reopening, which is every acknowledged record.
     pub(crate) compared: u64,
-    /// Whether the subject wrote more than was prepared.
-    pub(crate) is_outgrown: bool,
+    /// The bytes that the subject wrote, if they are more than was prepared.
+    pub(crate) outgrown_to: Option<u64>,
     /// `None` for the baseline WAL.
     pub(crate) engine: Option<Engine>,
 }
@@ -151,10 +151,11 @@ impl Subject {
         sample: Sample,
     ) -> Result<LoadResult, Failure> {
         let sample = Sample { records: measured, latencies, ..sample };
-        let is_outgrown = !self.variant.grow && self.counts().bytes > setting.prepared_bytes();
+        let bytes = self.counts().bytes;
+        let outgrown_to = (!self.variant.grow && bytes > setting.prepared_bytes()).then_some(bytes);
         let Target::Log(log, first_append) = &self.target else {
             let compared = verify_baseline_wal(&self.path, self.run, self.size, &acked)?;
-            return Ok(LoadResult { sample, compared, is_outgrown, engine: None });
+            return Ok(LoadResult { sample, compared, outgrown_to, engine: None });
         };
         log.close()?;
         let (backend, metrics) = (log.backend().clone(), log.metrics());
@@ -162,7 +163,7 @@ impl Subject {
         let compared = check(&log, self.run, self.size, &acked)?;
         log.close()?;
         let engine = Some(Engine { backend, metrics, first_append: *first_append });
-        Ok(LoadResult { sample, compared, is_outgrown, engine })
+        Ok(LoadResult { sample, compared, outgrown_to, engine })
     }
 }
 

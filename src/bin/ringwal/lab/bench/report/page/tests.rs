@@ -31,7 +31,7 @@ fn uneven_rounds() -> Results {
             to_std: None,
             first_append_flushes: None,
             unexplained: None,
-            is_outgrown: false,
+            outgrown_to: None,
             wal: Some(WalRound {
                 sample: sample(baseline, None),
                 compared: baseline,
