@@ -262,12 +262,13 @@ pub enum Error {
     QueueFull,
     /// The log was opened read-only.
     ReadOnly,
-    /// A record or a checkpoint payload exceeds its size limit.
+    /// A record, a checkpoint's payload or a vote exceeds its size limit.
     RecordTooLarge {
         /// Its length.
         bytes: u64,
-        /// The option `record_bytes_max`, or
-        /// [`PAYLOAD_BYTES_MAX`](crate::Checkpoint::PAYLOAD_BYTES_MAX).
+        /// The option `record_bytes_max`,
+        /// [`PAYLOAD_BYTES_MAX`](crate::Checkpoint::PAYLOAD_BYTES_MAX) or
+        /// [`VOTE_BYTES_MAX`](crate::Log::VOTE_BYTES_MAX).
         limit: u64,
     },
     /// A record reference has the wrong offset: the record is elsewhere in its segment. Nothing is

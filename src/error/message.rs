@@ -6,6 +6,22 @@ use crate::error::shortage::{self, Resource};
 use crate::error::{Error, calls};
 use crate::kind::ShowLabel;
 
+/// The advice for [`Error::RecordTooLarge`]. Only its limit tells what was too large, and that of
+/// a record can equal the fixed one of a checkpoint or a vote.
+fn if_too_large(limit: u64) -> &'static str {
+    match limit {
+        3072 => {
+            "a checkpoint's payload cannot be larger, so store the data in a file and its name in \
+             the payload (only a record's limit is an option: record_bytes_max)"
+        }
+        128 => {
+            "a vote cannot be larger, so store only a term and a node's id in it (only a record's \
+             limit is an option: record_bytes_max)"
+        }
+        _ => "split the record, or raise record_bytes_max",
+    }
+}
+
 impl fmt::Display for Error {
     #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -214,11 +230,9 @@ impl fmt::Display for Error {
             Error::QueueFull => {
                 write!(f, "the queue is full; wait for an earlier append or raise queue_bytes")
             }
-            Error::RecordTooLarge { bytes, limit } => write!(
-                f,
-                "{bytes} bytes are over the limit of {limit}; split them, or if they are a record, \
-                 raise record_bytes_max"
-            ),
+            Error::RecordTooLarge { bytes, limit } => {
+                write!(f, "{bytes} bytes are over the limit of {limit}; {}", if_too_large(*limit))
+            }
             Error::SeqsUsedUp { last_seq } => write!(
                 f,
                 "no sequence numbers are left after record {last_seq}; start another log in a new \

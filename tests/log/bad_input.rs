@@ -125,6 +125,21 @@ fn sequence_numbers_out_of_range_change_nothing() {
 }
 
 #[test]
+fn a_record_a_checkpoint_and_a_vote_over_their_limits_each_get_their_own_advice() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::builder(dir.path()).record_bytes_max(100).open().unwrap();
+    let seq = log.append("one").unwrap();
+    let large = [0; 4096];
+    for (error, advice) in [
+        (log.append(large).unwrap_err(), "; split the record, or raise record_bytes_max"),
+        (log.checkpoint(seq, large).unwrap_err(), "; a checkpoint's payload cannot be larger"),
+        (log.save_vote(large).unwrap_err(), "; a vote cannot be larger"),
+    ] {
+        assert!(error.to_string().contains(advice), "{error}");
+    }
+}
+
+#[test]
 fn a_record_or_batch_over_the_limit_gets_no_number() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::builder(dir.path()).record_bytes_max(100).batch_bytes(4096).open().unwrap();
