@@ -7,18 +7,18 @@ use crate::error::{Error, calls};
 use crate::kind::ShowLabel;
 
 /// The advice for [`Error::RecordTooLarge`]. Only its limit tells what was too large, and that of
-/// a record can equal the fixed one of a checkpoint or a vote.
+/// a record or a permit can equal the fixed one of a checkpoint or a vote.
 fn if_too_large(limit: u64) -> &'static str {
     match limit {
         3072 => {
-            "a checkpoint's payload cannot be larger, so store the data in a file and its name in \
-             the payload (only a record's limit is an option: record_bytes_max)"
+            "if they are a checkpoint's payload, whose limit is fixed, store them in a file and \
+             its name in the payload; otherwise split them"
         }
         128 => {
-            "a vote cannot be larger, so store only a term and a node's id in it (only a record's \
-             limit is an option: record_bytes_max)"
+            "if they are a vote, whose limit is fixed, store only a term and a node's id; \
+             otherwise split them"
         }
-        _ => "split the record, or raise record_bytes_max",
+        _ => "split them, or if they are a record, raise record_bytes_max",
     }
 }
 

@@ -131,9 +131,9 @@ fn a_record_a_checkpoint_and_a_vote_over_their_limits_each_get_their_own_advice(
     let seq = log.append("one").unwrap();
     let large = [0; 4096];
     for (error, advice) in [
-        (log.append(large).unwrap_err(), "; split the record, or raise record_bytes_max"),
-        (log.checkpoint(seq, large).unwrap_err(), "; a checkpoint's payload cannot be larger"),
-        (log.save_vote(large).unwrap_err(), "; a vote cannot be larger"),
+        (log.append(large).unwrap_err(), "raise record_bytes_max"),
+        (log.checkpoint(seq, large).unwrap_err(), "a checkpoint's payload"),
+        (log.save_vote(large).unwrap_err(), "a vote"),
     ] {
         assert!(error.to_string().contains(advice), "{error}");
     }

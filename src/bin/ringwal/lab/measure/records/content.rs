@@ -8,6 +8,8 @@
 //! Shorter records are truncated. The noise differs between the runs of a process, so stale bytes
 //! from another log never pass as acknowledged records.
 
+use ringwal::splitmix64;
+
 const STAMP_BYTES: usize = 12;
 
 /// Generates the records of one thread.

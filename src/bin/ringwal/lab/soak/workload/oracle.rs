@@ -7,6 +7,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use ringwal::cli_support::hex::hex;
+
 /// The first 16 bytes of the BLAKE3 hash of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ValueDigest(pub(crate) u128);
