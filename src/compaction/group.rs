@@ -9,10 +9,6 @@ pub(crate) const GROUP_BYTES: u64 = 256 << 10;
 const GROUP_RECORDS: usize = 4096;
 /// A group ends here whatever that costs. The largest batch of a store is about half of this.
 const GROUP_BYTES_MAX: u64 = 128 << 20;
-/// The most bytes of copies that are not durable. Copies reach the page cache at the speed of
-/// memory, and the next rotation would make every append wait until the disk has them all: a
-/// quarter of a second for a segment, on a volume of 125 MB/s.
-pub(crate) const COPIES_BYTES: u64 = 2 << 20;
 
 /// The records that are being collected for one batch of copies.
 #[derive(Debug, Default)]

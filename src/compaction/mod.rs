@@ -7,10 +7,12 @@
 //! | `scheduler` | when the thread compacts, and its backoff after a failure |
 //! | `space` | disk usage, the space limit, and the thresholds for compaction |
 //! | `throttle` | the writers that wait for compaction |
+//! | `copies` | copies live records, and points their keys or streams to the copies |
 //! | `group` | which records are copied in one batch |
 //! | `retired` | compacted segments, and the readers that pin them |
 
 mod compactor;
+mod copies;
 mod group;
 mod retired;
 mod scheduler;
@@ -18,7 +20,10 @@ mod space;
 mod throttle;
 
 pub(crate) use compactor::{Compactor, Mode, is_disk_full};
-pub(crate) use group::{COPIES_BYTES, GROUP_BYTES, Group};
+#[cfg(test)]
+pub(crate) use copies::COPIES_BYTES;
+pub(crate) use copies::{Candidate, Copies, Locations};
+pub(crate) use group::GROUP_BYTES;
 pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;
 pub(crate) use space::{Pace, Space};

@@ -31,7 +31,7 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space};
+use crate::compaction::{Candidate, Compact, Copies, Locations, Pace, Pressure, Space};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -40,9 +40,7 @@ use crate::kv::record::KvRecord;
 use crate::kv::stats::Stats;
 use crate::kv::store::Store;
 use crate::wakers::may_block;
-use crate::{
-    Attempted, Batch, Commit, Durability, Error, Payload, Result, Segment, Seq, Slot, Truncated,
-};
+use crate::{Error, Result, Segment, Seq, Slot, Truncated};
 
 /// The result of [`DataWal::compact`](crate::kv::DataWal::compact).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -83,30 +81,10 @@ struct SegmentScan {
     is_partial: bool,
 }
 
-/// A record that was live when it was read.
-struct Candidate {
+/// A record that was the newest of its key when it was read.
+pub(crate) struct Original {
     hash: KeyHash,
     slot: Slot,
-    data: Vec<u8>,
-}
-
-/// A copy that the index does not point to yet.
-struct Move {
-    hash: KeyHash,
-    /// The sequence number of the original.
-    from: u64,
-    to: Slot,
-}
-
-/// The candidates for the next batch of copies, and the copies in flight.
-#[derive(Default)]
-struct Copies {
-    candidates: Vec<Candidate>,
-    group: Group,
-    moves: Vec<Move>,
-    bytes: u64,
-    last: Option<Commit>,
-    done: CopyStats,
 }
 
 impl Store {
@@ -159,7 +137,7 @@ impl Store {
     /// Compacts some segments with one sync, and returns how many. A segment with damage is
     /// compacted alone, so that it cannot keep the segments before it.
     fn compact_run(&self, run: &[Segment], done: &mut Compacted) -> Result<usize> {
-        let mut copies = Copies::default();
+        let mut copies = Copies::new(self, &self.log, &self.space);
         let mut pace = self.space.pace(run.len());
         let mut total = SegmentScan::default();
         let mut count = 0;
@@ -170,9 +148,7 @@ impl Store {
             match self.copy_in_order(segment, &mut scan, &mut copies, &mut pace) {
                 Err(Error::Corrupt(_)) if count > 0 => break,
                 Err(Error::Corrupt(_)) => {
-                    self.copy(&mut copies)?;
-                    self.relocate(&mut copies)?;
-                    copies.group = Group::default();
+                    copies.finish()?;
                     damaged = self.copy_by_slot(segment, &mut copies)?;
                     let first_seq = segment.first_seq.max(self.log.first_seq());
                     let records = last_seq.next().get().saturating_sub(first_seq.get());
@@ -186,8 +162,7 @@ impl Store {
             total.bytes += scan.bytes;
             count += 1;
         }
-        self.copy(&mut copies)?;
-        self.relocate(&mut copies)?;
+        copies.finish()?;
         self.log.flush()?;
         self.wait_for_writers();
         // The intact records are copied by now, so another attempt has nothing to write.
@@ -198,9 +173,11 @@ impl Store {
             let dead_bytes = Stats::of_sums(&self.index).dead_bytes;
             total.bytes = run[0].bytes.min(dead_bytes).max(total.bytes);
         }
+        let Copies { records, bytes, .. } = copies;
+        let copied = CopyStats { keys: records, records, bytes };
         self.index.sums.remove(total.records, total.bytes);
         let freed = pace.retire(&run[..count])?;
-        *done += Compacted { copied: copies.done, ..Compacted::from(freed) };
+        *done += Compacted { copied, ..Compacted::from(freed) };
         Ok(count)
     }
 
@@ -209,7 +186,7 @@ impl Store {
         &self,
         segment: &Segment,
         scan: &mut SegmentScan,
-        copies: &mut Copies,
+        copies: &mut Copies<'_, Store>,
         pace: &mut Pace<'_>,
     ) -> Result<()> {
         let first_seq = segment.first_seq.max(self.log.first_seq());
@@ -229,14 +206,14 @@ impl Store {
                 // A superseded record never becomes live again, so no shard lock is needed.
                 continue;
             }
-            self.gather(hash, slot, record.into_data(), copies)?;
+            copies.add(slot, (Original { hash, slot }, record.into_data()))?;
         }
         Ok(())
     }
 
     /// Copies the live records of a damaged segment by location, which skips any damage between
     /// them. Returns the live records that are damaged themselves.
-    fn copy_by_slot(&self, segment: &Segment, copies: &mut Copies) -> Result<Damaged> {
+    fn copy_by_slot(&self, segment: &Segment, copies: &mut Copies<'_, Store>) -> Result<Damaged> {
         let mut slots = Vec::new();
         let mut unsure = Vec::new();
         let mut damaged = Damaged::new();
@@ -261,7 +238,7 @@ impl Store {
             let hash = self.index.hash(parsed.key);
             match self.index.get(hash) {
                 Some(found) if found == slot => {
-                    self.gather(hash, slot, record.into_data(), copies)?;
+                    copies.add(slot, (Original { hash, slot }, record.into_data()))?;
                 }
                 // Either superseded since the scan, or the wrong record. Checked after the loop.
                 _ => unsure.push(slot),
@@ -286,79 +263,32 @@ impl Store {
         found.map_or(Ok(()), |slot| Err(slot.not_the_record(self.log.dir())))
     }
 
-    /// Adds a record to the group. Copies the group first if it is full.
-    fn gather(&self, hash: KeyHash, slot: Slot, data: Vec<u8>, copies: &mut Copies) -> Result<()> {
-        if copies.group.begins_at(&slot, &self.log) {
-            self.copy(copies)?;
-        }
-        // Owned bytes: a shared window would keep many dead records in memory for a few live ones.
-        copies.candidates.push(Candidate { hash, slot, data });
-        Ok(())
-    }
-
     /// Waits until every write that has a sequence number is in the index or has failed.
     fn wait_for_writers(&self) {
         drop(self.write_gate.stop(&self.log));
     }
+}
 
-    /// Appends the records that are still live, if there are any, and drops the others.
-    fn submit_live(&self, records: &mut Vec<Candidate>) -> Result<Option<Commit>> {
-        let mut admission = self.log.at(Durability::Written).admission();
-        loop {
-            let mut batch = Batch::new();
-            let mut shards = self.index.lock_shards(records.iter().map(|it| it.hash));
-            records.retain(|it| shards.newest(it.hash) == Newest::Published(it.slot));
-            for Candidate { data, .. } in &*records {
-                batch.push(data)?;
-            }
-            if batch.is_empty() {
-                return Ok(None);
-            }
-            let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
-            // If the copies were admitted, later writes of these keys get higher numbers. If not,
-            // liveness is checked again after the wait for capacity.
-            drop(shards);
-            match attempted {
-                Attempted::Taken(admitted) => return Ok(Some(admission.submit(admitted))),
-                Attempted::NotYet(queued) => admission.block(queued)?,
-            }
-        }
+impl Locations for Store {
+    type Original = Original;
+
+    fn while_live<T>(
+        &self,
+        candidates: &mut Vec<Candidate<Original>>,
+        append: impl FnOnce(&[Candidate<Original>]) -> T,
+    ) -> T {
+        let mut shards = self.index.lock_shards(candidates.iter().map(|(it, _)| it.hash));
+        candidates.retain(|(it, _)| shards.newest(it.hash) == Newest::Published(it.slot));
+        append(candidates)
     }
 
-    /// Appends the live records of one group again (step 1).
-    fn copy(&self, copies: &mut Copies) -> Result<()> {
-        let mut records = std::mem::take(&mut copies.candidates);
-        let Some(commit) = self.log.copying(|| self.submit_live(&mut records))? else {
-            return Ok(());
-        };
-        let mut place = commit.record_ref();
-        let bytes_before = copies.bytes;
-        for (at, Candidate { hash, slot, data }) in records.iter().enumerate() {
-            place = if at == 0 { place } else { place.next(data.len() as u32) };
-            let to = self.log.slot_of(place)?;
-            self.index.sums.add(1, to.record_bytes());
-            copies.moves.push(Move { hash: *hash, from: slot.seq(), to });
-            copies.bytes += to.record_bytes();
-            copies.done.add(to.record_bytes());
-        }
-        self.space.record_copies(&self.log.slot_of(place)?, copies.bytes - bytes_before);
-        let last_seq = copies.last.insert(commit).seq();
-        if copies.bytes >= COPIES_BYTES {
-            self.log.wait_durable(last_seq)?;
-            self.relocate(copies)?;
-        }
-        Ok(())
+    fn count(&self, copies: &[(Original, Slot)]) {
+        let bytes = copies.iter().map(|(_, copy)| copy.record_bytes()).sum();
+        self.index.sums.add(copies.len() as u64, bytes);
     }
 
-    /// Waits for the copies, and points the index to them (step 2).
-    fn relocate(&self, copies: &mut Copies) -> Result<()> {
-        let Some(last) = copies.last.take() else { return Ok(()) };
-        self.log.wait_for(&last)?;
-        for Move { hash, from, to } in copies.moves.drain(..) {
-            self.index.relocate(hash, from, to);
-        }
-        copies.bytes = 0;
-        Ok(())
+    fn relocate(&self, original: Original, copy: Slot) {
+        self.index.relocate(original.hash, original.slot.seq(), copy);
     }
 }
 

@@ -24,16 +24,13 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space};
+use crate::compaction::{Candidate, Compact, Copies, Locations, Pace, Pressure, Space};
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
 use crate::streams::write::LockedStreams;
 use crate::wakers::may_block;
-use crate::{
-    Attempted, Batch, Commit, Corruption, Durability, Error, Payload, Record, Result, Segment, Seq,
-    Slot, Truncated,
-};
+use crate::{Corruption, Error, Result, Segment, Seq, Slot, Truncated};
 
 /// The most live records that one scan of the streams collects, unless a single segment has more.
 const SCAN_RECORDS: u64 = 1 << 18;
@@ -65,19 +62,10 @@ impl Compacted {
 }
 
 /// A live record, and its location at the time of the scan.
-struct Found {
+pub(crate) struct Found {
     stream: Arc<StreamCell>,
     step: LiveStep,
     slot: Slot,
-}
-
-/// Copies in flight.
-#[derive(Default)]
-struct Copies {
-    /// Each original, and the slot of its copy.
-    moves: Vec<(Found, Slot)>,
-    bytes: u64,
-    last: Option<Commit>,
 }
 
 impl Shared {
@@ -168,10 +156,8 @@ impl Shared {
         pace: &mut Pace<'_>,
         done: &mut Compacted,
     ) -> Result<Vec<(Found, Corruption)>> {
-        let mut copies = Copies::default();
+        let mut copies = Copies::new(self, &self.log, &self.space);
         let mut damaged = Vec::new();
-        let mut candidates = Vec::new();
-        let mut group = Group::default();
         for next in records {
             if self.is_closing() {
                 return Err(Error::Closed);
@@ -179,16 +165,12 @@ impl Shared {
             pace.reach(&next.slot);
             match self.log.read(next.slot.place()) {
                 Err(Error::Corrupt(damage)) => damaged.push((next, damage)),
-                read => {
-                    if group.begins_at(&next.slot, &self.log) {
-                        self.copy(std::mem::take(&mut candidates), &mut copies, done)?;
-                    }
-                    candidates.push((next, read?));
-                }
+                read => copies.add(next.slot, (next, read?.into_data()))?,
             }
         }
-        self.copy(candidates, &mut copies, done)?;
-        self.relocate(&mut copies)?;
+        copies.finish()?;
+        done.copied_records += copies.records;
+        done.copied_bytes += copies.bytes;
         damaged.retain(|(found, _)| found.stream.state().is_at(found.step, found.slot));
         Ok(damaged)
     }
@@ -245,80 +227,38 @@ impl Shared {
         found.sort_unstable_by_key(|found| found.slot.seq());
         found
     }
+}
 
-    /// Appends the records that are still live, if there are any, and drops the others.
-    fn submit_live(&self, group: &mut Vec<(Found, Record)>) -> Result<Option<Commit>> {
-        let mut admission = self.log.at(Durability::Written).admission();
-        loop {
-            let mut streams: Vec<Arc<StreamCell>> =
-                group.iter().map(|(found, _)| Arc::clone(&found.stream)).collect();
-            let locked = LockedStreams::of(&mut streams);
-            group.retain(|(found, _)| locked.state(&found.stream).is_at(found.step, found.slot));
-            let mut batch = Batch::new();
-            for (_, record) in &*group {
-                batch.push(record.data())?;
-            }
-            if batch.is_empty() {
-                return Ok(None);
-            }
-            let attempted = admission.attempt(&Payload::copies(&batch)?, false)?;
-            // If the copies were admitted, later changes to these streams follow them. If not,
-            // liveness is checked again after the wait for capacity.
-            drop(locked);
-            match attempted {
-                Attempted::Taken(admitted) => return Ok(Some(admission.submit(admitted))),
-                Attempted::NotYet(queued) => admission.block(queued)?,
-            }
-        }
-    }
+impl Locations for Shared {
+    type Original = Found;
 
-    /// Appends the live records of one group again (step 1).
-    fn copy(
+    fn while_live<T>(
         &self,
-        mut group: Vec<(Found, Record)>,
-        copies: &mut Copies,
-        done: &mut Compacted,
-    ) -> Result<()> {
-        let Some(commit) = self.log.copying(|| self.submit_live(&mut group))? else {
-            return Ok(());
-        };
-        let mut place = commit.record_ref();
-        let bytes_before = copies.bytes;
-        let mut accounts = self.accounts.lock();
-        for (at, (found, record)) in group.into_iter().enumerate() {
-            place = if at == 0 { place } else { place.next(record.data().len() as u32) };
-            let copy = self.log.slot_of(place)?;
-            accounts.mark_dead(&copy);
-            copies.bytes += copy.record_bytes();
-            done.copied_records += 1;
-            done.copied_bytes += copy.record_bytes();
-            copies.moves.push((found, copy));
-        }
-        drop(accounts);
-        self.space.record_copies(&self.log.slot_of(place)?, copies.bytes - bytes_before);
-        let last_seq = copies.last.insert(commit).seq();
-        if copies.bytes >= COPIES_BYTES {
-            self.log.wait_durable(last_seq)?;
-            self.relocate(copies)?;
-        }
-        Ok(())
+        candidates: &mut Vec<Candidate<Found>>,
+        append: impl FnOnce(&[Candidate<Found>]) -> T,
+    ) -> T {
+        let mut streams: Vec<Arc<StreamCell>> =
+            candidates.iter().map(|(found, _)| Arc::clone(&found.stream)).collect();
+        let locked = LockedStreams::of(&mut streams);
+        candidates.retain(|(found, _)| locked.state(&found.stream).is_at(found.step, found.slot));
+        append(candidates)
     }
 
-    /// Waits for the copies, and points the streams to them (step 2).
-    fn relocate(&self, copies: &mut Copies) -> Result<()> {
-        let Some(last) = copies.last.take() else { return Ok(()) };
-        self.log.wait_for(&last)?;
-        for (found, copy) in copies.moves.drain(..) {
-            let mut state = found.stream.state();
-            if state.is_at(found.step, found.slot) {
-                state.relocate(found.step, copy);
-                let mut accounts = self.accounts.lock();
-                accounts.adopted.add(&copy);
-                accounts.mark_dead(&found.slot);
-            }
+    fn count(&self, copies: &[(Found, Slot)]) {
+        let mut accounts = self.accounts.lock();
+        for (_, copy) in copies {
+            accounts.mark_dead(copy);
         }
-        copies.bytes = 0;
-        Ok(())
+    }
+
+    fn relocate(&self, found: Found, copy: Slot) {
+        let mut state = found.stream.state();
+        if state.is_at(found.step, found.slot) {
+            state.relocate(found.step, copy);
+            let mut accounts = self.accounts.lock();
+            accounts.adopted.add(&copy);
+            accounts.mark_dead(&found.slot);
+        }
     }
 }
 

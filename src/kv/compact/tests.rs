@@ -4,18 +4,25 @@ use super::*;
 
 use std::sync::atomic::Ordering;
 
+use crate::compaction::COPIES_BYTES;
 use crate::kv::DataWal;
 use crate::kv::handle::tests::store;
 use crate::kv::index::IndexEntry;
 use crate::kv::record;
 use crate::{Durability, RecordRef};
 
-/// The record of a key, as compaction reads it before it locks the shard.
-fn group_of(store: &Store, key: &str) -> Copies {
+/// Adds the record of a key, as compaction reads it before it locks the shard.
+fn add(copies: &mut Copies<'_, Store>, store: &Store, key: &str) {
     let hash = store.index.hash(key.as_bytes());
     let slot = store.index.get(hash).unwrap();
     let data = store.log.read(slot.place()).unwrap().into_data();
-    Copies { candidates: vec![Candidate { hash, slot, data }], ..Copies::default() }
+    copies.add(slot, (Original { hash, slot }, data)).unwrap();
+}
+
+fn group_of<'a>(store: &'a Store, key: &str) -> Copies<'a, Store> {
+    let mut copies = Copies::new(store, &store.log, &store.space);
+    add(&mut copies, store, key);
+    copies
 }
 
 fn place_of(store: &Store, key: &str) -> Option<RecordRef> {
@@ -36,9 +43,8 @@ fn a_record_that_is_superseded_after_the_first_check_is_not_copied() {
             wal.delete("k").unwrap();
         }
         let (place, last) = (place_of(store, "k"), store.log.appended_seq());
-        store.copy(&mut copies).unwrap();
-        store.relocate(&mut copies).unwrap();
-        assert_eq!((copies.done.records, store.log.appended_seq()), (0, last));
+        copies.finish().unwrap();
+        assert_eq!((copies.records, store.log.appended_seq()), (0, last));
         assert_eq!(place_of(store, "k"), place);
     }
 }
@@ -57,8 +63,8 @@ fn a_record_of_a_key_with_a_pending_write_is_not_copied() {
     let slot = store.log.slot_of(commit.record_ref()).unwrap();
     let pending = shard.begin(&*store.index, vec![IndexEntry { hash, slot, is_put: true }]);
 
-    store.copy(&mut copies).unwrap();
-    assert_eq!(copies.done.records, 0);
+    copies.copy().unwrap();
+    assert_eq!(copies.records, 0);
     commit.wait().unwrap();
     pending.publish();
     assert_eq!(wal.get("k").unwrap().unwrap(), b"new");
@@ -71,10 +77,10 @@ fn a_copy_does_not_replace_a_put_that_came_before_it_was_written() {
     let store = wal.store();
     wal.put("k", "old").unwrap();
     let mut copies = group_of(store, "k");
-    store.copy(&mut copies).unwrap();
-    assert_eq!(copies.done.records, 1);
+    copies.copy().unwrap();
+    assert_eq!(copies.records, 1);
     wal.put("k", "new").unwrap();
-    store.relocate(&mut copies).unwrap();
+    copies.finish().unwrap();
     assert_eq!(wal.get("k").unwrap().unwrap(), b"new");
     assert_eq!(store.index.sums.records.load(Ordering::Relaxed), 3);
     wal.close().unwrap();
@@ -92,10 +98,10 @@ fn copies_wait_for_the_disk_before_they_are_far_ahead_of_it() {
     let wal = wal.open().unwrap();
     let store = wal.store();
     wal.put("k", vec![7; COPIES_BYTES as usize / 2]).unwrap();
-    let mut copies = Copies::default();
+    let mut copies = Copies::new(store, &store.log, &store.space);
     for is_far_ahead in [false, true] {
-        copies.candidates = group_of(store, "k").candidates;
-        store.copy(&mut copies).unwrap();
+        add(&mut copies, store, "k");
+        copies.copy().unwrap();
         assert_eq!(store.log.durable_seq() == store.log.appended_seq(), is_far_ahead);
     }
 }
