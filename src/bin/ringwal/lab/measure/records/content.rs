@@ -8,7 +8,7 @@
 //! Shorter records are truncated. The noise differs between the runs of a process, so stale bytes
 //! from another log never pass as acknowledged records.
 
-use crate::util::random::splitmix64;
+use ringwal::splitmix64;
 
 const STAMP_BYTES: usize = 12;
 

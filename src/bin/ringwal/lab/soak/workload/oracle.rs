@@ -7,6 +7,8 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
+use ringwal::cli_support::hex::hex;
+
 /// The first 16 bytes of the BLAKE3 hash of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ValueDigest(pub(crate) u128);
@@ -25,7 +27,7 @@ impl ValueDigest {
 
 impl fmt::Display for ValueDigest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.to_le_bytes().iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+        write!(f, "{}", hex(&self.0.to_le_bytes()))
     }
 }
 
