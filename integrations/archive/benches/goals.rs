@@ -313,7 +313,7 @@ async fn archive_one_by_one(server: &Server, prefix: &str, count: usize) {
         let batches = feed.next(Duration::ZERO).unwrap().batches.unwrap();
         (header.number, header.previous_digest) = (header.number + 1, header.digest);
         (header.after, header.last) = (header.last, batches.last());
-        unpacked.push(entry::encode(&mut header, &[batches]));
+        unpacked.push(entry::encode(&mut header, &Default::default(), &[batches]).unwrap());
     }
     for (number, bytes) in (2..=header.number).rev().zip(unpacked.into_iter().rev()) {
         store.put(&path("log", number), bytes.into()).await.unwrap();

@@ -31,6 +31,8 @@ pub const DEFAULT_NAME: &str = "archive";
 const INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// The thread reads the log and checks for a stop at least this often.
 const POLL: Duration = Duration::from_millis(100);
+/// How often an idle archiver checks whether the log's consumers have changed.
+const CONSUMERS_POLL: Duration = Duration::from_secs(1);
 /// How often a waiting archiver checks whether its replica was promoted.
 const ROLE_POLL: Duration = Duration::from_millis(500);
 /// The pauses between attempts double from the first value to the second.
@@ -400,6 +402,7 @@ struct Uploads<'a> {
 impl Uploads<'_> {
     async fn run(mut self, interval: Duration) -> Result<()> {
         let mut due = Instant::now();
+        let mut consumers_due = due;
         let mut last_to_upload = None;
         self.publish(|it| it.status.failure = None);
         // Only now: before the first report, a wait would rely on the consumer's cursor.
@@ -414,6 +417,10 @@ impl Uploads<'_> {
                 read = self.writer.read(Duration::ZERO);
             }
             let now = Instant::now();
+            if now >= consumers_due || is_closing || read.is_err() {
+                consumers_due = now + CONSUMERS_POLL;
+                self.writer.check_consumers();
+            }
             let is_blocked = self.writer.is_blocked();
             let is_wanted = self.publish(|_| ()).is_some_and(|seq| seq <= self.writer.read_seq());
             if now >= due || is_blocked || is_wanted || is_closing || read.is_err() {

@@ -391,7 +391,7 @@ impl Archive {
         self.prepare_to_write(true).await?;
         for _ in 0..ATTEMPTS_MAX {
             let mut fence = successor(&self.header(last).await?, Some(Reason::Fence));
-            let bytes = Bytes::from(entry::encode(&mut fence, &[]));
+            let bytes = Bytes::from(entry::encode_header(&mut fence));
             let is_created = self.create(&self.path(LOG, fence.number), bytes).await?;
             if is_created && self.ends_at(fence.number).await? {
                 return Ok(fence.last.seq());

@@ -11,10 +11,10 @@ use std::task::Poll;
 
 use futures_util::stream::{self, FuturesOrdered};
 use futures_util::{Stream, StreamExt};
-use ringwal::replication::Batches;
+use ringwal::replication::{Batches, ConsumerTable};
 
 use crate::descriptors::REQUESTS;
-use crate::entry::{self, BODY_BYTES_MAX, HEADER_BYTES_MAX, Header};
+use crate::entry::{self, BODY_BYTES_MAX, CONSUMERS_END_MAX, HEADER_BYTES_MAX, Header};
 use crate::error::{Error, Result};
 use crate::memory;
 use crate::pack::{self, Defect, Slot};
@@ -147,6 +147,12 @@ impl Archive {
     /// The header of an entry.
     pub(crate) async fn header(&self, number: u64) -> Result<Header> {
         Ok(self.dated(number).await?.header)
+    }
+
+    /// The consumers in an entry, if it has any.
+    pub(crate) async fn consumers_in(&self, number: u64) -> Result<Option<ConsumerTable>> {
+        let decode = |part: Part| entry::decode_consumers(number, &part.bytes);
+        self.search(self.folders_of(number), number, CONSUMERS_END_MAX as u64, decode).await
     }
 
     /// An entry, verified.

@@ -1,8 +1,8 @@
 //! The bytes of an entry, format version 1. No I/O.
 //!
 //! An archive is a log of entries, numbered from 1. A *begin* entry has no records, and says that
-//! an archiver, a timeline or an epoch of the log starts. A *data* entry has batches, a new
-//! retention point, or both.
+//! an archiver, a timeline or an epoch of the log starts. A *data* entry has the log's
+//! consumers, and may have batches and a new retention point.
 //!
 //! ```text
 //! header, little-endian
@@ -33,6 +33,11 @@
 //! 221    n  the newest retention point that is valid at the last record; empty if there is none
 //!       32  digest: BLAKE3 of the header so far
 //!
+//! start of the body of a data entry, unless release 0.1.16 or earlier wrote it: a skippable frame
+//!        4  magic 0x184D2A51
+//!        4  m
+//!        m  a zstd frame with the table of the log's consumers, which has its own version
+//!
 //! body, after decompression, repeated
 //!        4  m
 //!        1  1 if the batches start a segment, else 0
@@ -44,11 +49,14 @@
 //!        m  the log's history, which has its own version
 //! ```
 //!
-//! To a reader that does not know histories, that frame is a compressed body without batches.
+//! A reader that does not know these frames skips them while it decompresses the body. So a body
+//! with a frame always has codec 1.
 
 use std::io::Read;
 
-use ringwal::replication::{Batches, History, LogIdentity, RetentionPoint};
+use ringwal::replication::{
+    Batches, ConsumerTable, ConsumerTableError, History, LogIdentity, RetentionPoint,
+};
 use ringwal::{Position, Seq};
 
 use crate::error::{Error, Result};
@@ -61,9 +69,12 @@ pub(crate) const HEADER_BYTES_MAX: usize = 4096;
 pub(crate) const ENTRY_BYTES: usize = 16 << 20;
 /// The largest body, before and after decompression.
 pub(crate) const BODY_BYTES_MAX: usize = Batches::BYTES_MAX + 2 * ENTRY_BYTES;
+/// So many bytes at the start of an entry include its consumers, even if they do not compress.
+pub(crate) const CONSUMERS_END_MAX: usize = 2 * HEADER_BYTES_MAX + ConsumerTable::BYTES_MAX;
 
 const MAGIC: [u8; 4] = *b"RWAR";
-const SKIPPABLE_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
+const HISTORY_MAGIC: [u8; 4] = 0x184D_2A50_u32.to_le_bytes();
+const CONSUMERS_MAGIC: [u8; 4] = 0x184D_2A51_u32.to_le_bytes();
 const LEADER_MARK: u64 = u32::from_le_bytes(*b"LEAD") as u64;
 const ZSTD_LEVEL: i32 = 1;
 /// Log2 of the largest window that a compressed body may ask for.
@@ -187,17 +198,34 @@ impl Header {
     }
 }
 
-/// Encodes an entry, and sets the header's digest.
-pub(crate) fn encode(header: &mut Header, batches: &[Batches]) -> Vec<u8> {
+/// Encodes a data entry, and sets the header's digest.
+pub(crate) fn encode(
+    header: &mut Header,
+    consumers: &ConsumerTable,
+    batches: &[Batches],
+) -> Result<Vec<u8>> {
     let mut plain = Vec::with_capacity(batches.iter().map(|it| 5 + it.as_bytes().len()).sum());
     for batches in batches {
         plain.extend((batches.as_bytes().len() as u32).to_le_bytes());
         plain.push(batches.starts_segment().into());
         plain.extend_from_slice(batches.as_bytes());
     }
-    let compressed =
-        zstd::bulk::compress(&plain, ZSTD_LEVEL).ok().filter(|it| it.len() < plain.len());
-    seal(header, compressed.as_ref().unwrap_or(&plain), compressed.is_some(), plain.len())
+    let frame = skippable(CONSUMERS_MAGIC, &compress(&consumers.to_bytes())?);
+    Ok(seal(header, &[&frame, &compress(&plain)?], plain.len()))
+}
+
+/// Encodes an entry without a body, and sets the header's digest.
+pub(crate) fn encode_header(header: &mut Header) -> Vec<u8> {
+    seal(header, &[], 0)
+}
+
+fn compress(plain: &[u8]) -> Result<Vec<u8>> {
+    // With a valid level, only an allocation can fail.
+    zstd::bulk::compress(plain, ZSTD_LEVEL).map_err(|_| Error::Memory { bytes: plain.len() as u64 })
+}
+
+fn skippable(magic: [u8; 4], content: &[u8]) -> Vec<u8> {
+    [&magic[..], &(content.len() as u32).to_le_bytes(), content].concat()
 }
 
 /// Encodes a begin entry with the log's history, and sets the header's digest.
@@ -206,24 +234,44 @@ pub(crate) fn encode_begin(header: &mut Header, history: &History, is_replica: b
     // lack the mark, which is right: those releases archived replicas too.
     let mark = if is_replica { 0 } else { LEADER_MARK };
     header.nonce = mark << 32 | header.nonce & u64::from(u32::MAX);
-    let history = history.to_bytes();
-    let frame = [&SKIPPABLE_MAGIC[..], &(history.len() as u32).to_le_bytes(), &history].concat();
-    seal(header, &frame, true, 0)
+    seal(header, &[&skippable(HISTORY_MAGIC, &history.to_bytes())], 0)
 }
 
 /// Decodes begin entry `number`. Its history is empty if it is absent or damaged.
 pub(crate) fn decode_begin(number: u64, bytes: &[u8]) -> Result<(Header, Begun)> {
     let (header, body) = decode_header(number, bytes)?;
-    let history = bytes[body.at..].strip_prefix(&SKIPPABLE_MAGIC).and_then(|it| it.get(4..));
+    let history = bytes[body.at..].strip_prefix(&HISTORY_MAGIC).and_then(|it| it.get(4..));
     let history = history.and_then(History::from_bytes).unwrap_or_default();
     let is_by_leader = header.nonce >> 32 == LEADER_MARK;
     Ok((header, Begun { history, is_by_leader }))
 }
 
-fn seal(header: &mut Header, body: &[u8], is_compressed: bool, plain_bytes: usize) -> Vec<u8> {
+/// Decodes the consumers from the first [`CONSUMERS_END_MAX`] bytes of entry `number`, if it has any.
+/// The table has a checksum of its own.
+pub(crate) fn decode_consumers(number: u64, bytes: &[u8]) -> Result<Option<ConsumerTable>> {
+    let (_, body) = decode_header(number, bytes)?;
+    let frame = bytes[body.at..].strip_prefix(&CONSUMERS_MAGIC).filter(|_| body.is_compressed);
+    let Some(mut rest) = frame else { return Ok(None) };
+    let compressed = take(&mut rest).and_then(|len| rest.get(..u32::from_le_bytes(len) as usize));
+    let table = compressed.and_then(|it| zstd::bulk::decompress(it, ConsumerTable::BYTES_MAX).ok());
+    match ConsumerTable::from_bytes(&table.unwrap_or_default()) {
+        Ok(table) => Ok(Some(table)),
+        Err(ConsumerTableError::NewerVersion(found)) => Err(Error::Version { found: found.into() }),
+        Err(_) => Err(Error::Damaged { entry: number, problem: "has a damaged table of consumers" }),
+    }
+}
+
+/// The entry whose body consists of these zstd frames.
+fn seal(header: &mut Header, frames: &[&[u8]], plain_bytes: usize) -> Vec<u8> {
+    let is_compressed = !frames.is_empty();
+    let body_bytes = frames.iter().map(|frame| frame.len()).sum();
+    let mut hasher = blake3::Hasher::new();
+    for frame in frames {
+        hasher.update(frame);
+    }
     let point = header.point.as_ref().map(RetentionPoint::to_bytes).unwrap_or_default();
 
-    let mut bytes = Vec::with_capacity(HEADER_BYTES_MAX + body.len());
+    let mut bytes = Vec::with_capacity(HEADER_BYTES_MAX + body_bytes);
     bytes.extend(MAGIC);
     bytes.extend([VERSION, header.reason.map_or(0, |it| it as u8 + 1), is_compressed.into(), 0]);
     let Header {
@@ -243,16 +291,16 @@ fn seal(header: &mut Header, body: &[u8], is_compressed: bool, plain_bytes: usiz
         nonce,
     ];
     bytes.extend(numbers.into_iter().flat_map(u64::to_le_bytes));
-    bytes.extend([body.len(), plain_bytes].into_iter().flat_map(|len| (len as u32).to_le_bytes()));
+    bytes.extend([body_bytes, plain_bytes].into_iter().flat_map(|len| (len as u32).to_le_bytes()));
     bytes.extend([header.after, header.last].into_iter().flat_map(Position::to_bytes));
     bytes.extend(header.identity.to_bytes());
     bytes.extend(header.previous_digest);
-    bytes.extend(blake3::hash(body).as_bytes());
+    bytes.extend(hasher.finalize().as_bytes());
     bytes.extend((point.len() as u16).to_le_bytes());
     bytes.extend(point);
     header.digest = blake3::hash(&bytes).into();
     bytes.extend(header.digest);
-    bytes.extend_from_slice(body);
+    frames.iter().for_each(|frame| bytes.extend_from_slice(frame));
     bytes
 }
 

@@ -6,6 +6,7 @@
 // download  finds entries in packs or on their own, and downloads many at a time
 // history   finds entries by sequence number or time, across timelines
 // begin     decides how an archiver continues an archive; fencing
+// consumers which table of the log's consumers an entry has, and a copy takes
 // writer    turns a log's batches into entries
 // archiver  runs a writer on a thread of its own
 // restore, standby, status, verify, prune, packer   the other operations
@@ -14,6 +15,7 @@ mod archiver;
 mod begin;
 mod cause;
 mod clock;
+mod consumers;
 mod dating;
 mod descriptors;
 mod divergence;

@@ -8,6 +8,7 @@
 //! 4. An entry is before the period only if the archiver's clock and the store's both say so.
 //! 5. A floor holds the header with that retention point, without which the remaining entries could
 //!    not be restored if that entry were the newest and were lost.
+//! 6. The entry with the consumers as of the start of the period stays, even if no record does.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -96,7 +97,7 @@ impl Archive {
             // The first floor marks where the first prune starts.
             self.create(&self.path(FLOOR, done_before), Bytes::new()).await?;
         }
-        let basis = basis.map(|mut header| Bytes::from(entry::encode(&mut header, &[])));
+        let basis = basis.map(|mut header| Bytes::from(entry::encode_header(&mut header)));
         for path in self.floor_paths(floor) {
             self.create(&path, basis.clone().unwrap_or_default()).await?;
         }
@@ -107,7 +108,7 @@ impl Archive {
     }
 
     /// The first entry that a restore to the time `nanos` or later needs, and the header that says
-    /// so: invariants 1 and 4.
+    /// so: invariants 1, 4 and 6.
     async fn floor_for(&self, nanos: u64, floor: u64, last: u64) -> Result<(u64, Option<Header>)> {
         let is_newer = |it: &Dated| {
             Ok(it.header.written_nanos > nanos
@@ -128,7 +129,8 @@ impl Archive {
         };
         let first_seq: Seq = entry.point.as_ref().map_or(entry.start_seq, |point| point.first_seq);
         if first_seq > entry.last.seq() {
-            return Ok((entry.number, Some(entry)));
+            let consumers = self.newest_consumers(&entry, floor).await?;
+            return Ok((consumers.map_or(entry.number, |(number, _)| number), Some(entry)));
         }
         match self.history(entry.clone(), floor, first_seq).await?.locate(first_seq).await {
             // An earlier prune kept a shorter period.

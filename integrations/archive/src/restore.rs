@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use ringwal::cli_support::{Replacement, absolute_word};
-use ringwal::replication::{Batches, LogIdentity, RetentionPoint};
+use ringwal::replication::{Batches, ConsumerTable, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{BackupReport, Kind, Log, Rebuild, Replaced, Seq};
 
@@ -63,6 +63,10 @@ pub struct Plan {
     pub last_time_nanos: u64,
     /// The number of entries to download.
     pub entries: u64,
+    /// The consumers that the log gets, at their newest positions on the timeline. One that is past
+    /// `last_seq` gets [`ringwal::Error::Diverged`]. `None` if the archive has no table of them,
+    /// because release 0.1.16 or earlier wrote it last.
+    pub consumers: Option<ConsumerTable>,
     pub(crate) point: RetentionPoint,
     log_history: ringwal::replication::History,
     runs: Vec<Run>,
@@ -202,6 +206,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
                 let log_history = archive.log_history(&history.end).await?;
                 let by_wall = log_history.wall_time_of(last_seq, last_time_nanos);
                 let by_wall = by_wall.filter(|_| last_time_nanos != 0);
+                let consumers = archive.newest_consumers(&history.end, floor).await?;
                 return Ok(Plan {
                     identity,
                     timeline,
@@ -209,6 +214,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
                     last_seq,
                     last_time_nanos: by_wall.map_or(last_time_nanos, |(time, _)| time),
                     entries,
+                    consumers: consumers.map(|(_, table)| table),
                     point,
                     log_history,
                     runs,
@@ -449,6 +455,7 @@ impl Plan {
     ) -> Result<BackupReport> {
         log.make_private();
         log.restores(self.identity, self.log_history.clone());
+        log.keep_consumers(self.consumers.clone().unwrap_or_default());
         let mut loader = Loader::new(log);
         let mut done = 0;
         self.read(|batches| {

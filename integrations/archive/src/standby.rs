@@ -20,6 +20,9 @@ const LIST_EVERY: Duration = Duration::from_mins(1);
 ///
 /// It removes records only if the archived history proves that `truncate_after` removed them.
 /// Any other difference is an error.
+///
+/// The archived consumers become [its leader's](Replica::take_consumers), so a promotion continues
+/// them.
 #[derive(Debug)]
 pub struct Standby {
     archive: Archive,
@@ -103,6 +106,9 @@ impl Standby {
             if entry.previous_digest != head.digest || entry.reason.is_some() {
                 break;
             }
+            if let Some(consumers) = entry::decode_consumers(number, &bytes)? {
+                self.replica.take_consumers(&consumers)?;
+            }
             apply(&mut self.replica, &entry, &batches, entry.last.seq())?;
             self.head = Some((entry, Instant::now()));
         }
@@ -137,6 +143,10 @@ impl Standby {
         }
         let next = self.replica.sync()?.seq().next();
         let runs = history.runs(next, end.last.seq()).await?;
+        // Before any point frees records. The newest table is ahead of all of them.
+        if let Some((_, consumers)) = self.archive.newest_consumers(&end, floor).await? {
+            self.replica.take_consumers(&consumers)?;
+        }
         let replica = &mut self.replica;
         let mut reached = next.prev();
         let each = |entry: &Header, batches: Vec<Batches>| {

@@ -12,7 +12,7 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use ringwal::replication::{Batches, Feed, History, RetentionPoint, Update, WalShipper};
+use ringwal::replication::{Batches, ConsumerTable, Feed, History, RetentionPoint, Update, WalShipper};
 use ringwal::{Position, Seq};
 use tokio::time::Instant;
 
@@ -70,6 +70,9 @@ pub(crate) struct Writer {
     lacks_memory: bool,
     /// A retention point that is not stored yet.
     point: Option<RetentionPoint>,
+    /// The consumers in the last data entry, and whether they need another even without records.
+    table: Option<ConsumerTable>,
+    needs_table: bool,
     /// The entry that is being uploaded.
     pending: Option<(Header, Bytes)>,
     /// The start of the last successful upload, by two clocks: either may stop in a paused machine.
@@ -144,6 +147,8 @@ impl Writer {
                 buffer: Vec::new(),
                 lacks_memory: false,
                 point: None,
+                table: None,
+                needs_table: true,
                 pending: None,
                 heard,
                 checked: heard.0,
@@ -171,7 +176,16 @@ impl Writer {
 
     /// Whether [`upload`](Self::upload) has anything to do.
     pub(crate) fn has_work(&self) -> bool {
-        !self.buffer.is_empty() || self.point.is_some() || self.is_interrupted()
+        !self.buffer.is_empty() || self.point.is_some() || self.needs_table || self.is_interrupted()
+    }
+
+    /// Notes whether a consumer was created, removed, reset or given other limits since the last
+    /// entry. This lists the log's directory.
+    pub(crate) fn check_consumers(&mut self) {
+        let Some(stored) = self.table.as_ref().filter(|_| !self.has_work()) else { return };
+        // A failure must not stop the archiver. The next check tries again, and an upload reports it.
+        let table = self.source.table(self.head.last, &self.history, Some(stored));
+        self.needs_table = table.is_ok_and(|table| !table.only_advances(stored));
     }
 
     fn is_interrupted(&self) -> bool {
@@ -305,18 +319,29 @@ impl Writer {
             header.reason = Some(Reason::Resume);
             self.take(update);
         } else {
-            header.last = self.buffer.last().map_or(header.last, Batches::last);
-            header.point = self.point.take().or(header.point);
-            self.lacks_memory = false;
+            return self.seal_data(header);
         }
         let feed = self.feed.as_ref().ok_or(Error::Stopped)?;
         header.cuts = feed.cuts();
-        let bytes = if header.reason.is_some() {
-            self.history = feed.history().clone();
-            entry::encode_begin(&mut header, &self.history, self.source.consumers.is_replica()?)
-        } else {
-            entry::encode(&mut header, &std::mem::take(&mut self.buffer))
-        };
+        self.history = feed.history().clone();
+        self.needs_table = true;
+        let is_replica = self.source.consumers.is_replica()?;
+        let bytes = entry::encode_begin(&mut header, &self.history, is_replica);
+        Ok((header, bytes.into()))
+    }
+
+    /// Changes nothing if it fails, so that the upload can be repeated.
+    fn seal_data(&mut self, mut header: Header) -> Result<(Header, Bytes)> {
+        header.cuts = self.feed.as_ref().ok_or(Error::Stopped)?.cuts();
+        header.last = self.buffer.last().map_or(header.last, Batches::last);
+        header.point = self.point.clone().or(header.point);
+        let table = self.source.table(header.last, &self.history, self.table.as_ref())?;
+        let bytes = entry::encode(&mut header, &table, &self.buffer)?;
+        self.buffer.clear();
+        self.lacks_memory = false;
+        self.point = None;
+        self.table = Some(table);
+        self.needs_table = false;
         Ok((header, bytes.into()))
     }
 }

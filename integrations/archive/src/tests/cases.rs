@@ -203,7 +203,7 @@ async fn startup_with_100_000_entries_takes_at_most_50_requests() {
     upload(&mut writer).await.unwrap();
     let mut last = successor(&writer.head, None);
     last.number = 100_000;
-    let bytes = bytes::Bytes::from(entry::encode(&mut last, &[]));
+    let bytes = bytes::Bytes::from(entry::encode_header(&mut last));
     drop(writer);
     let archive = store.direct();
     for number in 3..=last.number {

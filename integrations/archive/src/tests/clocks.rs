@@ -33,7 +33,7 @@ async fn aged(archiver_secs: i64, store_secs: i64) -> Sample {
         header.written_nanos =
             header.written_nanos.strict_sub_signed(archiver_secs * 1_000_000_000);
         header.previous_digest = digest;
-        let bytes = Bytes::from(entry::encode(&mut header, &batches));
+        let bytes = Bytes::from(entry::encode(&mut header, &Default::default(), &batches).unwrap());
         it.store.memory.put(&archive.path(LOG, number), bytes.into()).await.unwrap();
         digest = header.digest;
     }

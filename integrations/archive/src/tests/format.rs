@@ -67,7 +67,7 @@ async fn the_golden_archive_of_format_1_restores_and_its_headers_encode_unchange
     // The other bodies depend on the version of zstd.
     for number in [1, 4, 5] {
         let (mut header, _) = entry::decode(number, &golden_entry(number)).unwrap();
-        assert_eq!(entry::encode(&mut header, &[]), golden_entry(number));
+        assert_eq!(entry::encode_header(&mut header), golden_entry(number));
     }
 }
 

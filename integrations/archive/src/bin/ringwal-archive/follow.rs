@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use ringwal::ReplicationError::{Diverged, Gap, LateStart, NotReplica, Superseded};
 use ringwal::cli_support::Replacement;
-use ringwal::cli_support::replaced::describe;
 use ringwal::replication::LogIdentity;
 use ringwal::{Builder, Kind, Log};
 use ringwal_archive::{Archive, Error};
@@ -15,7 +14,7 @@ use serde_json::json;
 use crate::cli::{Args, RestoreArgs};
 use crate::exit::Failure;
 use crate::output;
-use crate::restore::{require_empty, this_command};
+use crate::restore::{report_in_place, require_empty, this_command};
 use crate::signals::Signals;
 use crate::store;
 
@@ -39,7 +38,7 @@ pub(crate) async fn follow(
     if options.start_anew
         && let Some(done) = Replacement::resume(&options.dir, &this_command(&options.dir))?
     {
-        describe(&done).lines().for_each(output::say_plain);
+        report_in_place(&done);
     }
     let is_events = identity.kind == Some(Kind::Events);
     let mut dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
@@ -152,7 +151,7 @@ async fn start_anew(archive: &Archive, dir: &Path, identity: LogIdentity) -> Res
     if let Some(damage) = builder(&made, identity).verify()?.corruption {
         return Err(ringwal::Error::Corrupt(damage).into());
     }
-    describe(&replacement.finish()?).lines().for_each(output::say_plain);
+    report_in_place(&replacement.finish()?);
     output::say_plain(
         "next:     Omit --start-anew from now on, and start the replica's consumers.",
     );

@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::cli_support::replaced::{AFTER_RESTORE, describe, old_dir};
 use ringwal::cli_support::{Replacement, absolute_word, argument_word, is_harmless, time};
@@ -88,11 +89,18 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         count(records, "record"),
         one_line(options.dir.display()),
     );
-    if !options.dry_run {
+    output::report(args.json, json, &text)?;
+    if options.dry_run {
+        return Ok(());
+    }
+    let kept = kept_consumers(&options.dir, &[plan.identity.shard]);
+    if plan.consumers.is_none() && kept.is_none() {
         output::say(&format!("the restored log has no consumers; {CREATE_CONSUMERS}"));
     }
-    output::report(args.json, json, &text)?;
-    replaced.iter().for_each(report_replaced);
+    match replaced {
+        Some(done) => report_replaced(&done),
+        None => kept.iter().flat_map(|kept| kept.lines()).for_each(output::say_plain),
+    }
     Ok(())
 }
 
@@ -106,8 +114,15 @@ pub(crate) fn this_command(dir: &Path) -> String {
     command
 }
 
+/// Says where the new files and the old ones are, and which consumers the new log has.
+pub(crate) fn report_in_place(done: &Replaced) {
+    let kept = kept_consumers(&done.dir, &done.shards).unwrap_or_default();
+    describe(done).lines().chain(kept.lines()).for_each(output::say_plain);
+}
+
 fn report_replaced(done: &Replaced) {
-    describe(done).lines().chain(AFTER_RESTORE.lines()).for_each(output::say_plain);
+    report_in_place(done);
+    AFTER_RESTORE.lines().for_each(output::say_plain);
 }
 
 fn suggest_replace(error: Error) -> Failure {
