@@ -9,6 +9,7 @@
 //! | `directory` | what a copy must know about the directory of a log |
 //! | `handover` | moves cursors between a leader and its replica |
 //! | `table` | reads the consumers for a copy of the log, and writes them into it |
+//! | `renewal` | renews a replica's cursors of its leader from such a table |
 //! | `replaced` | locks and keeps the consumers of a log that is being replaced |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `full_disk` | finds the consumer to name when the disk is full |
@@ -44,6 +45,7 @@ pub(crate) mod handover;
 pub(crate) mod hold;
 pub(crate) mod options;
 pub(crate) mod registry;
+mod renewal;
 mod replaced;
 mod table;
 pub(crate) mod unlimited;
