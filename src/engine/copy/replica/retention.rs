@@ -43,6 +43,9 @@ impl Replica {
     /// with it, or its consumers may be lost at a promotion. A call costs a sync for each changed
     /// consumer.
     ///
+    /// A cursor that a follower has stored stays while the replica has its next record, unless the
+    /// table has caught up with it or shows a reset.
+    ///
     /// # Errors
     ///
     /// [`ReplicationError::NotReplica`](crate::ReplicationError::NotReplica) until the replica is
@@ -53,7 +56,7 @@ impl Replica {
         if !self.opened()?.gets_cursors {
             consumers.settle_leader_cursors()?;
         }
-        match consumers.store_leader_cursors(&table.cursors) {
+        match consumers.store_leader_cursors(&consumers.renewed_by(table)?) {
             // On a full disk, only the point that follows frees space.
             Ok(()) | Err(Error::NoSpace { .. }) => self.expect_cursors(),
             Err(error) => return Err(error),
