@@ -316,6 +316,14 @@ mixed_archive() {
         append "$RINGWAL" "$log" 10
         archives "$archiver" "$old" "$log"
     done
+    # The last entry now has consumers and no records.
+    "$RINGWAL" consumers "$log" --set billing --from 31 >/dev/null
+    archives "$RINGWAL_ARCHIVE" "$old" "$log"
+    "$RINGWAL_ARCHIVE" restore "file://$log-archive" "$log-restored" >/dev/null
+    "$RINGWAL" tail "$log-restored" --consumer billing |
+        cmp - <("$RINGWAL" dump "$log" --from 31) || fail "the restored consumer skipped or repeated"
+    rm -r "$log-restored"
+    archives "$old" "$old" "$log"
     echo "mixed: release $1 and this one continue and restore each other's archive"
 }
 

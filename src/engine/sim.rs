@@ -159,6 +159,17 @@ impl Builder {
         copy_on(Arc::new(disk.clone()), self.options.shard, target)
     }
 
+    /// Gives the closed log on `new` what it keeps when it replaces the log on `old` inside their
+    /// directory, as in [`Log::restore`]. A simulated disk has no subdirectories, so the caller
+    /// exchanges the disks. Unstable.
+    #[doc(hidden)]
+    pub fn replace_sim(self, old: &SimDisk, new: &SimDisk) -> Result<()> {
+        let consumers =
+            |disk: &SimDisk| Consumers::of_files(Arc::new(disk.clone()), self.options.shard);
+        consumers(new).keep_those_of(&consumers(old))?;
+        crate::io::Storage::sync_dir(new)
+    }
+
     /// [`rebuild`](Builder::rebuild) on an empty simulated disk. Unstable.
     #[doc(hidden)]
     pub fn rebuild_sim(self, first_seq: Seq, disk: &SimDisk) -> Result<Rebuild> {

@@ -6,8 +6,8 @@
 //!    after a restore, where it would otherwise get `Diverged` whenever the archive lags.
 //! 3. A table causes an entry only after a begin entry, or if an older table would be wrong. A
 //!    consumer that merely advances causes none, so an idle log causes no requests.
-//! 4. A copy takes the newest table of its timeline, wherever it ends. A consumer's sink does not go
-//!    back with the log, so it must learn which records to undo.
+//! 4. A copy takes the newest table of its timeline, wherever it ends. A consumer's sink does not
+//!    go back with the log, so it must learn which records to undo.
 
 use ringwal::Position;
 use ringwal::replication::{ConsumerTable, History};
@@ -56,9 +56,8 @@ impl Archive {
             // that is safe even on another timeline, because each cursor identifies its record.
             if entry.reason.is_none() {
                 match self.consumers_in(entry.number).await {
-                    Err(damage @ Error::Damaged { .. }) => {
-                        self.notice(format_args!("the consumers are from an earlier entry: {damage}"))
-                    }
+                    Err(damage @ Error::Damaged { .. }) => self
+                        .notice(format_args!("the consumers are from an earlier entry: {damage}")),
                     table => return Ok(table?.map(|table| (entry.number, table))),
                 }
             }

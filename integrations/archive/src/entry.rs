@@ -246,8 +246,8 @@ pub(crate) fn decode_begin(number: u64, bytes: &[u8]) -> Result<(Header, Begun)>
     Ok((header, Begun { history, is_by_leader }))
 }
 
-/// Decodes the consumers from the first [`CONSUMERS_END_MAX`] bytes of entry `number`, if it has any.
-/// The table has a checksum of its own.
+/// Decodes the consumers from the first [`CONSUMERS_END_MAX`] bytes of entry `number`, if it has
+/// any. The table has a checksum of its own.
 pub(crate) fn decode_consumers(number: u64, bytes: &[u8]) -> Result<Option<ConsumerTable>> {
     let (_, body) = decode_header(number, bytes)?;
     let frame = bytes[body.at..].strip_prefix(&CONSUMERS_MAGIC).filter(|_| body.is_compressed);
@@ -257,7 +257,9 @@ pub(crate) fn decode_consumers(number: u64, bytes: &[u8]) -> Result<Option<Consu
     match ConsumerTable::from_bytes(&table.unwrap_or_default()) {
         Ok(table) => Ok(Some(table)),
         Err(ConsumerTableError::NewerVersion(found)) => Err(Error::Version { found: found.into() }),
-        Err(_) => Err(Error::Damaged { entry: number, problem: "has a damaged table of consumers" }),
+        Err(_) => {
+            Err(Error::Damaged { entry: number, problem: "has a damaged table of consumers" })
+        }
     }
 }
 

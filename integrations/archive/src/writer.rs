@@ -12,7 +12,9 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use ringwal::replication::{Batches, ConsumerTable, Feed, History, RetentionPoint, Update, WalShipper};
+use ringwal::replication::{
+    Batches, ConsumerTable, Feed, History, RetentionPoint, Update, WalShipper,
+};
 use ringwal::{Position, Seq};
 use tokio::time::Instant;
 
@@ -183,7 +185,7 @@ impl Writer {
     /// entry. This lists the log's directory.
     pub(crate) fn check_consumers(&mut self) {
         let Some(stored) = self.table.as_ref().filter(|_| !self.has_work()) else { return };
-        // A failure must not stop the archiver. The next check tries again, and an upload reports it.
+        // A failure must not stop the archiver. The next check tries again.
         let table = self.source.table(self.head.last, &self.history, Some(stored));
         self.needs_table = table.is_ok_and(|table| !table.only_advances(stored));
     }

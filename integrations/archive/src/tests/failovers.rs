@@ -71,6 +71,7 @@ async fn a_follower_that_a_restored_log_has_left_behind_reports_a_gap() {
     let rebuild = Log::builder("sim").rebuild_sim(plan.first_seq, &disk).unwrap();
     plan.write(rebuild, |_, _| ()).await.unwrap();
     let (restored, other) = (Log::builder("sim").open_sim(&disk).unwrap(), sim_log());
+    restored.consumers().remove("archive").unwrap();
     let gap = ReplicationError::Gap { next_seq: Seq::new(2), first_seq: Seq::new(9) };
     for (log, expected) in [(restored, gap), (other, ReplicationError::OtherLog)] {
         log.restart_at(Seq::new(9), "").unwrap();

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use object_store::ObjectStoreExt;
 use object_store::local::LocalFileSystem;
-use ringwal::{Log, Seq};
+use ringwal::{ConsumerOptions, Log, Seq};
 use support::rng::Rng;
 
 use super::cases::{sim_log, start, upload};
@@ -24,6 +24,15 @@ fn golden() -> PathBuf {
 
 fn golden_entry(number: u64) -> Vec<u8> {
     std::fs::read(golden().join(format!("log/{number:020}"))).unwrap()
+}
+
+/// An archive whose data entries have consumers, written by [`write_the_golden_consumers`].
+fn golden_consumers() -> PathBuf {
+    golden().with_file_name("consumers-1")
+}
+
+fn golden_entry_with_consumers(number: u64) -> Vec<u8> {
+    std::fs::read(golden_consumers().join(format!("log/{number:020}"))).unwrap()
 }
 
 fn records() -> [Vec<u8>; 3] {
@@ -69,6 +78,62 @@ async fn the_golden_archive_of_format_1_restores_and_its_headers_encode_unchange
         let (mut header, _) = entry::decode(number, &golden_entry(number)).unwrap();
         assert_eq!(entry::encode_header(&mut header), golden_entry(number));
     }
+}
+
+#[tokio::test]
+#[ignore = "writes the golden files of a new format"]
+async fn write_the_golden_consumers() {
+    let (store, log) = (Faulty::new(0), sim_log());
+    let mut writer = start(&store, &log, "archive").await.unwrap();
+    for record in records() {
+        log.append(record).unwrap();
+    }
+    log.checkpoint(Seq::FIRST, "saved").unwrap();
+    upload(&mut writer).await.unwrap();
+    let options = ConsumerOptions::new().start(Seq::new(2)).lag_bytes_max(Some(1 << 30));
+    drop(log.consumers().open_with("billing", options).unwrap());
+    writer.check_consumers();
+    upload(&mut writer).await.unwrap();
+    std::fs::create_dir(golden_consumers()).unwrap();
+    super::packing::copy_out(&store, &golden_consumers()).await;
+}
+
+#[tokio::test]
+async fn the_golden_archive_with_consumers_restores_them() {
+    let store = LocalFileSystem::new_with_prefix(golden_consumers()).unwrap();
+    let archive = Archive::new(Arc::new(store), "");
+    assert_restores_the_sample(&archive).await.unwrap();
+    let verified = archive.verify(|_, _| ()).await.unwrap();
+    assert_eq!((verified.entries, verified.problem_count), (3, 0));
+
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("log");
+    archive.restore().plan().await.unwrap().run(&dir, |_, _| ()).await.unwrap();
+    let listed = Log::builder(&dir).consumers().list().unwrap();
+    let listed = listed.iter().map(|it| (&*it.name, it.lag_records, it.lag_bytes_max));
+    assert_eq!(Vec::from_iter(listed), [("archive", 3, None), ("billing", 2, Some(1 << 30))]);
+}
+
+#[test]
+fn the_consumers_are_in_a_frame_that_plain_decompression_skips() {
+    for number in [2, 3] {
+        let golden = golden_entry_with_consumers(number);
+        let (mut header, batches) = entry::decode(number, &golden).unwrap();
+        let consumers = entry::decode_consumers(number, &golden).unwrap().unwrap();
+        // The compressed bytes depend on the version of zstd.
+        let [old, new] =
+            [golden, entry::encode(&mut header, &consumers, &batches).unwrap()].map(|it| {
+                let size =
+                    |at: usize| u32::from_le_bytes(*it[at..].first_chunk().unwrap()) as usize;
+                let at = it.len() - size(80);
+                assert!(it[6] == 1 && it[at..].starts_with(b"\x51\x2a\x4d\x18"));
+                let plain = zstd::decode_all(&it[at..]).unwrap();
+                assert_eq!(plain.len(), size(84));
+                (zstd::decode_all(&it[at + 8..][..size(at + 4)]).unwrap(), plain)
+            });
+        assert_eq!(old, new);
+    }
+    assert_eq!(entry::decode_consumers(2, &golden_entry(2)).unwrap(), None);
 }
 
 #[tokio::test]
@@ -156,10 +221,10 @@ fn a_body_that_expands_beyond_its_stated_size_and_a_newer_version_are_refused() 
 fn whatever_the_parser_accepts_encodes_to_the_same_entry() {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let (mut rng, mut accepted) = (Rng::new(number("PROPTEST_RNG_SEED").unwrap_or(1)), 0);
-    let seeds: Vec<_> = (1..=ENTRIES).map(golden_entry).collect();
+    let mut seeds: Vec<_> = (1..=ENTRIES).map(|it| (it, golden_entry(it))).collect();
+    seeds.extend([2, 3].map(|it| (it, golden_entry_with_consumers(it))));
     for _ in 0..number("RINGWAL_FUZZ_CASES").unwrap_or(5000) {
-        let number = rng.between(1, ENTRIES);
-        let mut header = seeds[number as usize - 1].clone();
+        let (number, mut header) = seeds[rng.below(seeds.len() as u64) as usize].clone();
         let stored_bytes = u32::from_le_bytes(*header[80..].first_chunk().unwrap()) as usize;
         let (mut body, mut codec) = (header.split_off(header.len() - stored_bytes), header[6]);
         let plain_bytes = u32::from_le_bytes(*header[84..].first_chunk().unwrap());
@@ -178,8 +243,10 @@ fn whatever_the_parser_accepts_encodes_to_the_same_entry() {
             }
         }
         let bytes = forged(&header, &body, codec, plain_bytes).unwrap_or(header);
+        let consumers = entry::decode_consumers(number, &bytes).ok().flatten().unwrap_or_default();
         let Ok((mut header, batches)) = entry::decode(number, &bytes) else { continue };
-        let again = entry::encode(&mut header, &batches);
+        let again = entry::encode(&mut header, &consumers, &batches).unwrap();
+        assert_eq!(entry::decode_consumers(number, &again).unwrap(), Some(consumers));
         assert_eq!(entry::decode(number, &again).unwrap(), (header, batches));
         accepted += 1;
     }

@@ -2,6 +2,7 @@
 
 mod cases;
 mod clocks;
+mod consumers;
 mod failovers;
 mod faulty;
 mod format;

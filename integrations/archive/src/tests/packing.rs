@@ -218,7 +218,7 @@ fn local(dir: &Path) -> Archive {
 }
 
 /// Writes the objects of `store` into `dir`, all but the newest entry with an age of two hours.
-async fn copy_out(store: &Faulty, dir: &Path) {
+pub(super) async fn copy_out(store: &Faulty, dir: &Path) {
     let newest = objects(store, LOG).await.pop();
     for path in objects(store, "").await {
         let file = dir.join(&path.as_ref()["a/".len()..]);

@@ -24,6 +24,8 @@
 //!     salvage is a prefix of that log. Then a copy that is behind its end continues.
 //! 12. A replica is reported as diverged from the archive only if each has records that the other
 //!     lacks, and always if no cut has removed those of either.
+//! 13. A backup, a salvage, a restore and a standby have their log's consumers, and a log that is
+//!     replaced in its directory keeps its own. None of them misses a record that the copy has.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
 //! prints its steps.
@@ -38,6 +40,7 @@
 // archiving  archivers, with a concurrent pruner and packer
 // standby    the replica that follows the archive
 // restoring  restores, and what the archive promises about them
+// replacing  the consumers of copies, and the commands that replace a log in its directory
 // salvaging  salvages, and the copies of the old log
 // switching  planned switchovers, with the same units on both machines
 
@@ -55,6 +58,7 @@ mod clocks;
 mod consuming;
 mod following;
 mod machine;
+mod replacing;
 mod restoring;
 mod salvaging;
 mod snapshots;
@@ -84,7 +88,7 @@ const STEPS: u64 = 60;
 const STANDBY: usize = 3;
 
 /// What must happen in a default run, so that no invariant holds only because nothing tests it.
-const EXPECTED: [Event; 20] = [
+const EXPECTED: [Event; 25] = [
     Event::Confirmed,
     Event::ConfirmedLater,
     Event::Promoted,
@@ -105,6 +109,11 @@ const EXPECTED: [Event; 20] = [
     Event::FollowedSalvage,
     Event::StartedAnew,
     Event::DivergedFromArchive,
+    Event::ReplacedByBackup,
+    Event::ReplacedBySalvage,
+    Event::ReplacedFromArchive,
+    Event::ReplacedReplica,
+    Event::ResumedInCopy,
 ];
 
 /// An outcome that a run counts and prints.
@@ -149,6 +158,16 @@ enum Event {
     StartedAnew,
     /// The status reported that a replica has other records than the archive.
     DivergedFromArchive,
+    /// `ringwal restore` replaced a log that had a consumer.
+    ReplacedByBackup,
+    /// So did `ringwal salvage --replace`.
+    ReplacedBySalvage,
+    /// So did `ringwal-archive restore --replace`.
+    ReplacedFromArchive,
+    /// `--start-anew` replaced a replica that had a consumer of its own.
+    ReplacedReplica,
+    /// A consumer that had read records continued in a backup, a salvage or a restore.
+    ResumedInCopy,
 }
 
 type Counts = BTreeMap<Event, u64>;

@@ -111,6 +111,7 @@ fn a_restored_log_takes_over_after_it_has_freed_the_restored_records() {
         logs.it.json("run log URL --once");
         logs.it.json("fence URL");
         logs.restore_to_time_of(4, "earlier");
+        logs.builder("earlier").consumers().remove("archive").unwrap();
         logs.free("earlier", 4);
         logs.assert_takes_over("earlier", &logs.records("log"));
     }

@@ -212,10 +212,14 @@ fn a_standby_that_loses_its_rights_exits_2_only_if_it_has_stored_nothing() {
 }
 
 #[test]
-fn an_idle_archiver_and_standby_write_nothing_whatever_other_consumers_do() {
+fn an_idle_archiver_and_standby_write_nothing_while_a_consumer_advances() {
     let it = Fixture::archived();
+    let mut billing = it.log("log").consumers().open("billing").unwrap();
+    let entries = it.entries().len();
     let mut run = Running::start(&mut it.command(RUN));
-    run.wait_for("started");
+    // The begin entry, and the one with the consumers.
+    support::poll_until(|| it.entries().len() == entries + 2);
+    wait_for_reports(&it, &mut run, 2);
     let mut standby = Running::start(&mut it.command(FOLLOW));
     standby.wait_for("caught up");
     let times = || {
@@ -224,12 +228,21 @@ fn an_idle_archiver_and_standby_write_nothing_whatever_other_consumers_do() {
         Vec::from_iter(names.into_iter().map(|name| (modified(&it, &name).unwrap(), name)))
     };
     let before = times();
-    drop(it.log("log").consumer("billing").unwrap());
-    for seq in 2..=5 {
-        it.log("log").consumers().reset("billing", Seq::new(seq)).unwrap();
+    for _ in 0..3 {
+        let record = billing.next().unwrap().unwrap();
+        billing.commit(record.position()).unwrap();
         wait_for_reports(&it, &mut run, 1);
     }
     assert_eq!(times(), before);
+
+    // A reset needs no record to reach the standby.
+    drop(billing);
+    it.log("log").consumers().reset("billing", Seq::new(9)).unwrap();
+    support::poll_until(|| {
+        let listed = it.log("standby").consumers().list_of_leader().unwrap();
+        let billing = listed.into_iter().find(|info| info.name == "billing").unwrap();
+        billing.committed.is_some_and(|position| position.seq().get() == 8)
+    });
 }
 
 #[test]

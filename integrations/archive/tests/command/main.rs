@@ -5,6 +5,7 @@ mod advice;
 mod api;
 mod bad_input;
 #[cfg(target_os = "linux")]
+mod consumers;
 mod container;
 mod copies;
 #[cfg(target_os = "linux")]

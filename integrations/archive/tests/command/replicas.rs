@@ -335,7 +335,7 @@ fn in_a_failover_an_archive_that_is_behind_changes_nothing() {
 
 #[cfg(unix)]
 #[test]
-fn the_archive_frees_no_record_that_a_cursor_on_the_standby_needs() {
+fn the_archive_renews_a_cursor_on_the_standby_before_it_frees_its_records() {
     let it = Fixture::archived();
     drop(it.log("log").consumer("billing").unwrap());
     it.follow("log", "db2");
@@ -350,7 +350,7 @@ fn the_archive_frees_no_record_that_a_cursor_on_the_standby_needs() {
     it.json("run log URL --once");
     assert_eq!(fetch_as_in_the_manual(&it), "caught up to record 12");
     it.promote("db2");
-    assert_eq!(it.log("db2").consumer("billing").unwrap().next_seq(), Seq::FIRST);
+    assert_eq!(it.log("db2").consumer("billing").unwrap().next_seq(), Seq::new(13));
 }
 
 #[cfg(unix)]

@@ -44,6 +44,8 @@ pub(super) struct Archiving {
     by_writers: BTreeSet<u64>,
     /// A replica may have begun the archive. Its leader then holds no records for that.
     may_begin_on_replica: bool,
+    /// Whether an entry may have a replica's own consumer in the place of each application's.
+    pub(super) may_have_other_cursor: [bool; 2],
 }
 
 impl Archiving {
@@ -66,6 +68,7 @@ impl Archiving {
             begun,
             by_writers,
             may_begin_on_replica: false,
+            may_have_other_cursor: [false; 2],
         }
     }
 
@@ -134,6 +137,7 @@ async fn upload(
         report.borrow_mut().confirmed = writer.confirmed();
         report.borrow_mut().has_archive_of_replica |= source.consumers.is_replica()?;
         pause().await;
+        writer.check_consumers();
         let has_more = writer.read(Duration::ZERO)? || writer.has_work();
         report.borrow_mut().idle_at = (!has_more).then(|| writer.head.last.seq());
         if writer.has_work() && rng.percent(60) {
@@ -186,6 +190,10 @@ impl World {
         // A replica's archive continues with whichever leader the operator lets that replica follow.
         if report.borrow().has_archive_of_replica {
             self.archiving.accepted.extend(&self.machines[at].knows.maybe);
+        }
+        for who in 0..2 {
+            self.archiving.may_have_other_cursor[who] |=
+                self.may_have_other_cursor(&self.machines[at].knows, who);
         }
         let ended = self.run(at, |world| {
             let task = &mut world.machines[at].archiver.as_mut()?.task;
@@ -416,6 +424,10 @@ impl World {
         let (plan, end) = self.assert_restorable(self.archiving.store.direct().restore());
         assert_eq!(plan.last_seq.get(), last, "8: a restore stays behind");
         assert!(end.is_none_or(|end| end == tip), "1: a restore of another path");
+        let restored = self.restored(&plan);
+        // An archive does not regain the records that a leader which took over still has.
+        let has_all = plan.first_seq.get() <= self.machines[self.leader].first;
+        self.assert_has_consumers(&self.machines[self.leader].disk, &restored, has_all);
         for _ in 0..3 {
             self.follow_archive();
             let standby = self.machines[STANDBY].tip;

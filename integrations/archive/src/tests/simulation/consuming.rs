@@ -14,15 +14,15 @@ use super::machine::{Machine, Open};
 use super::tree::{Fact, Id};
 use super::{Event, World};
 
-const NAMES: [&str; 2] = ["a", "b"];
+pub(super) const NAMES: [&str; 2] = ["a", "b"];
 
 #[derive(Default)]
 pub(super) struct Applications {
     /// The records that each consumer has received, or that an error has reported as missed.
-    seen: [BTreeSet<Id>; 2],
+    pub(super) seen: [BTreeSet<Id>; 2],
     stored: Option<Position>,
     /// The furthest that a consumer of each name has been on any replica.
-    on_replicas: [u64; 2],
+    pub(super) on_replicas: [u64; 2],
 }
 
 /// An open consumer, and the last record that it has returned or committed.
@@ -94,13 +94,19 @@ impl World {
         let (at, is_limited) = (self.leader, who == 1 && self.faults.limits);
         let options = ConsumerOptions::new().lag_bytes_max(is_limited.then_some(0)).idle_max(None);
         let Machine { tip, first, ref knows, .. } = self.machines[at];
-        // A backup, a restore and a standby have no cursors, and say so. A replica that has not
+        // A copy from before the consumer was created has no cursor. A replica that has not
         // received the leader's keeps its own.
         if !knows.sure.contains(&Fact::Cursor(who)) {
             self.excuse(who, 1, self.applications.on_replicas[who].max(first - 1));
         }
         let log = if needs_writer { self.service(at).open.consumers() } else { self.consumers(at) };
         let consumer = log.open_with(NAMES[who], options).map_err(|it| (it, None))?;
+        let sure = &self.machines[at].knows.sure;
+        let is_in_copy = sure.contains(&Fact::Cursor(who))
+            && sure.iter().any(|fact| matches!(fact, Fact::Copied(_)));
+        if is_in_copy && consumer.committed().seq() > Seq::NONE {
+            self.count(Event::ResumedInCopy);
+        }
         self.machines[at].knows.add(Fact::Cursor(who));
         let (committed, seen) = (consumer.committed(), &self.applications.seen[who]);
         note!(self, "consumer {who} of {} resumes after {}", self.show(at), committed.seq());

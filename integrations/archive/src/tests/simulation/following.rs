@@ -285,11 +285,13 @@ impl World {
         }
         // Nobody discards records for the sake of a stray.
         if source == self.leader && !rewind_to.is_some_and(|seq| self.rewind(at, seq)) {
-            self.wipe(at);
-            match self.consumers(source).remove(NAMES[at]) {
-                Err(Error::Consumer(ConsumerError::NotFound { .. })) => {}
-                removed => removed.unwrap(),
-            }
+            self.start_replica_anew(at, |world| {
+                match world.consumers(source).remove(NAMES[at]) {
+                    Err(Error::Consumer(ConsumerError::NotFound { .. })) => {}
+                    removed => removed.unwrap(),
+                }
+                world.rng.percent(60) && world.catch_up(at, source)
+            });
         }
     }
 

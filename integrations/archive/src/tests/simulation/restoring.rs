@@ -33,7 +33,7 @@ impl World {
         last.inspect(|&last| self.tree.assert_covers(last, checkpoint))
     }
 
-    fn restored(&mut self, plan: &Plan) -> SimDisk {
+    pub(super) fn restored(&mut self, plan: &Plan) -> SimDisk {
         let (disk, builder) = (SimDisk::new(self.rng.next_u64()), self.builder());
         let log = builder.kind(plan.identity.kind).rebuild_sim(plan.first_seq, &disk).unwrap();
         now(plan.write(log, |_, _| ())).unwrap();
@@ -74,8 +74,13 @@ impl World {
         let (plan, Some(tip)) = self.assert_restorable(restore) else { return false };
         let mut knows = Knowledge { maybe: self.archiving.may_know.clone(), ..Default::default() };
         knows.add(Fact::Copied(self.rng.next_u64()));
+        self.note_archived_cursors(&mut knows, plan.consumers.iter().flat_map(|it| it.names()));
         let mut machine = Machine::on(self.restored(&plan), tip, knows);
         machine.durable = plan.last_seq.get();
+        if self.rng.percent(50) {
+            let old = self.machines[at].disk.fork();
+            self.keep_consumers(at, &old, &mut machine, Event::ReplacedFromArchive);
+        }
         self.replace(at, machine);
         note!(self, "timeline {} becomes {}", plan.timeline, self.show(at));
         true

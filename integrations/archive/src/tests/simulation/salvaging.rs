@@ -17,7 +17,7 @@ use support::wire::Wire;
 use super::archiving::{Archiving, now};
 use super::consuming::Applications;
 use super::machine::{Machine, Open};
-use super::tree::{Knowledge, ROOT, Tree};
+use super::tree::{Fact, Id, Knowledge, ROOT, Tree};
 use super::{Event, STANDBY, World};
 use crate::Error;
 use crate::begin::Source;
@@ -54,11 +54,19 @@ impl World {
         note!(self, "{} is salvaged as {}..={}", self.show(at), made.first_seq, made.last_seq);
         let is_replica = !self.machines[at].is_writer();
         self.count(if is_replica { Event::SalvagedReplica } else { Event::SalvagedLeader });
+        self.assert_has_consumers(&old, &new, false);
+        let mut machine = Machine::on(new.clone(), ROOT, Knowledge::default());
+        let cursors =
+            self.machines[at].knows.sure.iter().filter(|it| matches!(it, Fact::Cursor(_)));
+        cursors.for_each(|&cursor| machine.knows.add(cursor));
+        if self.rng.percent(50) {
+            self.keep_consumers(at, &old, &mut machine, Event::ReplacedBySalvage);
+        }
         if keeps_state && !was_marked && made.first_seq.get() == self.machines[at].first {
-            self.continue_from_prefix(at, new);
+            self.continue_from_prefix(at, new, machine.knows);
         } else {
             self.assert_old_copies_refuse(&new);
-            self.start_anew(at, &found, new);
+            self.start_anew(at, &found, new, machine.knows);
         }
     }
 
@@ -111,11 +119,11 @@ impl World {
     }
 
     /// Replaces the leader with a salvage that has the first records of machine `at`.
-    fn continue_from_prefix(&mut self, at: usize, new: SimDisk) {
+    fn continue_from_prefix(&mut self, at: usize, new: SimDisk, mut cursors: Knowledge) {
         let last = self.tree.assert_path(self.positions(&new));
         let Machine { tip, first, ref knows, .. } = self.machines[at];
         let tip = last.unwrap_or(self.tree.at(tip, first - 1));
-        let knows = Knowledge { maybe: knows.maybe.clone(), ..Knowledge::default() };
+        cursors.maybe.extend(&knows.maybe);
         for copy in 0..=STANDBY {
             let Machine { tip: end, first: start, ref disk, ref knows, .. } = self.machines[copy];
             let is_behind = self.tree.has(tip, end) && self.tree[end].seq >= first.max(start);
@@ -131,9 +139,9 @@ impl World {
                 }
             }
         }
-        // The new log has no history.
+        // The new log's history has no epoch of the old one.
         self.faults.forgets = true;
-        self.replace(self.leader, Machine::on(new, tip, knows));
+        self.replace(self.leader, Machine::on(new, tip, cursors));
     }
 
     fn assert_old_copies_refuse(&mut self, new: &SimDisk) {
@@ -175,7 +183,7 @@ impl World {
     }
 
     /// Leads from the salvage of machine `at`, with empty replicas and a new archive.
-    fn start_anew(&mut self, at: usize, found: &Salvage, new: SimDisk) {
+    fn start_anew(&mut self, at: usize, found: &Salvage, new: SimDisk, cursors: Knowledge) {
         // A lost `state` can bring back records that the model has dropped.
         let old_tip = self.machines[at].tip;
         if found.records() == 0 || found.next_seq.prev().get() > self.tree[old_tip].seq {
@@ -205,14 +213,33 @@ impl World {
             let content = if seq + 1 < found.next_seq.get() { old.content } else { content };
             tip = tree.child(tip, position.copied(), (content, old.written));
         }
+        self.applications = self.applications_in(&tree, tip, old_tip);
         self.tree = tree;
         self.images.clear();
-        self.applications = Applications::default();
         self.archiving = Archiving::random(&mut self.rng);
         for other in 0..=STANDBY {
             self.wipe(other);
         }
-        self.replace(self.leader, Machine::on(new.kill(), tip, Knowledge::default()));
+        self.replace(self.leader, Machine::on(new.kill(), tip, cursors));
         self.count(Event::StartedAnew);
+    }
+
+    /// What the applications have received of a salvage, whose records are the path of `tip` in
+    /// `tree`. A record is recognized by its time and its checksum, and not by the salvage's own
+    /// account of the numbers.
+    fn applications_in(&self, tree: &Tree, tip: Id, old_tip: Id) -> Applications {
+        let content = |position: Option<Position>| position.map(|it| it.to_bytes()[8..].to_vec());
+        let mut new = Applications::default();
+        for (who, old) in self.applications.seen.iter().enumerate() {
+            let unseen = self.tree.path(old_tip).filter(|id| !old.contains(id));
+            let unseen: Vec<_> = unseen.filter_map(|id| content(self.tree[id].position)).collect();
+            let is_seen =
+                |id: &Id| content(tree[*id].position).is_none_or(|it| !unseen.contains(&it));
+            new.seen[who].extend(tree.path(tip).filter(is_seen));
+            if self.applications.on_replicas[who] > 0 {
+                new.on_replicas[who] = tree[tip].seq;
+            }
+        }
+        new
     }
 }

@@ -18,7 +18,7 @@ impl World {
         note!(self, "the standby goes from {before} to {}: {outcome:?}", self.show(STANDBY));
         let end = self.archiving.store.state().entries.values().next_back().map(|it| it.0.clone());
         let Some(end) = end else { return };
-        let told = self.promotions_in(end.newest_begin());
+        let mut told = self.promotions_in(end.newest_begin());
         let Machine { tip, knows, .. } = &mut self.machines[STANDBY];
         let (may_be_superseded, end) = (knows.may_supersede(&told), self.tree.find(end.last));
         match outcome {
@@ -28,7 +28,12 @@ impl World {
                     "5: a standby follows a superseded leader"
                 );
                 // A standby that is ahead keeps its own history.
-                if end == Some(*tip) { *knows = told } else { knows.blur(&told) }
+                if end != Some(*tip) {
+                    return knows.blur(&told);
+                }
+                let cursors = self.consumers(STANDBY).list_of_leader().unwrap();
+                self.note_archived_cursors(&mut told, cursors.iter().map(|it| it.name.as_str()));
+                self.machines[STANDBY].knows = told;
             }
             Some(Err(error)) => {
                 knows.maybe.extend(told.maybe);
@@ -104,7 +109,13 @@ impl World {
             error => panic!("the standby: {error}"),
         }
         if !rewind_to.is_some_and(|seq| self.rewind(STANDBY, seq)) {
-            self.wipe(STANDBY);
+            self.start_replica_anew(STANDBY, |world| {
+                let follows = world.rng.percent(50);
+                if follows {
+                    world.follow_archive();
+                }
+                follows
+            });
         }
     }
 }

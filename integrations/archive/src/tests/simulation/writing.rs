@@ -9,13 +9,14 @@ use ringwal::{
 
 use super::machine::{Machine, Open};
 use super::tree::{Fact, Id, Knowledge};
-use super::{STANDBY, World};
+use super::{Event, STANDBY, World};
 
 /// A backup or a file copy of a log.
 pub(super) struct Image {
     disk: SimDisk,
     tip: Id,
     knows: Knowledge,
+    is_backup: bool,
 }
 
 fn checkpoint_of(log: &Log) -> u64 {
@@ -159,13 +160,13 @@ impl World {
     /// Makes a backup of a running log, or a snapshot of its files, which the log cannot notice.
     pub(super) fn save_image(&mut self, at: usize) {
         let Machine { disk, tip, knows, .. } = &self.machines[at];
-        let mut image = Image { disk: disk.fork(), tip: *tip, knows: knows.clone() };
         let is_backup = self.rng.percent(50);
+        let mut image = Image { disk: disk.fork(), tip: *tip, knows: knows.clone(), is_backup };
         if is_backup {
             image.disk = SimDisk::new(self.rng.next_u64());
             self.builder().backup_sim(disk, &image.disk).unwrap();
             image.knows.add(Fact::Copied(self.rng.next_u64()));
-            image.knows.forget_cursors();
+            self.assert_has_consumers(disk, &image.disk, true);
         }
         if self.kind == Kind::Machine {
             let last = self.assert_opens(&image.disk.fork(), image.tip);
@@ -182,7 +183,10 @@ impl World {
         let mut machine = Machine::on(image.disk.fork(), image.tip, image.knows.clone());
         let at = if self.rng.percent(75) { self.leader } else { other };
         let keeps_cursors = at == self.leader && self.rng.percent(40);
-        if keeps_cursors {
+        if image.is_backup && self.rng.percent(60) {
+            let old = self.machines[at].disk.fork();
+            self.keep_consumers(at, &old, &mut machine, Event::ReplacedByBackup);
+        } else if keeps_cursors {
             copy_cursors(&self.machines[at].disk, &machine.disk);
             machine.knows.forget_cursors();
         }
