@@ -85,9 +85,19 @@ impl Trail {
         &self.links[..self.len]
     }
 
+    /// The trail of a position that is valid in a new log, whose history does not exist yet. With
+    /// an empty one, a cut before the next commit would leave no record known to be common.
+    pub(crate) fn in_new_log() -> Trail {
+        Trail::of(&[EpochLink { id: NO_EPOCH, after: u64::MAX }])
+    }
+
     /// This trail in a new log whose history has the id `epoch`; see [`Cursor::parted_after`].
     pub(crate) fn attached_to(self, epoch: u64) -> Trail {
         match *self.links() {
+            [EpochLink { id: NO_EPOCH, after: u64::MAX }] => match epoch {
+                NO_EPOCH => Trail::default(),
+                id => Trail::of(&[EpochLink { id, after: 0 }]),
+            },
             [parted @ EpochLink { id: NO_EPOCH, .. }] if epoch != NO_EPOCH => {
                 Trail::of(&[EpochLink { id: epoch, after: 0 }, parted])
             }
@@ -210,9 +220,10 @@ impl Cursor {
         }
     }
 
-    /// Whether this is the result of [`parted_after`](Self::parted_after).
-    pub(crate) fn has_parted(&self) -> bool {
-        self.trail.links().last().is_some_and(|link| link.id == NO_EPOCH)
+    /// The last common record, if this is the result of [`parted_after`](Self::parted_after).
+    pub(crate) fn parting(&self) -> Option<Seq> {
+        let last = self.trail.links().last();
+        last.filter(|link| link.id == NO_EPOCH).map(|link| Seq::new(link.after))
     }
 
     /// The record after which the limits count, if the cursor needs those after `kept`.

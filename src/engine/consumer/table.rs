@@ -73,7 +73,7 @@ impl ConsumerTable {
         for cursor in self.cursors.values_mut().flatten() {
             let seq = Seq::new(cursor.seq);
             if seq > end.seq
-                && !cursor.has_parted()
+                && cursor.parting().is_none()
                 && history.leads_to(end.seq, cursor.trail.links(), seq)
             {
                 let Position { seq, time_nanos, crc } = end;

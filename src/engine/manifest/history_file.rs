@@ -60,6 +60,13 @@ pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
     Ok(current(&bytes, state).map(|(_, it)| it).unwrap_or_default())
 }
 
+/// The slot with the later epoch, for a log that has lost its `state`. Fails as [`load`] does.
+pub(crate) fn load_newest(storage: &dyn Storage, shard: ShardId) -> Result<History> {
+    let bytes = read_if_possible(storage, shard)?;
+    let slots = bytes.chunks(SLOT_BYTES).take(2).filter_map(History::decode);
+    Ok(slots.max_by_key(|it| it.epochs().last().map(|epoch| epoch.time_nanos)).unwrap_or_default())
+}
+
 /// Whether either slot has an origin with the mark of a salvage, for a log that has lost its
 /// `state`. Fails as [`load`] does.
 pub(crate) fn has_mark(storage: &dyn Storage, shard: ShardId) -> Result<bool> {

@@ -91,3 +91,43 @@ fn a_consumer_that_was_lost_or_had_diverged_keeps_its_error() {
     assert_eq!(found.new_seq(Seq::new(3)), Seq::new(4));
     assert_eq!(last_common(&copy, "cut"), 4);
 }
+
+#[test]
+fn a_cut_in_a_salvage_takes_from_a_consumer_only_the_records_that_it_removes() {
+    let (_root, [dir, copy]) = paths(["log", "copy"]);
+    consumed_log(&dir);
+    builder(&dir).salvage().unwrap().write_to(&copy).unwrap();
+    builder(&copy).open().unwrap().truncate_after(Seq::new(4)).unwrap();
+    assert_eq!(last_common(&copy, "at-6"), 4);
+}
+
+#[test]
+fn a_consumer_that_has_diverged_skips_nothing_in_the_salvage_of_a_log_without_state() {
+    let (_root, [dir, first, second]) = paths(["log", "first", "second"]);
+    consumed_log(&dir);
+    builder(&dir).open().unwrap().truncate_after(Seq::new(2)).unwrap();
+    append(&builder(&dir).open().unwrap(), 13..=14);
+    for (from, to, lost) in
+        [(&dir, &first, &["state"][..]), (&first, &second, &["state", "history"])]
+    {
+        lost.iter().for_each(|name| fs::remove_file(from.join(name)).unwrap());
+        builder(from).salvage().unwrap().write_to(to).unwrap();
+        assert_eq!(last_common(to, "at-6"), 2);
+        append(&builder(to).open().unwrap(), 15..=15);
+    }
+}
+
+#[test]
+fn a_salvage_does_not_accept_the_cursor_of_another_log() {
+    let (_root, [dir, other, copy]) = paths(["log", "other", "copy"]);
+    consumed_log(&dir);
+    let log = builder(&other).open().unwrap();
+    append(&log, 11..=13);
+    super::free_all(&log);
+    // The cursor begins after a freed record, so it knows only a number.
+    consume(&log.consumers(), "stray", 0);
+    log.close().unwrap();
+    fs::copy(other.join("consumer-stray.cursor"), dir.join("consumer-stray.cursor")).unwrap();
+    builder(&dir).salvage().unwrap().write_to(&copy).unwrap();
+    assert_eq!(last_common(&copy, "stray"), 0);
+}

@@ -55,14 +55,17 @@ impl Salvage {
         let last_seq = self.next_seq.prev();
         let saved = saved.filter(|_| cursor.time_nanos != 0);
         let is_same = saved.map(|it| (it.time_nanos, it.crc) == (cursor.time_nanos, cursor.crc));
+        // A history that lists the record's writer would share an epoch with a trail of this log.
+        let is_of_other_log = !cursor.trail.links().is_empty()
+            && history.epochs().first().is_some_and(|first| first.after < seq);
         let common = match history.compare_links(last_seq, cursor.trail.links(), seq, is_same) {
             Comparison::Prefix => seq,
             Comparison::Cut(common) | Comparison::Diverged(common) => common,
-            Comparison::Unknown if is_same.is_some() => Seq::NONE,
-            // Neither the record nor the history is left, so only `state` can show a cut.
+            Comparison::Unknown if is_same.is_some() || is_of_other_log => Seq::NONE,
+            // Neither the record nor the history is left, so only `state` and the cursor can tell.
             Comparison::Unknown => {
                 let cut = self.cuts.lowest_since(cursor.cuts, self.old_first_seq());
-                cut.map_or(seq, Seq::new).min(seq).min(last_seq)
+                cut.map_or(seq, Seq::new).min(cursor.parting().unwrap_or(seq)).min(last_seq)
             }
         };
         if common < seq {
@@ -77,7 +80,7 @@ impl Salvage {
             placed => self.new_seq(Seq::new(placed).prev()).next().get(),
         };
         let seq = self.new_seq(seq).get();
-        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail: Trail::default(), ..*cursor }
+        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail: Trail::in_new_log(), ..*cursor }
     }
 
     /// The first record that the old log had, or is known to have lost.

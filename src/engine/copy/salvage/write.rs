@@ -13,7 +13,7 @@ use crate::engine::options::{Builder, LogOptions};
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
-use crate::format::{Checkpoint, History, Lineage};
+use crate::format::{Checkpoint, Lineage};
 #[cfg(any(test, feature = "sim"))]
 use crate::io::Storage;
 use crate::kind::NO_LABEL;
@@ -155,9 +155,11 @@ impl Salvage {
         if !is_prefix {
             new.mark_salvaged();
         }
-        let mut history = History::default();
+        let history = match &self.state {
+            Some(state) => history_file::load(&*self.storage, state)?,
+            None => history_file::load_newest(&*self.storage, self.options.shard)?,
+        };
         if let Some(state) = &self.state {
-            history = history_file::load(&*self.storage, state)?;
             let moved = state.checkpoint.clone().zip(self.new_checkpoint_seq());
             new.set_checkpoint(moved.map(|(last, seq)| Checkpoint { seq: seq.get(), ..last }));
             new.save_vote(&state.vote)?;
