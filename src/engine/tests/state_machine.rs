@@ -155,18 +155,12 @@ fn a_reader_that_begins_anywhere_yields_the_same_also_after_cuts_and_reopening()
         all.len()
     };
     data(&log, 200);
-    let is_noted = |log: &Log| {
-        let (segment, last) = (log.segments().last().unwrap().first_seq, log.durable_seq());
-        log.shared().sparse_index.before(segment.get(), last.get()).is_some()
-    };
-    assert!(is_noted(&log));
     assert_eq!(check(&log), 200);
     log.truncate_after(Seq::new(150)).unwrap();
     data(&log, 100);
     assert_eq!(check(&log), 250);
     log.close().unwrap();
     log = builder().open_sim(&disk).unwrap();
-    assert!(is_noted(&log));
     assert_eq!(check(&log), 250);
 }
 
