@@ -25,6 +25,9 @@ use crate::io::StorageFile;
 /// The size of one read, unless a batch is larger.
 pub(crate) const WINDOW_BYTES: usize = 1 << 20;
 
+/// The first read of a page of records.
+pub(crate) const PAGE_READ_BYTES: usize = 8 << 10;
+
 /// Fails if a batch is large and its `bytes` cannot be allocated, which would abort the process.
 pub(crate) fn require_memory(bytes: usize) -> Result<()> {
     let mut probe = Vec::<u8>::new();
@@ -37,8 +40,8 @@ pub(crate) fn require_memory(bytes: usize) -> Result<()> {
     Ok(())
 }
 
-/// A part of a file in memory.
-#[derive(Default)]
+/// A part of a file in memory. Clones share the buffer.
+#[derive(Clone, Default)]
 pub(crate) struct Window {
     bytes: Arc<Vec<u8>>,
     /// The offset of `bytes[0]` in the file.
@@ -81,6 +84,42 @@ impl Window {
         bytes.truncate(held + read);
         self.start = at;
         Ok(())
+    }
+
+    /// Makes the window hold the bytes from `from` to `end`, for a reader that goes backwards. It
+    /// reads only those before its start. If the file is shorter, the window is empty.
+    pub(crate) fn load_before(
+        &mut self,
+        file: &dyn StorageFile,
+        from: u64,
+        end: u64,
+    ) -> Result<()> {
+        let size = usize::try_from(end - from).unwrap_or(usize::MAX);
+        require_memory(size)?;
+        let is_adjacent = (from..end).contains(&self.start) && !self.after(end - 1).is_empty();
+        let held = if is_adjacent { (end - self.start) as usize } else { 0 };
+        let new = size - held;
+        let suits = (size..=2 * size.max(WINDOW_BYTES)).contains(&self.bytes.capacity());
+        if let Some(bytes) = Arc::get_mut(&mut self.bytes).filter(|_| suits) {
+            bytes.resize(size, 0);
+            bytes.copy_within(..held, new);
+        } else {
+            let mut bytes = vec![0; size];
+            bytes[new..].copy_from_slice(&self.bytes[..held]);
+            self.bytes = Arc::new(bytes);
+        }
+        self.start = from;
+        let bytes = Arc::make_mut(&mut self.bytes);
+        let read = file.read_at(&mut bytes[..new], from);
+        if !matches!(read, Ok(read) if read == new) {
+            bytes.clear();
+        }
+        read.map(drop)
+    }
+
+    /// The offset of the first byte, if it has one.
+    pub(crate) fn start(&self) -> Option<u64> {
+        (!self.is_empty()).then_some(self.start)
     }
 
     /// The window's memory, resized to `size`, with its last `held` bytes moved to the front.

@@ -13,12 +13,12 @@
 
 use std::sync::Arc;
 
-use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::state_file::refusal;
+use crate::engine::manifest::{cuts_file, history_file};
 use crate::engine::recovery::list;
 use crate::engine::recovery::live::is_successor;
 use crate::error::{Error, Result};
-use crate::format::{SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, newest};
+use crate::format::{History, SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, newest};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::state_name;
 use crate::seq::Seq;
@@ -156,6 +156,24 @@ impl Seen {
         }
         self.is_detached = true;
         Ok(false)
+    }
+}
+
+/// Reads `state` and the history that it names, while the writer may replace both.
+pub(crate) fn with_history(
+    storage: &dyn Storage,
+    read: impl Fn() -> Result<State>,
+) -> Result<(State, History)> {
+    let mut state = read()?;
+    loop {
+        let history = history_file::load(storage, &state)?;
+        if history.id() == state.epoch() {
+            return Ok((state, history));
+        }
+        let before = std::mem::replace(&mut state, read()?);
+        if before.epoch() == state.epoch() {
+            return Ok((state, history));
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::clock::nanos;
 use crate::engine::Log;
-use crate::engine::catalog::state_watch::StateWatch;
+use crate::engine::catalog::state_watch::{StateWatch, with_history};
 use crate::engine::consumer::cursor_file::{CursorDir, position_of};
 use crate::engine::consumer::options::UNLIMITED;
 use crate::engine::manifest::history_file;
@@ -40,7 +40,7 @@ impl ConsumedLog {
 
     /// The log's current history.
     pub(super) fn history(&self) -> Result<History> {
-        Ok(with_history(&self.dir, || self.state())?.1)
+        Ok(with_history(&*self.dir.storage, || self.state())?.1)
     }
 
     /// A view whose tail starts at `from`.
@@ -48,8 +48,9 @@ impl ConsumedLog {
         let CursorDir { storage, shard, .. } = &self.dir;
         let watch = StateWatch::open(&**storage, *shard);
         // Read before the tail exists, so that every cut that this state lacks is a later one.
-        let read =
-            |watch: Arc<StateWatch>| Ok((with_history(&self.dir, || Ok(watch.state()?.0))?, watch));
+        let read = |watch: Arc<StateWatch>| {
+            Ok((with_history(&*self.dir.storage, || Ok(watch.state()?.0))?, watch))
+        };
         let state = watch.and_then(|it| it.map(read).transpose());
         // The tail has the better error for a directory that is not a log.
         let tail = match &self.log {
@@ -63,21 +64,6 @@ impl ConsumedLog {
         let clock = self.log.as_ref().map(|log| Arc::clone(&log.inner.clock));
         let history_generation = state.generation;
         Ok(View { tail, watch, dir: self.dir.clone(), clock, state, history, history_generation })
-    }
-}
-
-/// Reads `state` and the history that it names, while the writer may replace both.
-fn with_history(dir: &CursorDir, read: impl Fn() -> Result<State>) -> Result<(State, History)> {
-    let mut state = read()?;
-    loop {
-        let history = history_file::load(&*dir.storage, &state)?;
-        if history.id() == state.epoch() {
-            return Ok((state, history));
-        }
-        let before = std::mem::replace(&mut state, read()?);
-        if before.epoch() == state.epoch() {
-            return Ok((state, history));
-        }
     }
 }
 
@@ -173,7 +159,7 @@ impl View {
 
     /// The trail for `record`, which the tail has just returned; `None` if it was removed since.
     pub(super) fn trail_of(&self, record: &Record) -> Result<Option<Trail>> {
-        let (state, history) = with_history(&self.dir, || self.current_state())?;
+        let (state, history) = with_history(&*self.dir.storage, || self.current_state())?;
         // The record was read before the history, and is still there after it.
         let is_contained = self.is_current(&state) || self.contains(record.position())?;
         Ok(is_contained.then(|| Trail::of(&history.links())))
@@ -199,7 +185,7 @@ impl View {
             compare(&self.history)
         } else {
             let history;
-            (state, history) = with_history(&self.dir, || self.current_state())?;
+            (state, history) = with_history(&*self.dir.storage, || self.current_state())?;
             compare(&history)
         };
         // Without a shared epoch and without the record, only its consumer's cut count is left.

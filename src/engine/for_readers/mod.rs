@@ -2,7 +2,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `sparse_index` | where in its segment a record is |
+//! | `sparse_index` | where the batches are that were looked up |
 //! | `batch_cache` | the newest records of streams, including those that are not written yet |
 //! | `last_frames` | the batches that the tails of this process have yet to read |
 //! | `proof` | how far the files prove that records are durable, and the requests for more |

@@ -1,14 +1,13 @@
 //! Reads one record by its sequence number.
 //!
 //! 1. A record in the sparse index takes one short read.
-//! 2. Any other record is found by a scan from the nearest known batch, which fills the index. So
-//!    is a record whose bytes no longer match the index: only a scan reports damage.
+//! 2. Any other record is found by a search of its segment, and a scan of its batch fills the index.
+//!    A record whose bytes no longer match the index is scanned too: only a scan reports damage.
 //! 3. Either way, cuts and truncations are checked after the read.
 //!
 //! Threading: any thread.
 
 use crate::engine::Log;
-use crate::engine::catalog::segments::Segments;
 use crate::engine::for_readers::sparse_index::Located;
 use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutCount, Record, RecordRef};
@@ -22,9 +21,9 @@ impl Log {
     /// [written](Self::written_seq); compare `seq` with [`durable_seq`](Self::durable_seq) if it
     /// must also be durable.
     ///
-    /// The first call for a batch scans to it, and adds it to an index in memory
-    /// ([`index_bytes`](crate::Builder::index_bytes)). Later calls take one short read. To read
-    /// many records in order, use [`reader_from`](Self::reader_from).
+    /// The first call for a batch finds it with a few small reads, reads all of it, and adds it to
+    /// an index in memory ([`index_bytes`](crate::Builder::index_bytes)). Later calls take one
+    /// short read. To read many records in order, use [`reader_from`](Self::reader_from).
     ///
     /// ```
     /// let dir = tempfile::tempdir()?;
@@ -38,7 +37,7 @@ impl Log {
     /// # Errors
     ///
     /// [`Error::Truncated`] if the record is gone, [`Error::OutOfRange`] if it is not written yet,
-    /// and [`Error::Corrupt`] if it is damaged, or if the scan meets damage in its segment.
+    /// and [`Error::Corrupt`] if its batch is damaged, or if damage hides that batch.
     /// Otherwise as [`reader`](Self::reader).
     pub fn get(&self, seq: Seq) -> Result<Record> {
         self.require_own_process()?;
@@ -56,11 +55,7 @@ impl Reader {
     /// [`Error::Corrupt`] if damage ended the log there. The reader of a [`Log`] fails once that
     /// is closed.
     pub fn get(&self, seq: Seq) -> Result<Record> {
-        self.require_own_process()?;
-        // A closed log learns nothing of the truncations by its next writer.
-        if let Segments::Live(shared) = &self.segments {
-            shared.check()?;
-        }
+        self.require_open()?;
         let first_seq = self.first_seq().max(self.files.truncated_before);
         if seq < first_seq || seq > self.end {
             return Err(self.outside(seq, first_seq));

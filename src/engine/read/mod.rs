@@ -3,6 +3,7 @@
 //! - `reader`, `missing`: the record iterator, and its errors for missing records.
 //! - `of_log`: the methods of a log that create a reader, or read by location.
 //! - `get`: reads one record by its sequence number.
+//! - `by_time`: finds records by the time at which they were written.
 //! - `replay`: callbacks during recovery; opening a log read-only.
 //! - `tail/`: follows a log of this process or of another one.
 //! - `paced`: limits how much a tail's reads delay the appends.
@@ -13,6 +14,7 @@
 
 mod appended;
 pub(crate) mod batches;
+mod by_time;
 mod get;
 mod missing;
 pub(crate) mod neighbours;

@@ -85,9 +85,9 @@ impl Log {
     /// A reader over the currently durable records, starting at `seq`. It is empty if `seq`
     /// directly follows the last durable record.
     ///
-    /// The first reader at a position scans to it, and adds it to the index of [`get`](Self::get).
-    /// Later ones cost in proportion to the batches that they return records from, so a new reader
-    /// for each page of records is cheap. See [Reads](crate::manual::tuning#reads).
+    /// The reader finds its first batch with a few small reads, and then costs in proportion to the
+    /// batches that it returns records from. So a new reader for each page of records is cheap. See
+    /// [Reads](crate::manual::tuning#reads).
     ///
     /// # Errors
     ///

@@ -133,6 +133,11 @@ impl LogTime {
         self.periods.iter().rposition(|it| it.after < seq.get())
     }
 
+    /// The last record before each period.
+    pub(crate) fn period_ends(&self) -> impl Iterator<Item = Seq> {
+        self.periods.iter().map(|it| Seq::new(it.after))
+    }
+
     /// Whether no record before `seq` has a later log time than it. That is known only within the
     /// periods. The records before them may come from an import, with times in any order.
     pub(crate) fn is_in_order(&self, seq: Seq) -> bool {

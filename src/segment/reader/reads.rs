@@ -7,10 +7,7 @@ use super::{BLANK, SegmentScanner};
 use crate::error::Result;
 use crate::format::dense::BLOCK_BYTES_MAX;
 use crate::format::{HEADER_SIZE, gap_bytes};
-use crate::segment::window::WINDOW_BYTES;
-
-/// The first read of a page.
-const PAGE_READ_BYTES: usize = 8 << 10;
+use crate::segment::window::{PAGE_READ_BYTES, WINDOW_BYTES, Window};
 
 /// A gap ends at a multiple of this size.
 const BLOCK_BYTES_MIN: usize = 4096;
@@ -26,6 +23,22 @@ impl SegmentScanner {
     pub(crate) fn reading_a_page(self, previous: Option<&SegmentScanner>) -> SegmentScanner {
         let read_bytes = previous.and_then(|it| it.read_bytes).unwrap_or(0).max(PAGE_READ_BYTES);
         SegmentScanner { is_page: true, ..self.reading_by_batch(read_bytes) }
+    }
+
+    /// Takes the bytes that a search for the first batch has read. Whoever begins at a position may
+    /// stop soon, so the next reads are those of a page.
+    pub(crate) fn continuing(mut self, window: Window) -> SegmentScanner {
+        let held = window.after(self.offset).len();
+        if held > 0 {
+            // A file that is not preallocated may have grown since its length was taken.
+            self.file_bytes = self.file_bytes.max(self.offset + held as u64);
+            self.window = window;
+        }
+        self.reading_by_batch(if held > HEADER_SIZE {
+            2 * PAGE_READ_BYTES
+        } else {
+            PAGE_READ_BYTES
+        })
     }
 
     /// Continues as if the scan had begun with its current batch, which is at `at`. The buffer has

@@ -1,9 +1,11 @@
-//! The second level of the sparse index: the batches that were looked up, with their runs.
+//! The batches that were looked up, with their runs.
 
 use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Unbounded};
 
 use crate::engine::for_readers::sparse_index::runs::{Run, Runs};
 use crate::segment::reader::ScannedBatch;
+use crate::segment::seek::{Boundary, Shape};
 
 /// Reading this much takes little longer than reading one small record.
 const RUN_BYTES_MIN: usize = 2 << 10;
@@ -16,16 +18,17 @@ const DETAIL_BYTES: usize = 2 * size_of::<(u64, Detail)>() + 48;
 /// What is known of a verified batch.
 #[derive(Debug)]
 pub(crate) struct Detail {
-    pub(super) first_seq: u64,
+    first_seq: u64,
     /// Its last live record; a cut may have ended the segment inside the batch.
     pub(super) last_seq: u64,
     pub(super) segment: u64,
-    pub(super) offset: u64,
+    offset: u64,
     /// The offset of the next batch.
-    pub(super) end: u64,
+    end: u64,
     pub(super) salt: u64,
     time_nanos: u64,
     cuts: Option<u16>,
+    unit_log2: u8,
     runs: Runs,
 }
 
@@ -56,8 +59,22 @@ impl Detail {
             salt: header.salt,
             time_nanos: header.time_nanos,
             cuts: batch.cuts(),
+            unit_log2: header.unit_log2,
             runs: Runs::of(header, batch.payload(), run_bytes),
         }
+    }
+
+    pub(super) fn start(&self) -> Boundary {
+        Boundary { offset: self.offset, seq: self.first_seq }
+    }
+
+    pub(super) fn end(&self) -> Boundary {
+        Boundary { offset: self.end, seq: self.last_seq.saturating_add(1) }
+    }
+
+    pub(super) fn shape(&self) -> Shape {
+        let (frame_bytes, records) = (self.end - self.offset, self.last_seq - self.first_seq + 1);
+        Shape { salt: self.salt, unit: 1 << self.unit_log2, frame_bytes, records }
     }
 
     pub(super) fn locate(&self, seq: u64) -> Option<Located> {
@@ -90,12 +107,17 @@ impl Details {
         self.batches.range(..=seq).next_back().map(|(_, detail)| detail)
     }
 
+    /// The first batch that starts after `seq`.
+    pub(super) fn after(&self, seq: u64) -> Option<&Detail> {
+        self.batches.range((Excluded(seq), Unbounded)).next().map(|(_, detail)| detail)
+    }
+
     pub(super) fn insert(&mut self, detail: Detail) {
         if detail.bytes() > self.bytes_max {
             return;
         }
         // Dropping the oldest batches would leave long stretches without an entry. With every other
-        // one kept, a miss still starts its scan nearby. Longer runs let more large batches fit.
+        // one kept, a miss still starts its search nearby. Longer runs let more large batches fit.
         while self.bytes + detail.bytes() > self.bytes_max {
             let mut is_kept = true;
             self.retain(|_| {

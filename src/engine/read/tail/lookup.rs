@@ -88,6 +88,7 @@ impl Tail {
         }
         let mut reader = self.source.reader(seq);
         reader.extend(None, seq);
+        reader.seek(seq);
         match reader.next() {
             Some(Err(Error::Truncated { .. })) => Ok(None),
             read => read.transpose(),
