@@ -1,5 +1,9 @@
 //! Lock-free readers whose storage calls are interleaved with a writer at chosen points.
 
+mod costs;
+mod lookups;
+mod world;
+
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -78,7 +78,7 @@ impl Rest {
             }
             None => self.load_to_header(segment)?,
         };
-        Some(Hint { at: self.end, salt: self.shape.salt, window: self.window.clone() })
+        Some(Hint { at: self.end, salt: self.shape.salt, window: Some(self.window.clone()) })
     }
 
     /// Reads backwards until the window has a header before `end`, and returns the first one.

@@ -31,7 +31,7 @@ pub(in crate::engine::read) struct OpenSegment {
 pub(super) struct Hint {
     pub(super) at: Boundary,
     pub(super) salt: u64,
-    pub(super) window: Window,
+    pub(super) window: Option<Window>,
 }
 
 impl Reader {
@@ -44,7 +44,7 @@ impl Reader {
         }
         let known = match self.index().map(|index| index.find(first_seq, seq)) {
             Some(Ok((at, salt))) => {
-                let hint = Hint { at, salt, window: Window::default() };
+                let hint = Hint { at, salt, window: None };
                 let current = self.scan_of(segment, Some(hint), previous)?;
                 return Ok(CurrentSegment { is_indexed: true, ..current });
             }
@@ -52,7 +52,8 @@ impl Reader {
             None => Neighbours::default(),
         };
         let hint = self.search(&segment, known, seq)?;
-        let hint = hint.map(|(Found { at, window, .. }, salt)| Hint { at, salt, window });
+        let hint =
+            hint.map(|(Found { at, window, .. }, salt)| Hint { at, salt, window: Some(window) });
         self.scan_of(segment, hint, previous)
     }
 
@@ -159,7 +160,9 @@ impl Reader {
             if is_hinted {
                 scanner = scanner.beginning_at(at.offset, at.seq, salt);
             }
-            scanner = scanner.continuing(window);
+            if let Some(window) = window {
+                scanner = scanner.continuing(window);
+            }
         }
         let segment = first_seq;
         Ok(CurrentSegment { segment, last_seq, scanner, batch: None, is_hinted, is_indexed: false })

@@ -70,7 +70,7 @@ fn kept_bytes(page: &[Record]) -> u64 {
 }
 
 #[test]
-fn a_page_keeps_little_alive_and_reads_little_from_its_second_visit_on() {
+fn a_page_keeps_little_alive_and_reads_little() {
     for shape @ (_, records, _) in SHAPES {
         let (disk, half) = written(shape);
         // Ten records may lie in two large batches.
@@ -81,17 +81,15 @@ fn a_page_keeps_little_alive_and_reads_little_from_its_second_visit_on() {
             let mut other = read_only(builder(), disk.clone());
             // The first page crosses into the second segment, and the last one ends the log.
             for first in [half - 4, half * 3 / 4, half * 2 / 7, 1, 2 * half - 9].map(Seq::new) {
-                for is_second in [false, true] {
+                for _visit in 0..2 {
                     other.seek(first);
                     for reader in [&mut log.reader_from(first).unwrap(), &mut other] {
                         let context = format!("{shape:?}, {is_fast}, {index_bytes}, at {first}");
                         let before = bytes_read(&disk);
                         let kept = kept_bytes(&page(reader, 10));
                         assert!(kept <= bytes_max, "{kept} bytes kept: {context}");
-                        if is_second && index_bytes > 0 {
-                            let read = bytes_read(&disk) - before;
-                            assert!(read <= bytes_max, "{read} bytes read: {context}");
-                        }
+                        let read = bytes_read(&disk) - before;
+                        assert!(read <= bytes_max, "{read} bytes read: {context}");
                     }
                 }
             }
@@ -127,7 +125,9 @@ fn fetching_each_new_record_reads_little_of_the_unwritten_blocks() {
             let seq = log.append(data(seq)).unwrap();
             let before = bytes_read(&disk);
             let page = page(&mut log.at(level).reader_from(seq).unwrap(), 1);
-            assert!(bytes_read(&disk) - before <= 8 << 10 && kept_bytes(&page) <= 8 << 10);
+            // The search may also read the segment's first header.
+            let read = bytes_read(&disk) - before;
+            assert!(read <= (8 << 10) + 64 && kept_bytes(&page) <= 8 << 10, "{read} bytes");
         }
     }
 }

@@ -1,8 +1,10 @@
-//! Compares pages of a log with raft-engine, and scans of a store with fjall.
+//! Compares pages of a log with raft-engine, the two directions of a reader with each other, and
+//! scans of a store with fjall.
 //!
 //! Every log and store has its default options, without compression, and is reopened before it is
 //! read. The contenders alternate in each round, and every record that they return is checked.
 
+mod directions;
 mod pages;
 mod rounds;
 mod scans;
@@ -29,6 +31,9 @@ struct Options {
     /// Evict the files from the page cache before each page or scan, and fill no index in advance.
     #[arg(long)]
     cold: bool,
+    /// Leave out the scans of a store.
+    #[arg(long)]
+    logs_only: bool,
 }
 
 impl Options {
@@ -57,6 +62,11 @@ fn scattered(number: u64) -> u64 {
 fn main() -> Result<()> {
     let options = Options::parse();
     pages::compare(&options)?;
+    println!();
+    directions::compare(&options)?;
+    if options.logs_only {
+        return Ok(());
+    }
     println!();
     scans::compare(&options)
 }
