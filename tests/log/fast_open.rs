@@ -59,7 +59,13 @@ fn damage_in_a_skipped_segment_is_reported_on_read_as_verify_reports_it() {
         assert_eq!(log.recovery().unverified_before, Some(Seq::new(10)));
         assert_eq!(log.append("new").unwrap().get(), 13);
         assert_eq!(first_damage(log.reader().unwrap()), expected, "{kind}");
-        assert_eq!(first_damage(log.reader_from(Seq::new(6)).unwrap()), expected, "{kind}");
+        let page = log.reader_from(Seq::new(6)).unwrap();
+        match kind {
+            // Only an earlier record is damaged, and the search passes over it.
+            0 => assert_eq!(page.map(Result::unwrap).count(), 8),
+            _ => assert_eq!(first_damage(page), expected, "{kind}"),
+        }
+        assert_eq!(first_damage(log.reader().unwrap().rev()), expected, "{kind}");
         assert_eq!(first_damage(log.tail(Seq::FIRST).unwrap()), expected, "{kind}");
         if !segment(dir, 4).exists() {
             assert!(matches!(log.read(refs[4]), Err(Error::Corrupt(it)) if it == expected));

@@ -81,7 +81,7 @@ fn a_page_keeps_little_alive_and_reads_little() {
             let mut other = read_only(builder(), disk.clone());
             // The first page crosses into the second segment, and the last one ends the log.
             for first in [half - 4, half * 3 / 4, half * 2 / 7, 1, 2 * half - 9].map(Seq::new) {
-                for _visit in 0..2 {
+                for is_second in [false, true] {
                     other.seek(first);
                     for reader in [&mut log.reader_from(first).unwrap(), &mut other] {
                         let context = format!("{shape:?}, {is_fast}, {index_bytes}, at {first}");
@@ -89,7 +89,8 @@ fn a_page_keeps_little_alive_and_reads_little() {
                         let kept = kept_bytes(&page(reader, 10));
                         assert!(kept <= bytes_max, "{kept} bytes kept: {context}");
                         let read = bytes_read(&disk) - before;
-                        assert!(read <= bytes_max, "{read} bytes read: {context}");
+                        let of_search = if is_second && index_bytes > 0 { 0 } else { 16 << 10 };
+                        assert!(read <= bytes_max + of_search, "{read} bytes read: {context}");
                     }
                 }
             }
