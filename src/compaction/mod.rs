@@ -9,9 +9,11 @@
 //! | `throttle` | the writers that wait for compaction |
 //! | `group` | which records are copied in one batch |
 //! | `retired` | compacted segments, and the readers that pin them |
+//! | `removals` | when those segments are removed |
 
 mod compactor;
 mod group;
+mod removals;
 mod retired;
 mod scheduler;
 mod space;
@@ -21,5 +23,5 @@ pub(crate) use compactor::{Compactor, Mode, is_disk_full};
 pub(crate) use group::{COPIES_BYTES, GROUP_BYTES, Group};
 pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;
-pub(crate) use space::{Pace, Space};
+pub(crate) use space::{Pace, Space, Tally};
 pub(crate) use throttle::Pressure;

@@ -33,16 +33,14 @@ impl Retired {
         self.segments.lock().before
     }
 
-    /// Retires all records before `seq`, and removes the segments that are not pinned.
-    pub(crate) fn retire_before(&self, seq: Seq) -> Result<Truncated> {
+    /// Retires all records before `seq`. The next [`free`](Self::free) removes their segments.
+    pub(crate) fn retire_before(&self, seq: Seq) {
         let mut segments = self.segments.lock();
         assert!(segments.before <= seq, "segments are retired oldest first");
         segments.before = seq;
-        drop(segments);
-        self.free()
     }
 
-    /// Removes the retired segments that are not pinned, including any left by earlier calls.
+    /// Removes the retired segments that are not pinned.
     pub(crate) fn free(&self) -> Result<Truncated> {
         // Unlock first: the removal may wait for a backup, and appends read `before`. A pin created
         // meanwhile cannot need a record before `needed_from`.
@@ -184,7 +182,8 @@ mod tests {
         let (new, retired) = (log.append("new").unwrap(), Retired::new(log));
         assert!(!retired.can_free());
         let pin = retired.pin();
-        retired.retire_before(new).unwrap();
+        retired.retire_before(new);
+        assert_eq!(retired.free().unwrap().segments, 0);
         assert!(!retired.can_free());
         pin.must_not_wait(true);
         drop(pin);

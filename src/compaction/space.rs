@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::compaction::group::GROUP_BYTES;
+use crate::compaction::removals::Removals;
 use crate::compaction::retired::Retired;
 use crate::compaction::throttle::{Pressure, Throttle};
 use crate::format::HEADER_SIZE;
@@ -42,6 +43,11 @@ struct Copied {
     overhead_bytes: u64,
 }
 
+/// The result of a compaction, which counts the segments that it has removed.
+pub(crate) trait Tally {
+    fn add_freed(&mut self, freed: Truncated);
+}
+
 /// The space accounting of a compacted log.
 #[derive(Debug)]
 pub(crate) struct Space {
@@ -61,6 +67,7 @@ pub(crate) struct Space {
     appended: Mutex<BTreeMap<Seq, u64>>,
     copying: Mutex<Copied>,
     last_copied: Mutex<Copied>,
+    removals: Mutex<Removals>,
     /// The end of the log when a write last found the disk full.
     refused_at: Mutex<Option<Seq>>,
 }
@@ -80,6 +87,7 @@ impl Space {
             appended: Mutex::default(),
             copying: Mutex::default(),
             last_copied: Mutex::default(),
+            removals: Mutex::default(),
             refused_at: Mutex::default(),
         }
     }
@@ -232,11 +240,26 @@ impl Space {
         segments.iter().take_while(fits).count().max(1)
     }
 
-    /// Runs one compaction. The caller holds the lock that excludes other compactions.
-    pub(crate) fn compaction<T>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
-        let mut outcome = self.retired.restoring_emergency_segments(&work);
+    /// Runs one compaction, and removes what it has retired. The caller holds the lock that
+    /// excludes other compactions.
+    pub(crate) fn compaction<T: Tally>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
+        let attempt = |may_wait| {
+            *self.removals.lock() = Removals::new(may_wait);
+            self.retired.restoring_emergency_segments(|| {
+                let outcome = work();
+                let freed = self.retired.free();
+                let mut done = outcome?;
+                done.add_freed(freed?);
+                Ok(done)
+            })
+        };
+        let mut outcome = attempt(true);
+        // The disk can fill without a warning, while it has segments that wait for their removal.
+        if matches!(outcome, Err(Error::NoSpace { .. })) && self.removals.lock().has_waited() {
+            outcome = attempt(false);
+        }
         while matches!(outcome, Err(Error::NoSpace { .. })) && self.retired.unblock() {
-            outcome = self.retired.restoring_emergency_segments(&work);
+            outcome = attempt(false);
         }
         self.unblock_writes();
         let copied = std::mem::take(&mut *self.copying.lock());
@@ -299,18 +322,23 @@ impl Pace<'_> {
     }
 
     /// Retires the run's first segments, whose copies are durable, and grants the remaining credit.
-    pub(crate) fn retire(self, run: &[Segment]) -> Result<Truncated> {
+    /// Adds the segments that this removes to `done`.
+    pub(crate) fn retire(self, run: &[Segment], done: &mut impl Tally) -> Result<()> {
         let space = self.space;
         let last = run.last().expect("a run has at least one segment");
         let last_seq = last.last_seq.expect("only sealed segments are compacted");
-        let freed = space.retired.retire_before(last_seq.next())?;
+        let bytes: u64 = run.iter().map(|segment| space.padded(segment.bytes)).sum();
+        space.retired.retire_before(last_seq.next());
+        let is_due = space.removals.lock().is_due_after(bytes, &space.log);
+        if is_due {
+            done.add_freed(space.retired.free()?);
+        }
         let mut appended = space.appended.lock();
         *appended = appended.split_off(&last_seq.next());
         drop(appended);
         space.request_check();
-        let bytes: u64 = run.iter().map(|segment| space.padded(segment.bytes)).sum();
         space.throttle.set_stalled(false);
         space.throttle.grant((bytes / COMPACTED_PER_CREDIT).saturating_sub(self.granted));
-        Ok(freed)
+        Ok(())
     }
 }

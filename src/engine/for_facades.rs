@@ -24,6 +24,11 @@ impl Log {
         assert!(self.shared().window.set(window).is_ok(), "a log has one window");
     }
 
+    /// The number of segments that are not freed.
+    pub(crate) fn segment_count(&self) -> u64 {
+        self.shared().segments().len() as u64
+    }
+
     /// The largest payload, including record headers, that one more batch in the active segment
     /// could have.
     pub(crate) fn segment_free_bytes(&self) -> u64 {

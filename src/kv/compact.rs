@@ -31,7 +31,7 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space};
+use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space, Tally};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -71,6 +71,12 @@ impl AddAssign for Compacted {
         self.copied.bytes += other.copied.bytes;
         self.freed_segments += other.freed_segments;
         self.freed_bytes += other.freed_bytes;
+    }
+}
+
+impl Tally for Compacted {
+    fn add_freed(&mut self, freed: Truncated) {
+        *self += Compacted::from(freed);
     }
 }
 
@@ -199,8 +205,8 @@ impl Store {
             total.bytes = run[0].bytes.min(dead_bytes).max(total.bytes);
         }
         self.index.sums.remove(total.records, total.bytes);
-        let freed = pace.retire(&run[..count])?;
-        *done += Compacted { copied: copies.done, ..Compacted::from(freed) };
+        pace.retire(&run[..count], done)?;
+        *done += Compacted { copied: copies.done, ..Compacted::default() };
         Ok(count)
     }
 

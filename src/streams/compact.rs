@@ -24,7 +24,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space};
+use crate::compaction::{COPIES_BYTES, Compact, Group, Pace, Pressure, Space, Tally};
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
@@ -57,7 +57,7 @@ pub struct Compacted {
     pub freed_bytes: u64,
 }
 
-impl Compacted {
+impl Tally for Compacted {
     fn add_freed(&mut self, freed: Truncated) {
         self.freed_segments += freed.segments as u64;
         self.freed_bytes += freed.bytes;
@@ -218,8 +218,7 @@ impl Shared {
         let last_seq = last.last_seq.expect("only sealed segments are compacted");
         self.log.flush()?;
         self.accounts.lock().forget_before(last_seq.next());
-        done.add_freed(pace.retire(run)?);
-        Ok(())
+        pace.retire(run, done)
     }
 
     /// The live records of a range of segments, in log order. The cost depends on their number and
