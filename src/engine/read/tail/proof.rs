@@ -171,8 +171,9 @@ impl Proof {
         self.watch.left()
     }
 
-    /// Polls for further witnesses. If nothing has changed, this costs a few small cached reads.
-    pub(super) fn poll(&mut self) -> Result<()> {
+    /// Polls for further witnesses, for a tail that returns record `next` next. If nothing has
+    /// changed, this costs a few small cached reads.
+    pub(super) fn poll(&mut self, next: Seq) -> Result<()> {
         let before = self.durable;
         self.scan(Depth::ValidBatches)?;
         if self.durable == before {
@@ -180,7 +181,7 @@ impl Proof {
                 self.scanner = None;
             }
             let (state, _) = self.watch.state()?;
-            if state != self.state || self.may_have_more_segments() {
+            if state != self.state || self.may_have_more_segments(next) {
                 if self.continues_in_another_file()? {
                     return Err(replaced(self.storage.dir(), "its last segment is another file"));
                 }
@@ -275,7 +276,7 @@ impl Proof {
 
     /// Whether `segments` may be outdated. Recovery removes a segment without batches, and another
     /// file may then take its name.
-    fn may_have_more_segments(&self) -> bool {
+    fn may_have_more_segments(&self, next: Seq) -> bool {
         let exists = |first_seq| {
             self.storage.open(&segment_filename(self.shard, first_seq), Access::Read).is_ok()
         };
@@ -284,7 +285,13 @@ impl Proof {
             let is_freed = scanner.expected_seq() <= self.state.first_seq;
             return is_freed || exists(scanner.expected_seq());
         }
-        if self.segments.last().is_some_and(|last| last.last_seq == Seq::NONE) {
+        let has_empty_last = self.segments.last().is_some_and(|last| last.last_seq == Seq::NONE);
+        if next <= self.durable() {
+            // A copy that is catching up polls after each segment, and a listing each time would
+            // take quadratic time. It finds an unexpected segment once it has reached the end.
+            return !has_empty_last && exists(self.durable.saturating_add(1));
+        }
+        if has_empty_last {
             return true;
         }
         // The log is empty or ends at a cut, and may stay so for long. The expected segment is
