@@ -33,7 +33,9 @@ impl Tail {
     pub(crate) fn durable_seq(&mut self) -> Result<Seq> {
         match &mut self.source {
             Source::InProcess { shared, .. } => Ok(Seq::new(shared.watermarks.durable())),
-            Source::Files { proof, .. } => proof.poll().map(|()| proof.durable()),
+            Source::Files { proof, .. } => {
+                proof.poll(self.reader.next_seq()).map(|()| proof.durable())
+            }
         }
     }
 

@@ -171,7 +171,7 @@ impl Source {
             }
             Source::Files { proof, .. } => {
                 if proof.durable() < next {
-                    proof.poll()?;
+                    proof.poll(next)?;
                 }
                 let first_seq = Seq::new(proof.state().first_seq);
                 match proof.durable() {
