@@ -1,11 +1,11 @@
 //! Statistics of a log, from its batch headers. A writer may be active.
 //!
-//! 1. Only headers are read, and they are not verified, which makes this fast. [`Builder::verify`]
-//!    reads the records.
+//! 1. Only headers are read, and they are not verified. [`Builder::verify`] reads the records.
 //! 2. A refresh reads only the headers that were written since the last one.
 //! 3. Nothing is changed, and no lock is taken. A segment that a writer removes during the scan is
 //!    left out.
 
+use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,6 +17,7 @@ use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateOnDisk;
 use crate::engine::metrics::Histogram;
 use crate::engine::options::Builder;
+use crate::engine::read::replay::Replayed;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::live::{check_same_log, read_state, retry_until_stable};
 use crate::engine::recovery::lost::losses_among;
@@ -137,8 +138,8 @@ pub struct SegmentStats {
 }
 
 impl Builder {
-    /// Collects statistics from the batch headers. This is fast even for a large log, because no
-    /// record is read. Changes nothing, takes no lock, and works while the log is being written.
+    /// Collects statistics from the batch headers. That takes one read for each batch, and checks no
+    /// record. Changes nothing, takes no lock, and works while the log is being written.
     ///
     /// # Errors
     ///
@@ -180,6 +181,26 @@ impl Builder {
         };
         stats.read(&mut on_header)?;
         Ok(stats)
+    }
+
+    /// Verifies the log, and in the same pass adds each record before any damage to a `T`. A scan
+    /// that is repeated begins with a new one. Only for the command.
+    ///
+    /// # Errors
+    ///
+    /// As [`verify`](Self::verify).
+    #[doc(hidden)]
+    pub fn summarize<T: Default>(
+        self,
+        add: impl Fn(&mut T, Replayed<'_>),
+    ) -> Result<(T, Option<Corruption>)> {
+        let summary = RefCell::new(T::default());
+        let reader = self.read_only_std(&mut || drop(summary.take()), &mut |record| {
+            add(&mut summary.borrow_mut(), record);
+            Ok(())
+        })?;
+        let damage = reader.recovery().and_then(|found| found.corruption.clone());
+        Ok((summary.into_inner(), damage))
     }
 }
 
@@ -239,7 +260,10 @@ impl LogStats {
             self.scan(on_header.take().unwrap_or(&mut |_, _, _| ()))?;
             let before = std::mem::replace(&mut gaps, self.missing());
             // Every gap needs confirmation, so a new one goes first.
-            let gap = gaps.iter().find(|gap| !before.contains(gap)).or(gaps.last());
+            let is_new = |gap: &&RangeInclusive<Seq>| {
+                before.get(before.partition_point(|old| old.start() < gap.start())) != Some(gap)
+            };
+            let gap = gaps.iter().find(is_new).or(gaps.last());
             let gap = gap.cloned().map(|gap| {
                 let kind = CorruptionKind::Missing;
                 let witness = Witness::Itself;
@@ -278,7 +302,8 @@ impl LogStats {
             return Err(no_log_in(storage.dir(), "it has neither a segment nor a state file"));
         }
         let live = live_segments(segments, state.as_ref());
-        self.segments.retain(|old| live.iter().any(|(_, name)| *name == old.name));
+        let is_live = |seq: Seq| live.binary_search_by_key(&seq.get(), |(first, _)| *first).is_ok();
+        self.segments.retain(|old| is_live(old.first_seq));
         let tag = state.as_ref().map(State::log_tag);
         for (index, (first_seq, name)) in live.iter().enumerate() {
             let next = live.get(index + 1).map(|(next, _)| *next);

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use ringwal::replication::ShardId;
-use ringwal::{Error, Log, LogStats, Record, Recovery, Seq};
+use ringwal::{Error, Log, Record, Recovery, Seq};
 
 use crate::options::log_dir::segment_bytes;
 use crate::options::range::{RangeArgs, Selection};
@@ -110,13 +110,6 @@ impl<'a, F: Fn(&Record) -> bool> Reading<'a, F> {
             (Err(failure), _) => Err(failure),
         }
     }
-}
-
-/// The earliest and the latest time of a batch, which need not be the first and the last.
-pub(crate) fn time_span(stats: &LogStats) -> (u64, u64) {
-    let written = stats.segments.iter().filter(|segment| segment.batches > 0);
-    let earliest = written.clone().map(|segment| segment.min_time_nanos).min();
-    (earliest.unwrap_or(0), written.map(|segment| segment.max_time_nanos).max().unwrap_or(0))
 }
 
 /// Verifies the log, with a progress bar on a terminal.

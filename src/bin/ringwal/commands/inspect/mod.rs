@@ -5,6 +5,7 @@ mod cause;
 mod damage;
 mod fields;
 mod hex;
+mod timeline;
 mod workload;
 
 use std::path::PathBuf;
@@ -32,9 +33,11 @@ Examples:
   ringwal inspect /srv/log --stats               # sizes and throughput over time
   ringwal inspect /srv/log --seq 4711 --json | jq -r '.records[0].data_b64' | base64 -d
 
-inspect takes no lock and can run while the log is being written. The counts of --stats can then be
-from different moments. If the writer keeps freeing the records that --stats is reading, the exit
-code is 1: make a `ringwal backup`, and inspect that copy.")]
+--seq searches one segment. --stats reads the log once, and counts the records before any damage.
+
+inspect takes no lock and can run while the log is being written. If the writer keeps freeing the
+records that --stats is about to read, the exit code is 1: make a `ringwal backup`, and inspect that
+copy.")]
 pub(crate) struct InspectArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,

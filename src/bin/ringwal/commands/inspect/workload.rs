@@ -7,54 +7,28 @@ use std::process::ExitCode;
 use hdrhistogram::Histogram;
 use indicatif::HumanCount;
 use ringwal::cli_support::time;
+use ringwal::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use ringwal::replication::ShardId;
-use ringwal::{Error, Log, LogStats};
+use ringwal::{Error, Log, Replayed, Seq};
 use serde_json::json;
 
+use crate::commands::inspect::timeline::{Timeline, Totals};
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::reading::time_span;
 use crate::output::stdio::print;
-use crate::output::view::View;
 
-/// Number of intervals into which the log's time span is divided.
-const PARTS: usize = 20;
 /// The length of the longest bar.
 const BAR_COLUMNS: f64 = 30.0;
 const NANOS_PER_SECOND: f64 = 1e9;
 
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
-    let mut record_bytes = Sizes::new();
-    let failure = read_record_sizes(View::open(dir, shard)?, &mut record_bytes).err();
-    // The headers come last, so that they count no segment that was freed while the log was read.
-    let log = || Log::builder(dir).shard(shard);
-    let mut workload = Workload::of(&log().stats()?, record_bytes);
-    log().stats_of_each(|_, _, header| {
-        let (records, bytes) = (u64::from(header.records), header.end_bytes());
-        workload.add(header.time_nanos, records, bytes);
-    })?;
+    let (mut workload, damage) = Log::builder(dir).shard(shard).summarize(Workload::add)?;
+    workload.end_batch();
     match is_json {
         true => print(workload.to_json())?,
         false => print(&workload)?,
     }
-    failure.map_or(Ok(ExitCode::SUCCESS), Err)
-}
-
-/// Adds the size of each record up to the first failure.
-fn read_record_sizes(mut view: View, sizes: &mut Sizes) -> Result<(), Failure> {
-    while let Some(read) = view.reader.next() {
-        match read {
-            Ok(record) => sizes.add(record.data().len() as u64),
-            Err(error @ Error::Truncated { seq, .. }) => {
-                if !view.restart_if_overtaken(seq)? {
-                    return Err(view.overtaken(error));
-                }
-                *sizes = Sizes::new();
-            }
-            Err(error) => return Err(error.into()),
-        }
-    }
-    Ok(())
+    damage.map_or(Ok(ExitCode::SUCCESS), |damage| Err(Error::Corrupt(damage).into()))
 }
 
 /// A distribution of sizes. The histogram rounds each to three digits, so the maximum and the sum
@@ -65,13 +39,15 @@ struct Sizes {
     sum: u64,
 }
 
-impl Sizes {
-    fn new() -> Sizes {
+impl Default for Sizes {
+    fn default() -> Sizes {
         // The valid range is 0 to 5.
         let histogram = Histogram::new(3).expect("a precision that the histogram has");
         Sizes { histogram, max: 0, sum: 0 }
     }
+}
 
+impl Sizes {
     fn add(&mut self, value: u64) {
         // The histogram resizes itself, so this cannot fail; `saturating_record` would not resize.
         let _ = self.histogram.record(value);
@@ -92,45 +68,49 @@ impl Sizes {
     }
 }
 
+#[derive(Default)]
 struct Workload {
-    /// The earliest time of a batch.
-    start: u64,
-    part_nanos: u64,
-    parts: [Part; PARTS],
+    timeline: Timeline,
     record_bytes: Sizes,
     batch_bytes: Sizes,
     batch_records: Sizes,
+    /// The batch of the last record, which is not counted yet.
+    batch: Option<OpenBatch>,
 }
 
-/// The totals of one interval.
-#[derive(Clone, Copy, Default)]
-struct Part {
-    records: u64,
-    batches: u64,
-    bytes: u64,
-}
-
-impl Workload {
-    fn of(stats: &LogStats, record_bytes: Sizes) -> Workload {
-        let (start, end) = time_span(stats);
-        let part_nanos = end.saturating_sub(start) / PARTS as u64 + 1;
-        let (batch_bytes, batch_records) = (Sizes::new(), Sizes::new());
-        let parts = [Part::default(); PARTS];
-        Workload { start, part_nanos, parts, record_bytes, batch_bytes, batch_records }
-    }
-
-    fn add(&mut self, time_nanos: u64, records: u64, bytes: u64) {
-        let at = time_nanos.saturating_sub(self.start) / self.part_nanos;
-        let part = &mut self.parts[(at as usize).min(PARTS - 1)];
-        part.records += records;
-        part.batches += 1;
-        part.bytes += bytes;
-        self.batch_records.add(records);
-        self.batch_bytes.add(bytes);
-    }
+struct OpenBatch {
+    time_nanos: u64,
+    totals: Totals,
+    /// The segment and the offset at which its next record would be.
+    next_at: (Seq, u64),
 }
 
 impl Workload {
+    fn add(&mut self, record: Replayed<'_>) {
+        let place = record.record_ref();
+        let at = (place.segment(), place.offset());
+        // The records of a batch are adjacent, and a header separates them from the next batch.
+        if self.batch.as_ref().is_some_and(|batch| batch.next_at != at) {
+            self.end_batch();
+        }
+        let batch = self.batch.get_or_insert(OpenBatch {
+            time_nanos: record.time_nanos(),
+            totals: Totals { records: 0, batches: 1, bytes: HEADER_SIZE as u64 },
+            next_at: at,
+        });
+        let bytes = (RECORD_HEAD_SIZE + record.data().len()) as u64;
+        batch.totals += Totals { records: 1, batches: 0, bytes };
+        batch.next_at.1 += bytes;
+        self.record_bytes.add(record.data().len() as u64);
+    }
+
+    fn end_batch(&mut self) {
+        let Some(OpenBatch { time_nanos, totals, .. }) = self.batch.take() else { return };
+        self.timeline.add(time_nanos, totals);
+        self.batch_records.add(totals.records);
+        self.batch_bytes.add(totals.bytes);
+    }
+
     fn to_json(&self) -> String {
         let sizes = |sizes: &Sizes| {
             json!({
@@ -142,7 +122,8 @@ impl Workload {
                 "max": sizes.max,
             })
         };
-        let part = |(part, from): (&Part, u64)| {
+        let parts = self.timeline.parts();
+        let part = |(from, part): &(u64, Totals)| {
             json!({
                 "from_nanos": from,
                 "records": part.records,
@@ -154,15 +135,10 @@ impl Workload {
             "record_bytes": sizes(&self.record_bytes),
             "batch_records": sizes(&self.batch_records),
             "batch_bytes": sizes(&self.batch_bytes),
-            "part_nanos": self.part_nanos,
-            "parts": self.parts.iter().zip(self.starts()).map(part).collect::<Vec<_>>(),
+            "part_nanos": parts.nanos,
+            "parts": parts.totals.iter().map(part).collect::<Vec<_>>(),
         });
         format!("{}\n", exact(value))
-    }
-
-    /// Returns the start time of each interval.
-    fn starts(&self) -> impl Iterator<Item = u64> {
-        (0..).map(|index| self.start.saturating_add(index * self.part_nanos))
     }
 }
 
@@ -182,18 +158,19 @@ impl fmt::Display for Workload {
             let (median, p90, p99) = (sizes.at(0.5), sizes.at(0.9), sizes.at(0.99));
             writeln!(f, "{name:<20} {count:>12} {median:>10} {p90:>10} {p99:>10} {most:>10}")?;
         }
-        if self.part_nanos == 1 {
+        let parts = self.timeline.parts();
+        if parts.nanos == 1 {
             // All batches have the same timestamp, so there is no rate.
             return Ok(());
         }
-        let seconds = self.part_nanos as f64 / NANOS_PER_SECOND;
-        let most = self.parts.iter().map(|part| part.records).max().unwrap_or(0).max(1);
+        let seconds = parts.nanos as f64 / NANOS_PER_SECOND;
+        let most = parts.totals.iter().map(|(_, part)| part.records).max().unwrap_or(0).max(1);
         writeln!(
             f,
             "\n{:<24} {:>12} {:>10} {:>14}",
             "from", "records/s", "MiB/s", "records/batch"
         )?;
-        for (part, from) in self.parts.iter().zip(self.starts()) {
+        for (from, part) in parts.totals {
             let from = time::show(from);
             let (records, mib) = (part.records as f64, part.bytes as f64 / f64::from(1 << 20));
             let bar = "#".repeat((BAR_COLUMNS * records / most as f64).round() as usize);

@@ -27,7 +27,7 @@ Examples:
   ringwal stat /srv/log --json | jq .last_seq
   ringwal stat /srv/log --streams        # disk use by stream
 
-stat reads only batch headers, so it is fast on a large log but does not check records; use
+stat reads the header of every batch, so its time grows with the log. It does not check records; use
 `ringwal verify` for that. To find the last snapshot of a state machine, it reads the whole log. It
 takes no lock and can run while the log is being written.")]
 pub(crate) struct StatArgs {

@@ -12,7 +12,6 @@ use crate::options::log_dir::knows_what_it_needs;
 use crate::output::advice::log_arguments;
 use crate::output::json::{exact, kind_name};
 use crate::output::machine::MachineStats;
-use crate::output::reading::time_span;
 use crate::util::text::{count, span};
 
 /// With more segments than this, only the first and last ones are listed.
@@ -262,4 +261,11 @@ fn segment_to_json(segment: &SegmentStats) -> Value {
         "first_time_nanos": segment.first_time_nanos,
         "last_time_nanos": segment.last_time_nanos,
     })
+}
+
+/// The earliest and the latest time of a batch, which need not be the first and the last.
+fn time_span(stats: &LogStats) -> (u64, u64) {
+    let written = stats.segments.iter().filter(|segment| segment.batches > 0);
+    let earliest = written.clone().map(|segment| segment.min_time_nanos).min();
+    (earliest.unwrap_or(0), written.map(|segment| segment.max_time_nanos).max().unwrap_or(0))
 }
