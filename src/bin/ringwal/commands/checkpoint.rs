@@ -15,7 +15,6 @@ use crate::options::old_kind::unstated_kind;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
-use crate::output::reading::verified;
 use crate::output::stdio::print;
 
 /// `ringwal checkpoint`.
@@ -26,7 +25,8 @@ Examples:
   ringwal checkpoint /srv/log --set 4711      # everything up to record 4711 is safe elsewhere
 
 A service sets its own checkpoints. Use --set only if you know which records the service has
-applied, because it will not replay records up to SEQ. --set refuses a log that is in use.")]
+applied, because it will not replay records up to SEQ. --set refuses a log that is in use. It
+reads only the last segment, so use `ringwal verify` to check the others.")]
 pub(crate) struct CheckpointArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,
@@ -59,7 +59,7 @@ pub(crate) fn run(args: &CheckpointArgs) -> Result<ExitCode, Failure> {
         let payload = args.payload.as_deref();
         // Check before opening, because opening would cut off a torn tail.
         with_covered_hint(check(&dir, shard, seq, payload), &args.dir, shard)?;
-        let log = Log::builder(&dir).shard(shard).kind(None).open()?;
+        let log = Log::builder(&dir).shard(shard).kind(None).fast_open(true).open()?;
         log.checkpoint(Seq::new(seq), payload.unwrap_or_default())?;
         log.close()?;
     }
@@ -70,14 +70,15 @@ pub(crate) fn run(args: &CheckpointArgs) -> Result<ExitCode, Failure> {
 
 /// Fails if this checkpoint cannot be set.
 fn check(dir: &Path, shard: ShardId, seq: u64, payload: Option<&str>) -> Result<(), Failure> {
-    let found = verified(dir, shard)?;
+    let reader = Log::builder(dir).shard(shard).fast_open(true).read_only()?;
+    let found = reader.recovery().expect("a read-only open has a report");
     let kind = found.kind.or_else(|| unstated_kind(dir, shard));
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
         let told = format!("{} is {kind}, which does not use checkpoints", dir.display());
         return Err(Failure::Request(told));
     }
-    if let Some(damage) = found.corruption {
-        return Err(Error::Corrupt(damage).into());
+    if let Some(damage) = &found.corruption {
+        return Err(Error::Corrupt(damage.clone()).into());
     }
     if seq > found.last_seq.get() {
         let told = match found.last_seq {

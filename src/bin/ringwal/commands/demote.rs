@@ -21,7 +21,9 @@ Example:
 
 Stop the log's service first. The log keeps every record, and `ringwal follow` then fetches only \
 what it lacks. If it has records that the new leader lacks, `follow` stops and names them. \
-`ringwal promote` undoes a demotion.")]
+`ringwal promote` undoes a demotion.
+
+demote reads only the last segment, so use `ringwal verify` to check the others.")]
 pub(crate) struct DemoteArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
@@ -38,7 +40,7 @@ pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
     require_log(&dir, shard)?;
     // The log may be readable only after the recovery that the demotion runs.
     let mut before = Log::builder(&dir).shard(shard).consumers().list().unwrap_or_default();
-    let mut replica = Log::builder(&dir).shard(shard).demote()?;
+    let mut replica = Log::builder(&dir).shard(shard).fast_open(true).demote()?;
     let (last, staying) = (replica.sync()?.seq(), replica.consumers().list()?);
     before.retain(|info| staying.iter().all(|it| it.name != info.name));
     for info in &before {

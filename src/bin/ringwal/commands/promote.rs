@@ -16,8 +16,9 @@ use crate::output::stdio::{print, say, say_also};
 /// `ringwal promote`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-Example:
+Examples:
   ringwal promote /srv/standby
+  ringwal promote /srv/standby --fast-open    # without verifying the whole replica
 
 Stop the leader and `ringwal follow` first. Nothing prevents the old leader and the promoted \
 replica from both accepting appends. Followers and archives that have seen the new leader \
@@ -33,6 +34,10 @@ consumer is running and would skip records, the command fails; stop the consumer
 pub(crate) struct PromoteArgs {
     /// The replica's directory.
     dir: PathBuf,
+    /// Read only the last segment of the replica when opening it. Damage in the others is found
+    /// when they are read, or by `ringwal verify`.
+    #[arg(long)]
+    fast_open: bool,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
@@ -44,7 +49,7 @@ pub(crate) struct PromoteArgs {
 pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let opened = Log::builder(&dir).shard(shard).replica();
+    let opened = Log::builder(&dir).shard(shard).fast_open(args.fast_open).replica();
     if let Err(Error::Locked { .. }) = opened {
         say_also(
             "ringwal: if `ringwal follow` is running on this replica, stop it with SIGTERM or \

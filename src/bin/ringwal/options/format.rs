@@ -3,6 +3,52 @@
 use clap::ValueEnum;
 use ringwal::Kind;
 
+use crate::output::exit::Failure;
+
+/// The options of the commands that print records.
+#[derive(Debug, clap::Args)]
+pub(crate) struct StyleArgs {
+    /// Output format [default: by the kind of log; raw with --framing].
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// Framing of raw records [default: lines].
+    #[arg(long, value_enum)]
+    framing: Option<Framing>,
+    /// Show when each record was written: as time_nanos in JSON, and otherwise in UTC at the start
+    /// of its line.
+    #[arg(long)]
+    timestamps: bool,
+}
+
+impl StyleArgs {
+    /// Fails if the options contradict each other.
+    pub(crate) fn check(&self) -> Result<(), Failure> {
+        if self.timestamps && self.framing == Some(Framing::Len32) {
+            let told = "--framing len32 has no place for a time: remove --timestamps, or use \
+                        --format jsonl without --framing";
+            return Err(Failure::Request(told.to_owned()));
+        }
+        Ok(())
+    }
+
+    /// The style for a log of this kind.
+    pub(crate) fn of(&self, kind: Option<Kind>) -> Style {
+        Style {
+            format: Format::chosen(self.format, self.framing, kind),
+            framing: self.framing.unwrap_or(Framing::Lines),
+            has_times: self.timestamps,
+        }
+    }
+}
+
+/// How each record is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Style {
+    pub(crate) format: Format,
+    pub(crate) framing: Framing,
+    pub(crate) has_times: bool,
+}
+
 /// The framing of records in a byte stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Framing {

@@ -105,6 +105,20 @@ pub(crate) fn cut_stream_to_json(cut: &CutStream) -> Value {
     })
 }
 
+/// The fields with which the line of a record begins, whatever the kind of log.
+#[derive(Clone, Copy)]
+pub(crate) struct LineHead {
+    pub(crate) seq: u64,
+    pub(crate) time_nanos: Option<u64>,
+}
+
+impl fmt::Display for LineHead {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, r#""seq":{}"#, Integer(self.seq))?;
+        self.time_nanos.map_or(Ok(()), |nanos| write!(f, r#","time_nanos":{}"#, Integer(nanos)))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

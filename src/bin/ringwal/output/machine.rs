@@ -12,13 +12,13 @@ use ringwal::{Log, Result};
 use rmpv::ValueRef;
 use serde_json::{Value, json};
 
-use crate::output::json::exact;
+use crate::output::json::{LineHead, exact};
 use crate::util::text::count;
 
 /// Writes an entry as a line of JSON. The bytes of a snapshot are left out.
-pub(super) fn write_entry(out: &mut dyn Write, seq: u64, entry: Entry<'_>) -> io::Result<()> {
+pub(super) fn write_entry(out: &mut dyn Write, head: LineHead, entry: Entry<'_>) -> io::Result<()> {
     let number = exact(entry.number.into());
-    write!(out, r#"{{"seq":{},"#, exact(seq.into()))?;
+    write!(out, "{{{head},")?;
     match entry.body {
         Body::Command { version, bytes } | Body::Discarded { version, bytes } => {
             let is_command = matches!(entry.body, Body::Command { .. });
@@ -176,7 +176,8 @@ mod tests {
     fn shown(bytes: &[u8]) -> String {
         let mut line = Vec::new();
         let body = Body::Command { version: 2, bytes };
-        write_entry(&mut line, 9, Entry { number: 7, body }).unwrap();
+        write_entry(&mut line, LineHead { seq: 9, time_nanos: None }, Entry { number: 7, body })
+            .unwrap();
         serde_json::from_slice::<Value>(&line).unwrap();
         let line = String::from_utf8(line).unwrap();
         let rest = line.strip_prefix(r#"{"seq":9,"type":"command","number":7,"version":2,"#);

@@ -5,15 +5,16 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use ringwal::cli_support::escape::Escaped;
+use ringwal::cli_support::time;
 use ringwal::format::machine::Entry;
 use ringwal::kv::KvRecord;
 use ringwal::streams::{Step, StreamId};
 use ringwal::wal::format::EventRecord;
 use ringwal::{Error, Record, Result};
 
-use crate::options::format::{Format, Framing};
+use crate::options::format::{Format, Framing, Style};
 use crate::output::exit::Failure;
-use crate::output::json::{Integer, Weight};
+use crate::output::json::{Integer, LineHead, Weight};
 use crate::output::machine::write_entry;
 use crate::output::stdio::{say_also, stdout_is_terminal, unless_closed};
 use crate::output::whole_records::RecordWriter;
@@ -49,7 +50,8 @@ pub(crate) fn print_records(
     format: Format,
     framing: Framing,
 ) -> Result<bool, Failure> {
-    print_each(records, |out, record| write_formatted(out, record, dir, format, framing))
+    let style = Style { format, framing, has_times: false };
+    print_each(records, |out, record| write_formatted(out, record, dir, style))
 }
 
 /// Prints each record with `show`, and returns whether standard output still has a reader. A closed
@@ -93,29 +95,37 @@ pub(crate) fn write_formatted(
     out: &mut dyn Write,
     record: &Record,
     dir: &Path,
-    format: Format,
-    framing: Framing,
+    style: Style,
 ) -> Result<io::Result<()>, Failure> {
-    if format == Format::Raw || !stdout_is_terminal() {
-        return write_unescaped(out, record, dir, format, framing);
+    let is_json = !matches!(style.format, Format::Raw | Format::Text | Format::Digest);
+    if style.has_times
+        && !is_json
+        && let Err(error) = write!(out, "{} ", time::show(record.time_nanos()))
+    {
+        return Ok(Err(error));
     }
-    if format == Format::Text {
+    if style.format == Format::Raw || !stdout_is_terminal() {
+        return write_unescaped(out, record, dir, style);
+    }
+    if style.format == Format::Text {
         return Ok(writeln!(out, "{}", Escaped::one_line(record.data())));
     }
     // JSON itself escapes only the C0 controls.
     let mut line = Vec::new();
-    let written = write_unescaped(&mut line, record, dir, format, framing)?;
+    let written = write_unescaped(&mut line, record, dir, style)?;
     Ok(written.and_then(|()| write!(out, "{}", Escaped::lines(&line))))
 }
 
 fn write_unescaped(
-    out: &mut dyn Write,
+    mut out: &mut dyn Write,
     record: &Record,
     dir: &Path,
-    format: Format,
-    framing: Framing,
+    style: Style,
 ) -> Result<io::Result<()>, Failure> {
-    Ok(match format {
+    let data = record.data();
+    let time_nanos = style.has_times.then(|| record.time_nanos());
+    let head = LineHead { seq: record.seq().get(), time_nanos };
+    Ok(match style.format {
         Format::Events => {
             let event = EventRecord::from_record(record, dir).map_err(|error| match error {
                 Error::NotALog { reason, .. } => {
@@ -123,35 +133,28 @@ fn write_unescaped(
                 }
                 other => other.into(),
             })?;
-            write_event(out, record.seq().get(), &event)
+            write_event(out, head, &event)
         }
-        Format::Kv => write_pair(out, record.seq().get(), record.data()),
-        Format::Streams => write_step(out, record.seq().get(), record.data()),
-        Format::Machine => match Entry::parse(record.data()) {
-            Some(entry) => write_entry(out, record.seq().get(), entry),
-            None => write_json(out, record.seq().get(), record.data()),
+        Format::Kv => write_pair(out, head, data),
+        Format::Streams => write_step(out, head, data),
+        Format::Machine => match Entry::parse(data) {
+            Some(entry) => write_entry(out, head, entry),
+            None => write_json(out, head, data),
         },
-        _ => write_record(out, record, format, framing),
+        Format::Jsonl => write_json(out, head, data),
+        Format::Digest => Digest::of(data).write_line(&mut out, record.seq()),
+        Format::Text => write_raw(out, data, Framing::Lines),
+        Format::Raw => write_raw(out, data, style.framing),
     })
 }
 
-fn write_record(
-    mut out: &mut dyn Write,
-    record: &Record,
-    format: Format,
-    framing: Framing,
-) -> io::Result<()> {
-    let data = record.data();
-    match (format, framing) {
-        (Format::Digest, _) => Digest::of(data).write_line(&mut out, record.seq()),
-        (Format::Jsonl | Format::Events | Format::Kv | Format::Streams | Format::Machine, _) => {
-            write_json(out, record.seq().get(), data)
-        }
-        (Format::Text, _) | (Format::Raw, Framing::Lines) => {
+fn write_raw(out: &mut dyn Write, data: &[u8], framing: Framing) -> io::Result<()> {
+    match framing {
+        Framing::Lines => {
             out.write_all(data)?;
             out.write_all(b"\n")
         }
-        (Format::Raw, Framing::Len32) => {
+        Framing::Len32 => {
             let length = u32::try_from(data.len()).map_err(io::Error::other)?;
             out.write_all(&length.to_le_bytes())?;
             out.write_all(data)
@@ -159,8 +162,8 @@ fn write_record(
     }
 }
 
-fn write_json(out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
-    write!(out, r#"{{"seq":{},"bytes":{},"#, Integer(seq), data.len())?;
+fn write_json(out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()> {
+    write!(out, r#"{{{head},"bytes":{},"#, data.len())?;
     write_bytes(out, ("text", "hex"), data)?;
     out.write_all(b"}\n")
 }
@@ -185,12 +188,12 @@ fn write_bytes(
 }
 
 /// Writes a put or delete. Other records fall back to [`write_json`].
-fn write_pair(out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
+fn write_pair(out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()> {
     let Some(KvRecord { key, value }) = KvRecord::parse(data) else {
-        return write_json(out, seq, data);
+        return write_json(out, head, data);
     };
     let op = if value.is_some() { "put" } else { "delete" };
-    write!(out, r#"{{"seq":{},"op":"{op}","#, Integer(seq))?;
+    write!(out, r#"{{{head},"op":"{op}","#)?;
     write_bytes(out, ("key", "key_hex"), key)?;
     if let Some(value) = value {
         out.write_all(b",")?;
@@ -200,9 +203,9 @@ fn write_pair(out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
 }
 
 /// Writes a record of a log of streams. Other records fall back to [`write_json`].
-fn write_step(mut out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> {
-    let Some((stream, step)) = Step::of(data) else { return write_json(out, seq, data) };
-    write!(out, r#"{{"seq":{},"stream":"#, Integer(seq))?;
+fn write_step(mut out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()> {
+    let Some((stream, step)) = Step::of(data) else { return write_json(out, head, data) };
+    write!(out, r#"{{{head},"stream":"#)?;
     match &stream {
         StreamId::Number(number) => write!(out, "{}", Integer(*number))?,
         StreamId::Name(name) => serde_json::to_writer(&mut out, &**name)?,
@@ -224,13 +227,13 @@ fn write_step(mut out: &mut dyn Write, seq: u64, data: &[u8]) -> io::Result<()> 
     out.write_all(b"}\n")
 }
 
-fn write_event(out: &mut dyn Write, seq: u64, event: &EventRecord) -> io::Result<()> {
+fn write_event(out: &mut dyn Write, head: LineHead, event: &EventRecord) -> io::Result<()> {
     let EventRecord { entity_id, signal_type, weight, timestamp_nanos } = event;
-    let (seq, entity_id, weight) = (Integer(seq), Integer(*entity_id), Weight(*weight));
+    let (entity_id, weight) = (Integer(*entity_id), Weight(*weight));
     let timestamp_nanos = Integer(*timestamp_nanos);
     writeln!(
         out,
-        "{{\"seq\":{seq},\"entity_id\":{entity_id},\"signal_type\":{signal_type},\
+        "{{{head},\"entity_id\":{entity_id},\"signal_type\":{signal_type},\
          \"weight\":{weight},\"timestamp_nanos\":{timestamp_nanos}}}"
     )
 }
@@ -238,6 +241,10 @@ fn write_event(out: &mut dyn Write, seq: u64, event: &EventRecord) -> io::Result
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn head(seq: u64) -> LineHead {
+        LineHead { seq, time_nanos: None }
+    }
 
     #[test]
     fn digest_lines_are_the_head_of_the_hash() {
@@ -253,7 +260,7 @@ mod tests {
             (b"\xff\x00", "{\"seq\":1,\"bytes\":2,\"hex\":\"ff00\"}\n"),
         ] {
             let mut line = Vec::new();
-            write_json(&mut line, 1, data).unwrap();
+            write_json(&mut line, head(1), data).unwrap();
             assert_eq!(String::from_utf8(line).unwrap(), json);
         }
     }
@@ -267,7 +274,7 @@ mod tests {
             (b"?", r#"{"seq":7,"bytes":1,"text":"?"}"#),
         ] {
             let mut line = Vec::new();
-            write_pair(&mut line, 7, record).unwrap();
+            write_pair(&mut line, head(7), record).unwrap();
             assert_eq!(String::from_utf8(line).unwrap().trim_end(), json);
         }
     }
@@ -288,7 +295,7 @@ mod tests {
             (b"?", r#"{"seq":1,"bytes":1,"text":"?"}"#),
         ] {
             let mut line = Vec::new();
-            write_step(&mut line, 1, record).unwrap();
+            write_step(&mut line, head(1), record).unwrap();
             assert_eq!(String::from_utf8(line).unwrap().trim_end(), json);
         }
     }
@@ -298,7 +305,7 @@ mod tests {
         for (weight, json) in [(0.5, "0.5"), (f32::NAN, "\"NaN\""), (-0.0, "-0.0")] {
             let event = EventRecord { entity_id: 1, signal_type: 2, weight, timestamp_nanos: 3 };
             let mut line = Vec::new();
-            write_event(&mut line, 9, &event).unwrap();
+            write_event(&mut line, head(9), &event).unwrap();
             let expected = format!(
                 "{{\"seq\":9,\"entity_id\":1,\"signal_type\":2,\"weight\":{json},\
                  \"timestamp_nanos\":3}}\n"

@@ -10,7 +10,7 @@ use ringwal::replication::ShardId;
 use ringwal::{Kind, Record};
 
 use crate::commands::dump::stream::StreamArgs;
-use crate::options::format::{Format, Framing};
+use crate::options::format::StyleArgs;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
@@ -47,17 +47,13 @@ pub(crate) struct DumpArgs {
     pub(crate) range: RangeArgs,
     #[command(flatten)]
     pub(crate) of: StreamArgs,
-    /// Output format [default: by the kind of log; raw with --framing].
-    #[arg(long, value_enum)]
-    pub(crate) format: Option<Format>,
-    /// Framing of raw records [default: lines].
-    #[arg(long, value_enum)]
-    pub(crate) framing: Option<Framing>,
+    #[command(flatten)]
+    pub(crate) style: StyleArgs,
     /// Run this shell command for each record and print its output.
     ///
     /// The command gets the record on standard input and its sequence number in RINGWAL_SEQ. Its
     /// output is limited to 64 MiB plus 16 times the size of the record.
-    #[arg(long, value_name = "CMD", conflicts_with_all = ["format", "framing"])]
+    #[arg(long, value_name = "CMD", conflicts_with_all = ["format", "framing", "timestamps"])]
     pub(crate) decode: Option<String>,
     /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -65,6 +61,7 @@ pub(crate) struct DumpArgs {
 }
 
 pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
+    args.style.check()?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let view = View::open(&dir, shard)?;
@@ -76,15 +73,14 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
         )));
     }
     let chooses = |record: &Record| args.of.chooses(record);
-    let format = Format::chosen(args.format, args.framing, kind);
-    let framing = args.framing.unwrap_or(Framing::Lines);
+    let style = args.style.of(kind);
     let log = Reading::begin(view, &args.range, chooses)?;
     let mut is_empty = true;
     let code = log.print(|out, record| {
         is_empty = false;
         match &args.decode {
             Some(command) => decode::show(command, out, record),
-            None => write_formatted(out, record, &dir, format, framing),
+            None => write_formatted(out, record, &dir, style),
         }
     })?;
     match args.of.unseen().filter(|_| is_empty && args.range.is_whole()) {

@@ -41,6 +41,10 @@ pub(crate) struct FollowArgs {
     /// Remove the replica's records after SEQ, which must end a batch, and exit.
     #[arg(long, value_name = "SEQ", conflicts_with_all = ["command", "once", "start_anew"])]
     pub(crate) rewind_to: Option<u64>,
+    /// Read only the last segment of the replica when opening it. Damage in the others is found
+    /// when they are read, or by `ringwal verify`.
+    #[arg(long)]
+    pub(super) fast_open: bool,
     /// The longest time for one message, 1s to 24h. A bare number is in seconds.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
     pub(super) timeout: Duration,

@@ -51,7 +51,10 @@ pub(super) fn follow_with_retries(
 ) -> Result<Ended, Failure> {
     let name = args.name.as_deref().unwrap_or_default();
     let open_in = |dir: &Path| {
-        let replica = Log::builder(dir).shard(ShardId::new(args.shard)).replica()?;
+        let log = Log::builder(dir).shard(ShardId::new(args.shard));
+        // `--start-anew` must find the damage for which it replaces a replica.
+        let replica =
+            log.fast_open(args.fast_open && !matches!(stage, Stage::OnTrial)).replica()?;
         Follower::new(replica, name).map(|follower| follower.timeout(args.timeout))
     };
     let open = || match stage {

@@ -16,7 +16,7 @@ use crate::util::text::count;
 pub(super) fn rewind(args: &FollowArgs, seq: Seq) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let mut replica = Log::builder(&dir).shard(shard).replica()?;
+    let mut replica = Log::builder(&dir).shard(shard).fast_open(args.fast_open).replica()?;
     let last_seq = replica.sync()?.seq();
     let removed = last_seq.get().saturating_sub(seq.get());
     replica.rewind(seq).map_err(|error| match error {

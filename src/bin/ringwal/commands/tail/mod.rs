@@ -18,7 +18,7 @@ use ringwal::{Builder, Error, Log, Seq, TailFrom, Witness};
 
 use crate::commands::tail::delivery::Delivery;
 use crate::commands::tail::source::{Printed, Source};
-use crate::options::format::{Format, Framing};
+use crate::options::format::StyleArgs;
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::advice::log_arguments;
@@ -27,9 +27,6 @@ use crate::output::records::write_formatted;
 use crate::output::stdio::{say, say_also};
 use crate::output::whole_records::{delay_signals, end_between_records};
 use crate::util::signal::STOP_TICK;
-
-/// The number of records printed without `--from`.
-const LAST: u64 = 10;
 
 /// How long `--follow` waits before it explains why. An idle writer confirms its last sync within
 /// a second.
@@ -72,10 +69,13 @@ record.";
 pub(crate) struct TailArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
-    /// Start at this record, at the first one, after the last checkpoint, or after the last record
-    /// [default: the last ten records; damage is reported and skipped]
+    /// Start at this record, at the first one, after the last checkpoint, or after the last record.
     #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start)]
     from: Option<TailFrom>,
+    /// Start at the last N records. Damage among them is reported and skipped.
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 10)]
+    #[arg(conflicts_with_all = ["from", "consumer"])]
+    last: u64,
     /// Print the records that this consumer has not committed, and commit them. A missing consumer
     /// is created at the first record.
     #[arg(long, value_name = "NAME", conflicts_with = "from")]
@@ -83,16 +83,18 @@ pub(crate) struct TailArgs {
     /// Keep running, and print each new record once it is durable.
     #[arg(long, short)]
     pub(crate) follow: bool,
-    /// Output format [default: chosen by the kind of log; raw for an unknown kind or with
-    /// --framing]
-    #[arg(long, value_enum)]
-    format: Option<Format>,
-    /// Framing of raw records [default: lines]
-    #[arg(long, value_enum)]
-    framing: Option<Framing>,
+    #[command(flatten)]
+    style: StyleArgs,
     /// The shard, if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     shard: u16,
+}
+
+impl TailArgs {
+    /// Whether `--last` says where the output starts.
+    fn starts_at_last(&self) -> bool {
+        self.from.is_none() && self.consumer.is_none()
+    }
 }
 
 /// Where the output ends, so that a busy writer cannot keep the command running.
@@ -111,15 +113,16 @@ impl End {
             return End { last: Seq::new(u64::MAX), written: Seq::new(u64::MAX) };
         }
         let written = source.written_at_open;
-        if args.from.is_some() || args.consumer.is_some() {
+        if !args.starts_at_last() {
             return End { last: written, written };
         }
-        let tenth = Seq::new(source.next_seq().get().saturating_add(LAST - 1));
-        End { last: written.min(tenth), written }
+        let last = Seq::new(source.next_seq().prev().get().saturating_add(args.last));
+        End { last: written.min(last), written }
     }
 }
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
+    args.style.check()?;
     end_between_records(|| print_log(args))
 }
 
@@ -181,7 +184,7 @@ fn reopen(
 /// Damage is reported, and makes the exit code 1.
 fn last_records(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, Failure> {
     let mut is_passed = false;
-    let mut tail = Source::open_tail(log, TailFrom::Last(LAST))?;
+    let mut tail = Source::open_tail(log, TailFrom::Last(args.last))?;
     let end = End::of(args, &tail);
     loop {
         let first = tail.next_seq();
@@ -202,7 +205,7 @@ fn last_records(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, 
             return Err(Error::Corrupt(damage).into());
         }
         // Start earlier, to print the records that precede the damage.
-        tail = Source::open_tail(log, TailFrom::Last(LAST + lost))?;
+        tail = Source::open_tail(log, TailFrom::Last(args.last.saturating_add(lost)))?;
         if tail.next_seq() >= damage.first_seq {
             return Err(Error::Corrupt(damage).into());
         }
@@ -265,13 +268,12 @@ fn print_source(
     end: End,
     printed: &mut Printed,
 ) -> Result<(), Failure> {
-    let format = Format::chosen(args.format, args.framing, tail.kind());
-    let framing = args.framing.unwrap_or(Framing::Lines);
+    let style = args.style.of(tail.kind());
     let mut has_explained = None;
     loop {
-        if !tail.print_available(end.last, printed, |out, it| {
-            write_formatted(out, it, dir, format, framing)
-        })? {
+        if !tail
+            .print_available(end.last, printed, |out, it| write_formatted(out, it, dir, style))?
+        {
             return Ok(());
         }
         if args.follow && printed.delivery.is_awaited() && !tail.is_over() {
@@ -327,7 +329,7 @@ impl Silence {
             );
         }
         let action = if args.follow { "waiting for" } else { "nothing to print from" };
-        match last == Seq::NONE || args.from.is_none() && args.consumer.is_none() {
+        match last == Seq::NONE || args.starts_at_last() && args.last > 0 {
             true => format!("{action} record {next}: the log has no records"),
             false => format!("{action} record {next}: the log ends at record {last}"),
         }
