@@ -69,12 +69,12 @@ pub(crate) struct ExportArgs {
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let view = View::open(&dir, shard)?;
+    let view = View::open(&dir, shard, args.range.is_part())?;
     #[cfg(unix)]
     restrict_output(&dir);
     // This can read the whole log, so it comes while the view can still move on.
     let kind = view.recovery().kind.or_else(|| old_kind(&dir, shard));
-    let log = Reading::begin(view, &args.range, |_| true)?;
+    let log = Reading::begin(view, &args.range, None)?;
     let mut found = log.recovery().clone();
     found.kind = kind;
     let source = Log::builder(&dir).shard(shard).consumers();
