@@ -406,3 +406,43 @@ pub(super) fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<S
         "it has no `state` file, which records what is durable; open the log once to create it";
     Err(no_log_in(storage.dir(), reason))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crate::io::LISTED;
+    use crate::segment::name::segment_filename;
+    use crate::shard::ShardId;
+    use crate::{BackendKind, ConsumerOptions, Log, Seq};
+
+    #[test]
+    fn a_copy_catches_up_without_a_listing_for_each_segment_however_the_log_ends() {
+        const SEGMENTS: u64 = 40;
+        let dir = tempfile::tempdir().unwrap();
+        let builder = || Log::builder(dir.path()).backend(BackendKind::Std).segment_bytes(4096);
+        let log = builder().open().unwrap();
+        for _ in 0..=SEGMENTS {
+            log.append([7; 3000]).unwrap();
+        }
+        log.truncate_after(Seq::new(SEGMENTS)).unwrap();
+        log.close().unwrap();
+        let copy = || {
+            let mut feed =
+                builder().consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+            LISTED.set(0);
+            for _ in 0..SEGMENTS {
+                assert!(feed.next(Duration::ZERO).unwrap().batches.is_some());
+            }
+            assert!(LISTED.get() < SEGMENTS / 4, "{} listings", LISTED.get());
+            feed
+        };
+        drop(copy());
+        // A crash can leave a segment without a batch.
+        let empty = dir.path().join(segment_filename(ShardId::SINGLE, SEGMENTS + 1));
+        std::fs::write(empty, [0; 4096]).unwrap();
+        let mut feed = copy();
+        let last = builder().open().unwrap().append("later").unwrap();
+        assert_eq!(feed.next(Duration::ZERO).unwrap().batches.unwrap().last().seq(), last);
+    }
+}
