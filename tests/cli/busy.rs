@@ -186,20 +186,22 @@ fn a_stream_that_only_an_overtaken_view_has_is_reported_as_missing() {
 }
 
 #[test]
-fn a_new_view_reports_old_and_new_damage_outside_the_range() {
-    if !can_pause("a_new_view_reports_old_and_new_damage_outside_the_range") {
+fn a_new_view_reports_old_and_new_damage() {
+    if !can_pause("a_new_view_reports_old_and_new_damage") {
         return;
     }
     let check = |dir: &Path, output: Output| {
         assert_exit(&output, 1);
-        assert_eq!(stdout(&output), "<4>\n");
-        assert_eq!(stderr(&output), stderr(&run(&["dump"], dir)));
+        assert!(stdout(&output).starts_with("<4>\n"));
+        assert_eq!(output, run(&["dump"], dir));
     };
     let write_damage = |dir: &Path| {
         move_on(dir);
         flip_bit_in(dir, b"<11>", 0);
     };
-    at_each_early_call("dump --limit 1", nine_records, write_damage, check);
+    for line in ["dump", "dump --to 14"] {
+        at_each_early_call(line, nine_records, write_damage, check);
+    }
 
     let damaged = |dir: &Path| {
         add_segments(dir, 4);
@@ -209,7 +211,7 @@ fn a_new_view_reports_old_and_new_damage_outside_the_range() {
         let log = Log::builder(dir).fast_open(true).open().unwrap();
         log.truncate_before(Seq::new(4)).unwrap();
     };
-    at_each_early_call("dump --limit 1", damaged, free_unawares, check);
+    at_each_early_call("dump", damaged, free_unawares, check);
 }
 
 #[test]
@@ -222,7 +224,7 @@ fn a_truncation_fails_no_statistics_and_counts_no_record_twice() {
         assert_exit(&output, 0);
         let report = json(&output);
         assert!(report["record_bytes"]["count"] == 3 || report["record_bytes"]["count"] == 9);
-        assert_eq!(report["batch_bytes"]["count"], 3);
+        assert_eq!(report["batch_bytes"]["count"], report["record_bytes"]["count"]);
     });
 }
 
@@ -233,11 +235,9 @@ fn a_command_begins_again_several_times_and_then_gives_the_next_step() {
     }
     // Each attempt closes the segment `index` after it has chosen its first record. A tail opens
     // only the last one until then, but does so repeatedly.
-    for (line, count, index, advice) in [
-        ("dump", 14, 12, "`ringwal backup "),
-        ("inspect --stats", 14, 12, "`ringwal backup "),
-        ("tail --from first", 150, 149, "--consumer NAME"),
-    ] {
+    for (line, count, index, advice) in
+        [("dump", 14, 12, "`ringwal backup "), ("tail --from first", 150, 149, "--consumer NAME")]
+    {
         for (truncations, code) in [(index as u64 / 4, 0), (index as u64, 1)] {
             let parent = memory_dir();
             let dir = parent.path().join("log");
@@ -324,4 +324,17 @@ fn an_overtaken_output_fails_and_the_advised_backup_can_be_read() {
         assert_exit(&of_copy, 0);
         assert!(of_copy.stdout == expected);
     }
+}
+
+#[test]
+fn a_selection_by_time_does_not_skip_records_that_are_freed_during_its_output() {
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    // Each open begins an epoch, which is searched by itself.
+    for _ in 0..3 {
+        add_large(&Log::open(&dir).unwrap());
+    }
+    let failed = blocked("export --since 1d", &dir, |_| free_before(&dir, 3));
+    assert_exit(&failed, 1);
+    assert!(stderr(&failed).contains("record 2 was truncated"), "{}", stderr(&failed));
 }

@@ -33,6 +33,7 @@ mod lost_rights;
 mod mounts;
 mod operator;
 mod probe;
+mod reads;
 #[cfg(target_os = "linux")]
 #[cfg(unix)]
 mod replace;

@@ -33,6 +33,7 @@ use crate::segment::headers::Headers;
 use crate::segment::name::{
     count_truncated, incomplete_name, is_spare, replica_name, segments_among,
 };
+use crate::segment::seek::{Boundary, Seek, Shape, first_header};
 use crate::segment::window::Window;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -181,6 +182,32 @@ impl Builder {
         };
         stats.read(&mut on_header)?;
         Ok(stats)
+    }
+
+    /// The file and the offset at which a search of the headers finds the batch of record `seq`.
+    /// Nothing is verified, and `None` does not prove that there is no such batch. Only for the
+    /// command.
+    ///
+    /// # Errors
+    ///
+    /// As [`stats`](Self::stats).
+    #[doc(hidden)]
+    pub fn locate(self, seq: Seq) -> Result<Option<(PathBuf, u64)>> {
+        let (storage, shard) = (StdStorage::new(&self.options.dir), self.options.shard);
+        let names = list(&storage)?;
+        let StateOnDisk::Valid(state) = read_state(&storage, shard, &names)? else {
+            return Ok(None);
+        };
+        let live = live_segments(segments_among(shard, names), Some(state.current()));
+        let (earlier, later) = live.split_at(live.partition_point(|it| it.0 <= seq.get()));
+        let Some((first_seq, name)) = earlier.last() else { return Ok(None) };
+        let Some(file) = or_gone(storage.open(name, Access::Read))? else { return Ok(None) };
+        let Some(first) = first_header(&*file, *first_seq) else { return Ok(None) };
+        let start = Boundary { offset: 0, seq: *first_seq };
+        let end =
+            Boundary { offset: file.bytes()?, seq: later.first().map_or(u64::MAX, |it| it.0) };
+        let found = Seek::new(&*file, Shape::of(&first), start, end).record(seq.get());
+        Ok(found.header.map(|_| (storage.dir().join(name), found.at.offset)))
     }
 
     /// Verifies the log, and in the same pass adds each record before any damage to a `T`. A scan

@@ -16,6 +16,7 @@ pub(crate) mod relay;
 pub(crate) mod shards;
 pub(crate) mod shortage;
 pub(crate) mod stdio;
+pub(crate) mod times;
 pub(crate) mod usage;
 pub(crate) mod view;
 pub(crate) mod whole_records;

@@ -1,7 +1,7 @@
 //! Reads a log in order to print its records.
 //!
-//! Records before any damage are printed. Damage is reported even if it is outside the requested
-//! range, so that an incomplete copy never looks complete.
+//! Records before any damage are printed. Damage that opening the log has found is reported even if
+//! it is outside the requested range, because the view ends there.
 
 use std::io::{self, Write};
 use std::iter::from_fn;
@@ -18,65 +18,54 @@ use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
 use crate::output::records::print_each;
 use crate::output::stdio::say_also;
+use crate::output::times::{report_doubt, report_freed};
 use crate::output::view::View;
 
+/// Leaves out some records of the range.
+type Filter<'a> = Option<&'a dyn Fn(&Record) -> bool>;
+
 /// The selected records of a view that no longer changes.
-pub(crate) struct Reading<'a, F> {
+pub(crate) struct Reading<'a> {
     view: View,
     range: &'a RangeArgs,
     selection: Selection,
-    chooses: F,
+    chooses: Filter<'a>,
     first: Option<ringwal::Result<Record>>,
 }
 
-impl<'a, F: Fn(&Record) -> bool> Reading<'a, F> {
+impl<'a> Reading<'a> {
     /// Finds the first record in `range` that passes the filter `chooses`, in a new view if a
     /// writer overtakes this one until then.
-    pub(crate) fn begin(view: View, range: &'a RangeArgs, chooses: F) -> ringwal::Result<Self> {
-        let selection = range.select(view.log())?;
-        let mut reading = Reading { view, range, selection, chooses, first: None };
-        // The scan for a time range leaves out freed segments, so no read would notice them. The
-        // output would then have the new start and the old end.
-        let from = Seq::new(range.from.unwrap_or(0));
-        reading.restart_if_overtaken(reading.view.reader.next_seq().max(from))?;
-        if range.limit == Some(0) {
-            return Ok(reading);
-        }
+    pub(crate) fn begin(
+        mut view: View,
+        range: &'a RangeArgs,
+        chooses: Filter<'a>,
+    ) -> ringwal::Result<Self> {
+        let count = range.limit.filter(|_| chooses.is_none());
         loop {
-            reading.selection.begin(&mut reading.view.reader);
-            reading.first = reading.read();
-            let seq = match &reading.first {
-                Some(Ok(record)) => record.seq(),
-                Some(Err(Error::Truncated { seq, .. })) => *seq,
-                _ => return Ok(reading),
+            let start = view.reader.next_seq().max(*range.seqs().start());
+            let mut selection = range.select(&mut view.reader, count)?;
+            let first = match range.limit {
+                Some(0) => None,
+                _ => read(&mut selection, &mut view, chooses),
             };
-            if !reading.restart_if_overtaken(seq)? {
-                return Ok(reading);
+            let needed = match &first {
+                // Only a cut counts. No new view has a freed start, but this one may still read it.
+                _ if range.has_fixed_start() => Seq::new(u64::MAX),
+                // The search for a time skips freed records, so no read would notice them. The
+                // output would then have the new start and the old end.
+                _ if range.has_times() => start,
+                Some(Ok(record)) => record.seq(),
+                _ => view.reader.next_seq(),
+            };
+            if !view.restart_if_overtaken(needed)? {
+                return Ok(Reading { view, range, selection, chooses, first });
             }
         }
-    }
-
-    fn restart_if_overtaken(&mut self, seq: Seq) -> ringwal::Result<bool> {
-        if self.selection.has_fixed_start() {
-            // Only a cut counts. No new view has a freed start, but this one may still read it.
-            return self.view.restart_if_overtaken(Seq::new(u64::MAX));
-        }
-        self.view.restart_if_overtaken(seq)
     }
 
     pub(crate) fn recovery(&self) -> &Recovery {
         self.view.recovery()
-    }
-
-    #[inline]
-    fn read(&mut self) -> Option<ringwal::Result<Record>> {
-        let scanned = self.view.verified_seq();
-        loop {
-            match self.selection.read(&mut self.view.reader, scanned)? {
-                Ok(record) if !(self.chooses)(&record) => {}
-                read => return Some(read),
-            }
-        }
     }
 
     /// Prints the records, and reports damage and losses.
@@ -86,7 +75,14 @@ impl<'a, F: Fn(&Record) -> bool> Reading<'a, F> {
     ) -> Result<ExitCode, Failure> {
         let reported = report_losses(self.recovery());
         let limit = usize::try_from(self.range.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
-        let records = self.first.take().into_iter().chain(from_fn(|| self.read()));
+        let from = *self.range.seqs().start();
+        if let Some(since) = self.range.since {
+            report_freed(&self.view, since, from);
+        }
+        let bounds = [self.range.since, self.range.until];
+        report_doubt(&self.view, from..=self.selection.searched_to, bounds);
+        let later = from_fn(|| read(&mut self.selection, &mut self.view, self.chooses));
+        let records = self.first.take().into_iter().chain(later);
         let printed = match print_each(records.take(limit), show) {
             // A backup would not have the record that `--from` names either.
             Err(Failure::Log(error @ Error::Truncated { seq, .. }))
@@ -96,20 +92,29 @@ impl<'a, F: Fn(&Record) -> bool> Reading<'a, F> {
             }
             printed => printed,
         };
-        if let Some(doubt) = self.selection.doubt() {
-            say_also(format_args!("ringwal: {doubt}"));
-        }
         // Report damage even if the reader stopped before it, or its output failed.
-        match (printed, self.view.finish().map_err(Failure::Log)) {
-            (Ok(_), Ok(())) => reported.map(|()| ExitCode::SUCCESS),
-            (Ok(_), Err(damage)) => Err(damage),
-            (Err(failure), Err(damage)) if !failure.is_evidence() => {
+        let damage = self.view.damage().map(|it| Failure::Log(Error::Corrupt(it.clone())));
+        match (printed, damage) {
+            (Ok(_), None) => reported.map(|()| ExitCode::SUCCESS),
+            (Ok(_), Some(damage)) => Err(damage),
+            (Err(failure), Some(damage)) if !failure.is_evidence() => {
                 say_also(format_args!("ringwal: {damage}"));
                 Err(failure)
             }
             (Err(failure), _) => Err(failure),
         }
     }
+}
+
+/// Reads the next record of `selection` that passes the filter `chooses`.
+#[inline]
+fn read(
+    selection: &mut Selection,
+    view: &mut View,
+    chooses: Filter<'_>,
+) -> Option<ringwal::Result<Record>> {
+    let is_chosen = |record: &Record| chooses.is_none_or(|chooses| chooses(record));
+    from_fn(|| selection.read(&mut view.reader)).find(|read| read.as_ref().map_or(true, is_chosen))
 }
 
 /// Verifies the log, with a progress bar on a terminal.

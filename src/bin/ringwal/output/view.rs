@@ -5,8 +5,8 @@
 //!
 //! 1. A view is replaced as a whole. Skipping to the new start would not do: the copies or the
 //!    snapshot that replace the freed records can lie beyond the old end.
-//! 2. A new view of an intact log does not verify it again, or it would be overtaken too.
-//!    [`View::finish`] verifies what was written in between.
+//! 2. A new view of an intact log does not verify it again, or it would be overtaken too. Its
+//!    reader verifies each record that it returns.
 //! 3. A view never moves to another log that has taken the directory's place, as in a restore.
 
 use std::path::{Path, PathBuf};
@@ -29,17 +29,15 @@ pub(crate) struct View {
     pub(crate) reader: Reader,
     /// Read before `reader` was opened, so that no truncation falls between the two.
     state: Option<State>,
-    verified_seq: Seq,
     restarts: u32,
 }
 
 impl View {
-    /// Verifies the log.
-    pub(crate) fn open(dir: &Path, shard: ShardId) -> Result<View> {
+    /// Verifies the log, or only its last segment for a command that reads a part of it.
+    pub(crate) fn open(dir: &Path, shard: ShardId, is_part: bool) -> Result<View> {
         let state = read_state(dir, shard);
-        let reader = Log::builder(dir).shard(shard).read_only()?;
-        let verified_seq = reader.end_seq();
-        Ok(View { dir: dir.to_path_buf(), shard, reader, state, verified_seq, restarts: 0 })
+        let reader = Log::builder(dir).shard(shard).fast_open(is_part).read_only()?;
+        Ok(View { dir: dir.to_path_buf(), shard, reader, state, restarts: 0 })
     }
 
     pub(crate) fn log(&self) -> Builder {
@@ -48,12 +46,6 @@ impl View {
 
     pub(crate) fn recovery(&self) -> &Recovery {
         self.reader.recovery().expect("a read-only open has a report")
-    }
-
-    /// The last record that [`open`](Self::open) has verified, and that no cut or restore has
-    /// replaced since.
-    pub(crate) fn verified_seq(&self) -> Seq {
-        self.verified_seq
     }
 
     /// Takes a new view if a writer has removed any of this one's records from `seq` on, at most
@@ -71,53 +63,29 @@ impl View {
         }
         // A fast open would overlook the damage, and the view would then reach beyond it.
         let reader = self.log().fast_open(self.damage().is_none()).read_only()?;
-        // The new view can also show a cut or a restore that came while it was opened.
-        let Some(after) = self.successor_of(&before) else { return Ok(false) };
+        // The new view can also show a restore that came while it was opened.
+        if self.successor_of(&before).is_none() {
+            return Ok(false);
+        }
         self.reader = reader;
-        self.verified_seq = self.verified_seq.min(last_kept(&before, &after));
         self.state = Some(now);
         self.restarts += 1;
         Ok(true)
     }
 
-    /// The current state, if a writer can have reached it from `before`. Otherwise, no record in
-    /// the directory counts as verified any more.
-    fn successor_of(&mut self, before: &State) -> Option<State> {
-        if let Some(now) = read_state(&self.dir, self.shard)
-            && now.log_id == before.log_id
-            && now.generation >= before.generation
-            && now.first_seq >= before.first_seq
-            // Only a cut lowers the durable watermark.
-            && (now.cuts.count(), now.last_seq) >= (before.cuts.count(), before.last_seq)
-        {
-            return Some(now);
-        }
-        self.verified_seq = Seq::NONE;
-        None
+    /// The current state, if a writer can have reached it from `before`.
+    fn successor_of(&self, before: &State) -> Option<State> {
+        read_state(&self.dir, self.shard).filter(|now| {
+            now.log_id == before.log_id
+                && now.generation >= before.generation
+                && now.first_seq >= before.first_seq
+                // Only a cut lowers the durable watermark.
+                && (now.cuts.count(), now.last_seq) >= (before.cuts.count(), before.last_seq)
+        })
     }
 
-    /// Fails if the view has damage, whichever of its records were read.
-    pub(crate) fn finish(mut self) -> Result<()> {
-        if let Some(damage) = self.damage() {
-            return Err(Error::Corrupt(damage.clone()));
-        }
-        let Some(end) = self.recovery().unverified_before else { return Ok(()) };
-        self.reader.seek(self.verified_seq.next().max(self.recovery().first_seq));
-        while self.reader.next_seq() < end {
-            match self.reader.next() {
-                Some(Ok(_)) => {}
-                // Records that have left the log need no verification.
-                Some(Err(Error::Truncated { seq, first_seq })) if seq < first_seq => {
-                    self.reader.seek(first_seq);
-                }
-                Some(Err(Error::Truncated { .. })) | None => break,
-                Some(Err(error)) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    fn damage(&self) -> Option<&Corruption> {
+    /// The damage that opening the view has found.
+    pub(crate) fn damage(&self) -> Option<&Corruption> {
         let found = self.recovery();
         if found.verdict == Verdict::Corrupt { found.corruption.as_ref() } else { None }
     }

@@ -22,7 +22,7 @@ use crate::output::view::View;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal dump /srv/log --since 15m                       # the last 15 minutes
+  ringwal dump /srv/log --since 15m --timestamps          # the last 15 minutes
   ringwal dump /srv/log --since 2026-12-18 --until '2026-12-18 10:00+01:00'
   ringwal dump /srv/log --from 4711 --limit 1 --format jsonl
   ringwal dump /srv/log --stream 7 --index 0              # in a log of streams
@@ -35,8 +35,9 @@ Pipes and files get the exact bytes.
 --since and --until follow the wall clock. After it was set, or after a suspend, the printed times
 differ from it until the log is reopened.
 
-dump verifies the whole log, and reports damage with exit code 1 even if it is outside the requested
-range. `ringwal tail --from` is quicker.
+With a range or a limit, dump reads only that part and the last segment. It stops with exit code 1
+at any damage that it meets; `ringwal verify` checks the whole log. With --since, standard error
+says if records of that time may have been freed.
 
 dump takes no lock and can run while the log is being written. If the writer overtakes the output
 and frees its next record, the exit code is 1: make a `ringwal backup`, and dump that copy.")]
@@ -64,7 +65,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     args.style.check()?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let view = View::open(&dir, shard)?;
+    let view = View::open(&dir, shard, args.range.is_part())?;
     let kind = view.recovery().kind;
     if let Some(other) = kind.filter(|kind| *kind != Kind::Streams && args.of.stream.is_some()) {
         let dir = dir.display();
@@ -74,7 +75,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     }
     let chooses = |record: &Record| args.of.chooses(record);
     let style = args.style.of(kind);
-    let log = Reading::begin(view, &args.range, chooses)?;
+    let log = Reading::begin(view, &args.range, args.of.stream.is_some().then_some(&chooses))?;
     let mut is_empty = true;
     let code = log.print(|out, record| {
         is_empty = false;

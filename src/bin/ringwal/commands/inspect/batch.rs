@@ -9,7 +9,7 @@ use ringwal::format::{
     BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State, dense,
 };
 use ringwal::replication::ShardId;
-use ringwal::{Island, Log, LostRecords, Salvage};
+use ringwal::{Island, Log, LostRecords, Salvage, Verdict};
 
 use crate::options::log_dir::segment_number;
 use crate::options::old_kind::read_state;
@@ -45,6 +45,30 @@ pub(super) struct Found<'a> {
 impl Batch {
     /// Finds the batch that contains record `seq`.
     pub(super) fn of_record(dir: &Path, shard: ShardId, seq: u64) -> Result<Batch, Failure> {
+        let log = Log::builder(dir).shard(shard);
+        if let Some((path, offset)) = log.clone().locate(seq.into())? {
+            // A damaged header can mislead the search.
+            let batch = Batch::read(dir, shard, path, offset);
+            return match batch.ok().filter(|batch| batch.defect().is_none()) {
+                Some(batch) => Ok(batch),
+                None => Batch::by_headers(dir, shard, seq),
+            };
+        }
+        // A mistyped number must not cost a scan of the whole log.
+        let reader = log.fast_open(true).read_only()?;
+        let is_clean = reader.recovery().is_some_and(|found| found.verdict == Verdict::Clean);
+        let (first, last) = (reader.next_seq().get(), reader.end_seq().get());
+        if is_clean && !(first..=last).contains(&seq) {
+            return Err(Failure::Request(outside(
+                seq,
+                Some((first, last)).filter(|_| first <= last),
+            )));
+        }
+        Batch::by_headers(dir, shard, seq)
+    }
+
+    /// Finds record `seq` by reading every batch header.
+    fn by_headers(dir: &Path, shard: ShardId, seq: u64) -> Result<Batch, Failure> {
         let mut found = None;
         Log::builder(dir).shard(shard).stats_of_each(|path, offset, header| {
             if (header.first_seq..=header.last_seq()).contains(&seq) {
@@ -199,11 +223,12 @@ fn why_absent(found: &Salvage, dir: &Path, seq: u64) -> String {
              where"
         );
     }
-    match (found.islands.first(), found.islands.last()) {
-        (Some(first), Some(last)) => format!(
-            "no batch has record {seq}: the log has {}",
-            span(first.first_seq.get(), last.last_seq.get())
-        ),
-        _ => format!("no batch has record {seq}: the log has no records"),
-    }
+    let ends = found.islands.first().zip(found.islands.last());
+    outside(seq, ends.map(|(first, last)| (first.first_seq.get(), last.last_seq.get())))
+}
+
+/// Explains that record `seq` is not between the log's first and last record.
+fn outside(seq: u64, ends: Option<(u64, u64)>) -> String {
+    let records = ends.map_or("no records".to_owned(), |(first, last)| span(first, last));
+    format!("no batch has record {seq}: the log has {records}")
 }

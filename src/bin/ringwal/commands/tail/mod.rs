@@ -7,16 +7,19 @@
 //! record. A consumer commits only what that reader has taken ([`delivery`]).
 
 mod delivery;
+mod since;
 mod source;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
+use ringwal::cli_support::parse::parse_time;
 use ringwal::replication::ShardId;
-use ringwal::{Builder, Error, Log, Seq, TailFrom, Witness};
+use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
 use crate::commands::tail::delivery::Delivery;
+use crate::commands::tail::since::Since;
 use crate::commands::tail::source::{Printed, Source};
 use crate::options::format::StyleArgs;
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
@@ -25,7 +28,7 @@ use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::write_formatted;
 use crate::output::stdio::{say, say_also};
-use crate::output::whole_records::{delay_signals, end_between_records};
+use crate::output::whole_records::{RecordWriter, delay_signals, end_between_records};
 use crate::util::signal::STOP_TICK;
 
 /// How long `--follow` waits before it explains why. An idle writer confirms its last sync within
@@ -38,6 +41,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const EXAMPLES: &str = "\
 Examples:
   ringwal tail /var/lib/app/log                        # the last ten records
+  ringwal tail /var/lib/app/log -n 100 --timestamps
+  ringwal tail /var/lib/app/log --since 15m --follow
   ringwal tail /var/lib/app/log --from end --follow    # what comes from now on
   ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
   ringwal tail /var/lib/app/log --consumer audit       # what is new since the last such call
@@ -46,7 +51,8 @@ Only durable records are printed. A record appears once the writer has synced it
 written another batch, been idle for a second, or closed the log. By default, that takes about a
 second at most. Standard error names the records that are withheld; `ringwal dump` prints them.
 
-Without --follow, tail ends with the records that were written when it began.
+Without --follow, tail ends with the records that were written when it began. With --since, standard
+error says if records of that time may have been freed.
 
 If the writer overtakes the output and frees its next record, the exit code is 1. To keep those
 records, use a consumer (see `ringwal help consumers`).
@@ -76,6 +82,11 @@ pub(crate) struct TailArgs {
     #[arg(long, short = 'n', value_name = "N", default_value_t = 10)]
     #[arg(conflicts_with_all = ["from", "consumer"])]
     last: u64,
+    /// Only records written at or after this time: 2026-12-18, "2026-12-18 03:00",
+    /// 2026-12-18T03:00:00+01:00, or an age such as 15m. A time without an offset is UTC.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(conflicts_with_all = ["from", "last", "consumer"])]
+    since: Option<u64>,
     /// Print the records that this consumer has not committed, and commit them. A missing consumer
     /// is created at the first record.
     #[arg(long, value_name = "NAME", conflicts_with = "from")]
@@ -93,31 +104,32 @@ pub(crate) struct TailArgs {
 impl TailArgs {
     /// Whether `--last` says where the output starts.
     fn starts_at_last(&self) -> bool {
-        self.from.is_none() && self.consumer.is_none()
+        self.from.is_none() && self.since.is_none() && self.consumer.is_none()
     }
 }
 
-/// Where the output ends, so that a busy writer cannot keep the command running.
+/// Which records of a source are printed.
 #[derive(Clone, Copy)]
-struct End {
-    /// The last record to print.
+struct Bounds<'a> {
+    since: Option<&'a Since>,
+    /// The last record to print, so that a busy writer cannot keep the command running.
     last: Seq,
     /// The last record that a message may name.
     written: Seq,
 }
 
-impl End {
+impl Bounds<'_> {
     /// `source` must not have printed anything.
-    fn of(args: &TailArgs, source: &Source) -> End {
+    fn of(args: &TailArgs, source: &Source) -> Self {
         if args.follow {
-            return End { last: Seq::new(u64::MAX), written: Seq::new(u64::MAX) };
+            return Bounds { since: None, last: Seq::new(u64::MAX), written: Seq::new(u64::MAX) };
         }
         let written = source.written_at_open;
         if !args.starts_at_last() {
-            return End { last: written, written };
+            return Bounds { since: None, last: written, written };
         }
         let last = Seq::new(source.next_seq().prev().get().saturating_add(args.last));
-        End { last: written.min(last), written }
+        Bounds { since: None, last: written.min(last), written }
     }
 }
 
@@ -138,13 +150,16 @@ fn print_log(args: &TailArgs) -> Result<ExitCode, Failure> {
         ))?;
     }
     let log = Log::builder(&dir).shard(shard);
-    let source = match (&args.consumer, args.from) {
-        (Some(name), _) => Source::open_consumer(&log, name)?,
-        (None, Some(from)) => Source::open_tail(&log, from)?,
-        (None, None) => return last_records(args, &dir, &log),
+    let (source, since) = match (&args.consumer, args.from, args.since) {
+        (Some(name), ..) => (Source::open_consumer(&log, name)?, None),
+        (_, Some(from), _) => (Source::open_tail(&log, from)?, None),
+        (.., Some(nanos)) => {
+            Since::open(&dir, shard, nanos).map(|(it, since)| (it, Some(since)))?
+        }
+        (None, None, None) => return last_records(args, &dir, &log),
     };
-    let end = End::of(args, &source);
-    print_tail(args, &dir, source, end)?;
+    let bounds = Bounds { since: since.as_ref(), ..Bounds::of(args, &source) };
+    print_tail(args, &dir, source, bounds)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -185,10 +200,10 @@ fn reopen(
 fn last_records(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, Failure> {
     let mut is_passed = false;
     let mut tail = Source::open_tail(log, TailFrom::Last(args.last))?;
-    let end = End::of(args, &tail);
+    let bounds = Bounds::of(args, &tail);
     loop {
         let first = tail.next_seq();
-        let damage = match print_tail(args, dir, tail, end) {
+        let damage = match print_tail(args, dir, tail, bounds) {
             Err(Failure::Log(Error::Corrupt(damage))) => damage,
             Ok(()) if is_passed => return Ok(ExitCode::from(FAILED)),
             shown => return shown.map(|()| ExitCode::SUCCESS),
@@ -214,7 +229,12 @@ fn last_records(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, 
 
 /// Prints the available records. With `--follow`, it prints all later ones too, and waits out a
 /// lack of descriptors.
-fn print_tail(args: &TailArgs, dir: &Path, source: Source, end: End) -> Result<(), Failure> {
+fn print_tail(
+    args: &TailArgs,
+    dir: &Path,
+    source: Source,
+    bounds: Bounds<'_>,
+) -> Result<(), Failure> {
     let start = source.next_seq();
     let mut printed = Printed::default();
     let mut reported_at = None;
@@ -222,7 +242,7 @@ fn print_tail(args: &TailArgs, dir: &Path, source: Source, end: End) -> Result<(
     let is_temporary = |failure: &Failure| args.follow && failure.lacks_threads_or_descriptors();
     loop {
         let ended = opened.and_then(|mut source| {
-            match print_source(args, dir, &mut source, start, end, &mut printed) {
+            match print_source(args, dir, &mut source, start, bounds, &mut printed) {
                 // A second sync of a file could succeed although its records are lost.
                 Err(failure @ Failure::Output(_)) => Err(failure),
                 Err(failure) if is_temporary(&failure) => Err(failure),
@@ -265,15 +285,19 @@ fn print_source(
     dir: &Path,
     tail: &mut Source,
     start: Seq,
-    end: End,
+    bounds: Bounds<'_>,
     printed: &mut Printed,
 ) -> Result<(), Failure> {
     let style = args.style.of(tail.kind());
+    let show = |out: &mut RecordWriter, record: &Record| {
+        if bounds.since.is_some_and(|since| !since.includes(record)) {
+            return Ok(Ok(()));
+        }
+        write_formatted(out, record, dir, style)
+    };
     let mut has_explained = None;
     loop {
-        if !tail
-            .print_available(end.last, printed, |out, it| write_formatted(out, it, dir, style))?
-        {
+        if !tail.print_available(bounds.last, printed, show)? {
             return Ok(());
         }
         if args.follow && printed.delivery.is_awaited() && !tail.is_over() {
@@ -285,7 +309,7 @@ fn print_source(
             continue;
         }
         let next = tail.next_seq();
-        let written = tail.written_seq().min(end.written);
+        let written = tail.written_seq().min(bounds.written);
         // Each reason is given once, so a long run does not fill standard error.
         if let Some(reason) = Silence::of(start, next, written)
             && Some(reason) > has_explained

@@ -1,0 +1,51 @@
+//! `tail --since`: finds the first record of a time, and leaves out later ones that are older.
+
+use std::cell::Cell;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use ringwal::replication::{History, ShardId};
+use ringwal::{Record, Result, Seq};
+
+use crate::commands::tail::source::Source;
+use crate::output::times::{report_doubt, report_freed};
+use crate::output::view::View;
+
+/// Judges each batch by its own time. Times can fall after a restart, and in an import.
+pub(super) struct Since {
+    nanos: u64,
+    history: History,
+    /// The time of the last batch, and whether it is included. Judging one reads the clocks.
+    last: Cell<Option<(u64, bool)>>,
+}
+
+impl Since {
+    /// Opens a tail at the first record that was written at or after `nanos`.
+    pub(super) fn open(dir: &Path, shard: ShardId, nanos: u64) -> Result<(Source, Since)> {
+        let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos);
+        let mut view = View::open(dir, shard, true)?;
+        let source = loop {
+            let start = view.reader.seq_at_time(time);
+            let opened = start.and_then(|start| Source::open_tail(&view.log(), start.into()));
+            // The search skips what a writer has freed meanwhile, and the notice must know of it.
+            if !view.restart_if_overtaken(view.recovery().first_seq)? {
+                break opened?;
+            }
+        };
+        report_freed(&view, nanos, Seq::FIRST);
+        report_doubt(&view, Seq::FIRST..=view.reader.end_seq(), [Some(nanos), None]);
+        let history = view.log().consumers().history().unwrap_or_default();
+        Ok((source, Since { nanos, history, last: Cell::new(None) }))
+    }
+
+    pub(super) fn includes(&self, record: &Record) -> bool {
+        let stamped = record.time_nanos();
+        if let Some((_, is_included)) = self.last.get().filter(|(time, _)| *time == stamped) {
+            return is_included;
+        }
+        let known = self.history.wall_time_of(record.seq(), stamped);
+        let is_included = known.map_or(stamped, |(time, _)| time) >= self.nanos;
+        self.last.set(Some((stamped, is_included)));
+        is_included
+    }
+}

@@ -1,0 +1,105 @@
+//! Counts the bytes that each command reads.
+
+use std::path::Path;
+use std::process::Command;
+
+use ringwal::{BackendKind, Durability, Log};
+
+use super::{printed, time_of};
+use crate::command::{assert_exit, memory_dir};
+use crate::operator::stdout;
+
+const SEGMENT_BYTES: u64 = 256 << 10;
+const RECORD_BYTES: usize = 8000;
+const RECORDS: u64 = 3000;
+const LOG_BYTES: u64 = RECORDS * RECORD_BYTES as u64;
+
+/// Creates a log of about a hundred segments, with one record in each batch.
+fn large_log(dir: &Path, durability: Durability, segment_bytes: u64) {
+    let builder = Log::builder(dir).backend(BackendKind::Std).durability(durability);
+    let log = builder.first_segment_bytes(segment_bytes).segment_bytes(segment_bytes);
+    let log = log.open().unwrap();
+    for _ in 0..RECORDS {
+        log.append([b'x'; RECORD_BYTES]).unwrap();
+    }
+    log.close().unwrap();
+}
+
+/// Whether the kernel counts reads. If not, reports `test` as skipped.
+fn can_count(test: &str) -> bool {
+    let counts = support::usage::proc_number(std::process::id(), "io", "rchar:").is_some();
+    if !counts {
+        support::skipped!("{test}: no I/O counters");
+    }
+    counts
+}
+
+/// The bytes that a command reads, which must succeed.
+fn bytes_read(line: &str, dir: &Path) -> u64 {
+    // A shell's counters include those of its finished children.
+    let script = r#""$@" >/dev/null && grep rchar /proc/$$/io"#;
+    let mut words = line.split(' ');
+    let mut shell = Command::new("sh");
+    shell.args(["-c", script, "sh", env!("CARGO_BIN_EXE_ringwal")]).args(words.next());
+    let output = shell.arg(dir).args(words).output().unwrap();
+    assert_exit(&output, 0);
+    stdout(&output).strip_prefix("rchar:").unwrap().trim().parse().unwrap()
+}
+
+#[test]
+fn a_command_that_needs_a_few_records_reads_a_few_segments() {
+    if !can_count("a_command_that_needs_a_few_records_reads_a_few_segments") {
+        return;
+    }
+    for durability in [Durability::Synced, Durability::Written] {
+        let parent = memory_dir();
+        let dir = parent.path().join("log");
+        large_log(&dir, durability, SEGMENT_BYTES);
+        let [early, middle, later, late] = [5, 1500, 1505, 2995].map(|seq| time_of(&dir, seq));
+        for line in [
+            "dump --limit 1",
+            "dump --to 5",
+            "dump --from 1500 --limit 10",
+            &format!("dump --since {middle} --limit 10"),
+            &format!("dump --since {middle} --until {later}"),
+            &format!("dump --until {early}"),
+            "export --from 1500 --to 1510",
+            &format!("export --since {late}"),
+            &format!("tail --since {late}"),
+            "tail -n 3",
+            "inspect --seq 1500",
+            "checkpoint --set 5",
+            "demote",
+            "follow --fast-open --rewind-to 2999",
+            "promote --fast-open",
+        ] {
+            let bytes = bytes_read(line, &dir);
+            assert!(bytes < LOG_BYTES / 8, "{durability:?}, {line}: {bytes} bytes");
+        }
+        printed("demote", &dir);
+        assert!(bytes_read("promote", &dir) > LOG_BYTES, "it verifies the replica by default");
+    }
+}
+
+#[test]
+fn statistics_read_a_log_once_and_consumers_do_not_multiply_the_reads() {
+    if !can_count("statistics_read_a_log_once_and_consumers_do_not_multiply_the_reads") {
+        return;
+    }
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    large_log(&dir, Durability::Written, 2 * LOG_BYTES);
+    let bytes = bytes_read("inspect --stats", &dir);
+    assert!(bytes < LOG_BYTES * 5 / 4, "{bytes} bytes");
+
+    let consumers = Log::builder(&dir).consumers();
+    let add = |number: u64| {
+        let options = ringwal::ConsumerOptions::new().start(ringwal::Seq::new(RECORDS - number));
+        consumers.open_with(&format!("c{number}"), options).unwrap();
+    };
+    add(1);
+    let of_one = bytes_read("consumers", &dir);
+    (2..=4).for_each(add);
+    let of_four = bytes_read("consumers", &dir);
+    assert!(of_four < of_one + LOG_BYTES / 4, "{of_one} and {of_four} bytes");
+}
