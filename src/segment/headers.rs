@@ -32,6 +32,18 @@ impl Headers {
         Headers { shard, tag, salt: None, offset: 0, next_seq: first_seq, is_dense: false }
     }
 
+    /// A cursor after the verified batch with `header` at `offset`.
+    pub(crate) fn after(tag: u64, offset: u64, header: &BatchHeader) -> Headers {
+        Headers {
+            shard: header.shard,
+            tag: Some(tag),
+            salt: Some(header.salt),
+            offset: offset + header.frame_bytes(),
+            next_seq: header.last_seq().saturating_add(1),
+            is_dense: header.is_dense(),
+        }
+    }
+
     /// The end of the last frame.
     pub(crate) fn offset(&self) -> u64 {
         self.offset

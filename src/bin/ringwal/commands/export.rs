@@ -50,6 +50,9 @@ strings, because many JSON readers would round them. The last line also has the 
 export_records, without which `import` refuses the export as incomplete, and export_digest, by which
 it notices changed records.
 
+With a range or a limit, export reads only that part and the last segment. With --since, standard
+error says if records of that time may have been freed.
+
 An export takes no lock, changes nothing, and is one state of the log, even while the log is being
 written. If the writer overtakes the output and frees its next record, the exit code is 1: make a
 `ringwal backup`, and export that copy. An export also stops at damage, with exit code 1.
