@@ -334,7 +334,9 @@ fn a_selection_by_time_does_not_skip_records_that_are_freed_during_its_output() 
     for _ in 0..3 {
         add_large(&Log::open(&dir).unwrap());
     }
-    let failed = blocked("export --since 1d", &dir, |_| free_before(&dir, 3));
-    assert_exit(&failed, 1);
-    assert!(stderr(&failed).contains("record 2 was truncated"), "{}", stderr(&failed));
+    let whole = run(&["export"], &dir).stdout;
+    let output = blocked("export --since 1d", &dir, |_| free_before(&dir, 3));
+    // The search has left the freed file open.
+    assert_exit(&output, 0);
+    assert!(output.stdout == whole);
 }

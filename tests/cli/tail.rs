@@ -114,9 +114,9 @@ fn damage_hides_neither_the_last_records_behind_it_nor_those_before_it() {
         std::fs::remove_file(&segments(&dir)[lost]).unwrap();
         assert_eq!(last(&dir, told), lines(shown));
     }
-    let (_parent, dir) = log(&[1..=30]);
-    assert_eq!(damage_the_middle(&dir), 14);
-    assert_eq!(last(&dir, "records 15 to 30"), lines(&(5..=14).collect::<Vec<_>>()));
+    let (_parent, dir) = log(&[1..=19]);
+    assert_eq!(damage_the_middle(&dir), 9);
+    assert_eq!(last(&dir, "records 10 to 19"), lines(&(1..=9).collect::<Vec<_>>()));
 }
 
 #[test]

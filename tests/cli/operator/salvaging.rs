@@ -290,6 +290,10 @@ fn a_batch_behind_damage_is_found_by_its_record() {
     let segment = segments(&dir).remove(0);
     let mut bytes = fs::read(&segment).unwrap();
     bytes[batch_offset(&dir, 5)..][..64].fill(0);
+    fs::write(&segment, &bytes).unwrap();
+    assert_eq!(json(&run(&["inspect", "--seq", "7", "--json"], &dir)), seventh);
+    // Without the first one, a search cannot either.
+    bytes[..64].fill(0);
     fs::write(&segment, bytes).unwrap();
     let shown = run(&["inspect", "--seq", "7", "--json"], &dir);
     assert_exit(&shown, 0);

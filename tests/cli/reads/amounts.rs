@@ -36,14 +36,18 @@ fn can_count(test: &str) -> bool {
 
 /// The bytes that a command reads, which must succeed.
 fn bytes_read(line: &str, dir: &Path) -> u64 {
+    counter("rchar:", line, dir)
+}
+
+fn counter(label: &str, line: &str, dir: &Path) -> u64 {
     // A shell's counters include those of its finished children.
-    let script = r#""$@" >/dev/null && grep rchar /proc/$$/io"#;
+    let script = format!(r#""$@" >/dev/null && grep {label} /proc/$$/io"#);
     let mut words = line.split(' ');
     let mut shell = Command::new("sh");
-    shell.args(["-c", script, "sh", env!("CARGO_BIN_EXE_ringwal")]).args(words.next());
+    shell.args(["-c", &script, "sh", env!("CARGO_BIN_EXE_ringwal")]).args(words.next());
     let output = shell.arg(dir).args(words).output().unwrap();
     assert_exit(&output, 0);
-    stdout(&output).strip_prefix("rchar:").unwrap().trim().parse().unwrap()
+    stdout(&output).strip_prefix(label).unwrap().trim().parse().unwrap()
 }
 
 #[test]
@@ -82,8 +86,8 @@ fn a_command_that_needs_a_few_records_reads_a_few_segments() {
 }
 
 #[test]
-fn statistics_read_a_log_once_and_consumers_do_not_multiply_the_reads() {
-    if !can_count("statistics_read_a_log_once_and_consumers_do_not_multiply_the_reads") {
+fn neither_batches_nor_consumers_multiply_the_reads_of_one_segment() {
+    if !can_count("neither_batches_nor_consumers_multiply_the_reads_of_one_segment") {
         return;
     }
     let parent = memory_dir();
@@ -91,6 +95,11 @@ fn statistics_read_a_log_once_and_consumers_do_not_multiply_the_reads() {
     large_log(&dir, Durability::Written, 2 * LOG_BYTES);
     let bytes = bytes_read("inspect --stats", &dir);
     assert!(bytes < LOG_BYTES * 5 / 4, "{bytes} bytes");
+
+    for line in ["dump", "tail"] {
+        let reads = counter("syscr:", line, &dir);
+        assert!(reads < RECORDS / 10, "{line}: {reads} reads");
+    }
 
     let consumers = Log::builder(&dir).consumers();
     let add = |number: u64| {

@@ -52,12 +52,17 @@ impl RangeArgs {
         Seq::new(self.from.unwrap_or(0))..=Seq::new(self.to.unwrap_or(u64::MAX))
     }
 
-    /// Prepares to read the range from a new reader, or at least its first `count` records.
+    /// Prepares to read the range up to `end` from a new reader, or its first `count` records.
     ///
     /// The search for a time skips freed records, so it ends here, while the caller can still begin
     /// again. If it went on during the output, a truncation could leave a hole that nobody notices.
-    pub(crate) fn select(&self, reader: &mut Reader, count: Option<u64>) -> Result<Selection> {
-        let (from, to) = self.seqs().into_inner();
+    pub(crate) fn select(
+        &self,
+        reader: &mut Reader,
+        end: Seq,
+        count: Option<u64>,
+    ) -> Result<Selection> {
+        let (from, to) = (*self.seqs().start(), end.min(*self.seqs().end()));
         let mut selection = Selection { last: to, later: VecDeque::new(), searched_to: to };
         if !self.has_times() {
             if self.has_fixed_start() {

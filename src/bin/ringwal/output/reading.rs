@@ -44,7 +44,10 @@ impl<'a> Reading<'a> {
         let count = range.limit.filter(|_| chooses.is_none());
         loop {
             let start = view.reader.next_seq().max(*range.seqs().start());
-            let mut selection = range.select(&mut view.reader, count)?;
+            // The search for `--until` looks at later records too, and a cut of those must not fail
+            // an output that has used up its restarts.
+            let end = if range.until.is_some() { view.last_kept() } else { Seq::new(u64::MAX) };
+            let mut selection = range.select(&mut view.reader, end, count)?;
             let first = match range.limit {
                 Some(0) => None,
                 _ => read(&mut selection, &mut view, chooses),

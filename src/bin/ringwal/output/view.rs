@@ -37,6 +37,7 @@ impl View {
     pub(crate) fn open(dir: &Path, shard: ShardId, is_part: bool) -> Result<View> {
         let state = read_state(dir, shard);
         let reader = Log::builder(dir).shard(shard).fast_open(is_part).read_only()?;
+        let reader = reader.finishing_its_buffer();
         Ok(View { dir: dir.to_path_buf(), shard, reader, state, restarts: 0 })
     }
 
@@ -67,10 +68,16 @@ impl View {
         if self.successor_of(&before).is_none() {
             return Ok(false);
         }
-        self.reader = reader;
+        self.reader = reader.finishing_its_buffer();
         self.state = Some(now);
         self.restarts += 1;
         Ok(true)
+    }
+
+    /// The last record that no cut has removed since the view was opened.
+    pub(crate) fn last_kept(&self) -> Seq {
+        let kept = |before| Some(last_kept(before, &self.successor_of(before)?));
+        self.state.as_ref().and_then(kept).unwrap_or(Seq::new(u64::MAX))
     }
 
     /// The current state, if a writer can have reached it from `before`.

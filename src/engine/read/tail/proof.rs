@@ -97,7 +97,9 @@ impl Proof {
         };
         proof.refuse_older_state()?;
         proof.list()?;
-        proof.scan(Depth::PastDamage)?;
+        // Beginning at the scan's result saves a read for each batch of the last segment.
+        let durable = proof.scan(Depth::PastDamage)?;
+        proof.anchor = durable.map(|batch| Anchor::at(batch, &proof.state));
         proof.anchor = proof.next_anchor()?;
         Ok(proof)
     }
@@ -364,9 +366,11 @@ impl Proof {
         Ok(())
     }
 
-    /// Continues the scan of the last segment, and takes the watermark from each batch.
-    fn scan(&mut self, depth: Depth) -> Result<()> {
-        let Some(scanner) = &mut self.scanner else { return Ok(()) };
+    /// Continues the scan of the last segment, and takes the watermark from each batch. Returns
+    /// the last batch that was already known to be durable when it was read.
+    fn scan(&mut self, depth: Depth) -> Result<Option<BatchMark>> {
+        let Some(scanner) = &mut self.scanner else { return Ok(None) };
+        let mut durable_batch = None;
         let segment = scanner.segment();
         while depth == Depth::PastDamage || scanner.may_have_next()? {
             let (offset, header) = match scanner.next_batch()? {
@@ -383,13 +387,16 @@ impl Proof {
                 }
             };
             self.last_batch = Some(BatchMark { segment, offset, header });
+            if header.last_seq() <= self.durable {
+                durable_batch = self.last_batch;
+            }
             // A stand-alone batch can be forged, so it proves nothing.
             let stated = if header.salt == 0 { 0 } else { header.durable_seq };
             self.durable = self.durable.max(stated);
         }
         // Otherwise each new batch of a few KiB would cost the read of a whole window.
         scanner.expect_little();
-        Ok(())
+        Ok(durable_batch)
     }
 }
 
