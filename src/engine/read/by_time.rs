@@ -169,7 +169,9 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
         if !is_run {
             return self.scan(last);
         }
-        if let Some(start) = self.search(first, last, Ordering::Equal)? {
+        if !self.begins_late(first, last)?
+            && let Some(start) = self.search(first, last, Ordering::Equal)?
+        {
             let end = self.search(start, last, Ordering::Greater)?.map_or(last, Seq::prev);
             self.found.extend((start <= end).then_some(Ok(start..=end)));
         }
@@ -260,6 +262,24 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
             }
             if last < first {
                 break;
+            }
+        }
+        Ok(true)
+    }
+
+    /// Whether the headers show that all these records are too late. As in
+    /// [`ends_before`](Self::ends_before), that takes two. A search would read a whole batch of each
+    /// later run.
+    fn begins_late(&mut self, mut first: Seq, last: Seq) -> Result<bool> {
+        for _ in 0..2 {
+            match self.reader.header_of(first)? {
+                Some(header) if self.place(header.time_nanos) == Ordering::Greater => {
+                    if header.last_seq() >= last.get() {
+                        break;
+                    }
+                    first = Seq::new(header.last_seq()).next();
+                }
+                _ => return Ok(false),
             }
         }
         Ok(true)
