@@ -86,6 +86,25 @@ fn a_command_that_needs_a_few_records_reads_a_few_segments() {
 }
 
 #[test]
+fn a_range_of_times_reads_no_batch_of_the_other_epochs() {
+    if !can_count("a_range_of_times_reads_no_batch_of_the_other_epochs") {
+        return;
+    }
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    const BATCH_BYTES: u64 = 1 << 20;
+    for epoch in 0..16 {
+        let log = Log::builder(&dir).backend(BackendKind::Std).fast_open(true).open().unwrap();
+        let bytes = if epoch % 5 == 0 { 1 } else { BATCH_BYTES as usize };
+        log.append(vec![b'x'; bytes]).unwrap();
+    }
+    let line = format!("dump --since {} --until {}", time_of(&dir, 6), time_of(&dir, 7));
+    assert_eq!(printed(&line, &dir), "x\n");
+    let bytes = bytes_read(&line, &dir);
+    assert!(bytes < 6 * BATCH_BYTES, "{bytes} bytes");
+}
+
+#[test]
 fn neither_batches_nor_consumers_multiply_the_reads_of_one_segment() {
     if !can_count("neither_batches_nor_consumers_multiply_the_reads_of_one_segment") {
         return;
