@@ -5,7 +5,6 @@
 //! 3. Nothing is changed, and no lock is taken. A segment that a writer removes during the scan is
 //!    left out.
 
-use std::cell::RefCell;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,7 +16,6 @@ use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateOnDisk;
 use crate::engine::metrics::Histogram;
 use crate::engine::options::Builder;
-use crate::engine::read::replay::Replayed;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::live::{check_same_log, read_state, retry_until_stable};
 use crate::engine::recovery::lost::losses_among;
@@ -33,7 +31,6 @@ use crate::segment::headers::Headers;
 use crate::segment::name::{
     count_truncated, incomplete_name, is_spare, replica_name, segments_among,
 };
-use crate::segment::seek::{Boundary, Seek, Shape, first_header};
 use crate::segment::window::Window;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -139,8 +136,8 @@ pub struct SegmentStats {
 }
 
 impl Builder {
-    /// Collects statistics from the batch headers. That takes one read for each batch, and checks no
-    /// record. Changes nothing, takes no lock, and works while the log is being written.
+    /// Collects statistics from the batch headers. That takes one read for each batch, and checks
+    /// no record. Changes nothing, takes no lock, and works while the log is being written.
     ///
     /// # Errors
     ///
@@ -182,52 +179,6 @@ impl Builder {
         };
         stats.read(&mut on_header)?;
         Ok(stats)
-    }
-
-    /// The file and the offset at which a search of the headers finds the batch of record `seq`.
-    /// Nothing is verified, and `None` does not prove that there is no such batch. Only for the
-    /// command.
-    ///
-    /// # Errors
-    ///
-    /// As [`stats`](Self::stats).
-    #[doc(hidden)]
-    pub fn locate(self, seq: Seq) -> Result<Option<(PathBuf, u64)>> {
-        let (storage, shard) = (StdStorage::new(&self.options.dir), self.options.shard);
-        let names = list(&storage)?;
-        let StateOnDisk::Valid(state) = read_state(&storage, shard, &names)? else {
-            return Ok(None);
-        };
-        let live = live_segments(segments_among(shard, names), Some(state.current()));
-        let (earlier, later) = live.split_at(live.partition_point(|it| it.0 <= seq.get()));
-        let Some((first_seq, name)) = earlier.last() else { return Ok(None) };
-        let Some(file) = or_gone(storage.open(name, Access::Read))? else { return Ok(None) };
-        let Some(first) = first_header(&*file, *first_seq) else { return Ok(None) };
-        let start = Boundary { offset: 0, seq: *first_seq };
-        let end =
-            Boundary { offset: file.bytes()?, seq: later.first().map_or(u64::MAX, |it| it.0) };
-        let found = Seek::new(&*file, Shape::of(&first), start, end).record(seq.get());
-        Ok(found.header.map(|_| (storage.dir().join(name), found.at.offset)))
-    }
-
-    /// Verifies the log, and in the same pass adds each record before any damage to a `T`. A scan
-    /// that is repeated begins with a new one. Only for the command.
-    ///
-    /// # Errors
-    ///
-    /// As [`verify`](Self::verify).
-    #[doc(hidden)]
-    pub fn summarize<T: Default>(
-        self,
-        add: impl Fn(&mut T, Replayed<'_>),
-    ) -> Result<(T, Option<Corruption>)> {
-        let summary = RefCell::new(T::default());
-        let reader = self.read_only_std(&mut || drop(summary.take()), &mut |record| {
-            add(&mut summary.borrow_mut(), record);
-            Ok(())
-        })?;
-        let damage = reader.recovery().and_then(|found| found.corruption.clone());
-        Ok((summary.into_inner(), damage))
     }
 }
 
@@ -458,7 +409,10 @@ impl SegmentStats {
 }
 
 /// Drops the segments that are truncated but whose files still exist.
-fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec<(u64, String)> {
+pub(super) fn live_segments(
+    mut segments: Vec<(u64, String)>,
+    state: Option<&State>,
+) -> Vec<(u64, String)> {
     let Some(state) = state else { return segments };
     let dead = count_truncated(&segments, state.first_seq);
     segments.drain(..dead);
@@ -469,7 +423,7 @@ fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec
 }
 
 /// `None` if a writer has removed the file meanwhile.
-fn or_gone<T>(opened: Result<T>) -> Result<Option<T>> {
+pub(super) fn or_gone<T>(opened: Result<T>) -> Result<Option<T>> {
     match opened {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.is_missing() => Ok(None),

@@ -84,6 +84,24 @@ fn a_store_full_of_live_data_takes_deletes_and_compacts_and_then_takes_puts() {
 }
 
 #[test]
+fn segments_that_wait_for_their_removal_do_not_stop_a_compaction_with_little_space() {
+    for free_blocks in [3, 5, 8] {
+        let disk = SimDisk::new(7);
+        let store = open(&disk, 4096, 0);
+        for n in 0..200 {
+            let mut batch = WriteBatch::new();
+            batch.put(key(n), [7; 3000]).unwrap().put("dead", "soon").unwrap();
+            store.write(&batch).unwrap();
+        }
+        store.fsync().unwrap();
+        let map = contents(&store);
+        disk.set_capacity(Some(disk.used_bytes() + free_blocks * 4096));
+        store.compact().unwrap();
+        assert_eq!((store.stats().dead_bytes, contents(&store)), (0, map), "{free_blocks}");
+    }
+}
+
+#[test]
 fn deletes_cannot_take_what_is_held_back_for_compaction() {
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(CAPACITY_BYTES));

@@ -3,8 +3,6 @@
 use clap::ValueEnum;
 use ringwal::Kind;
 
-use crate::output::exit::Failure;
-
 /// The options of the commands that print records.
 #[derive(Debug, clap::Args)]
 pub(crate) struct StyleArgs {
@@ -22,11 +20,11 @@ pub(crate) struct StyleArgs {
 
 impl StyleArgs {
     /// Fails if the options contradict each other.
-    pub(crate) fn check(&self) -> Result<(), Failure> {
+    pub(crate) fn check(&self) -> Result<(), String> {
         if self.timestamps && self.framing == Some(Framing::Len32) {
             let told = "--framing len32 has no place for a time: remove --timestamps, or use \
                         --format jsonl without --framing";
-            return Err(Failure::Request(told.to_owned()));
+            return Err(told.to_owned());
         }
         Ok(())
     }

@@ -62,7 +62,7 @@ pub(crate) struct DumpArgs {
 }
 
 pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
-    args.style.check()?;
+    args.style.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let view = View::open(&dir, shard, args.range.is_part())?;

@@ -134,7 +134,7 @@ impl Bounds<'_> {
 }
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
-    args.style.check()?;
+    args.style.check().map_err(Failure::Request)?;
     end_between_records(|| print_log(args))
 }
 
