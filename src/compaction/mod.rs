@@ -10,10 +10,12 @@
 //! | `copies` | copies live records, and points their keys or streams to the copies |
 //! | `group` | which records are copied in one batch |
 //! | `retired` | compacted segments, and the readers that pin them |
+//! | `removals` | when those segments are removed |
 
 mod compactor;
 mod copies;
 mod group;
+mod removals;
 mod retired;
 mod scheduler;
 mod space;
@@ -26,5 +28,5 @@ pub(crate) use copies::{Candidate, Copies, Locations};
 pub(crate) use group::GROUP_BYTES;
 pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;
-pub(crate) use space::{Pace, Space};
+pub(crate) use space::{Pace, Space, Tally};
 pub(crate) use throttle::Pressure;

@@ -31,7 +31,7 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Candidate, Compact, Copies, Locations, Pace, Pressure, Space};
+use crate::compaction::{Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -69,6 +69,12 @@ impl AddAssign for Compacted {
         self.copied.bytes += other.copied.bytes;
         self.freed_segments += other.freed_segments;
         self.freed_bytes += other.freed_bytes;
+    }
+}
+
+impl Tally for Compacted {
+    fn add_freed(&mut self, freed: Truncated) {
+        *self += Compacted::from(freed);
     }
 }
 
@@ -176,8 +182,8 @@ impl Store {
         let Copies { records, bytes, .. } = copies;
         let copied = CopyStats { keys: records, records, bytes };
         self.index.sums.remove(total.records, total.bytes);
-        let freed = pace.retire(&run[..count])?;
-        *done += Compacted { copied, ..Compacted::from(freed) };
+        pace.retire(&run[..count], done)?;
+        *done += Compacted { copied, ..Compacted::default() };
         Ok(count)
     }
 

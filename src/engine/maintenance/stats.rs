@@ -1,7 +1,6 @@
 //! Statistics of a log, from its batch headers. A writer may be active.
 //!
-//! 1. Only headers are read, and they are not verified, which makes this fast. [`Builder::verify`]
-//!    reads the records.
+//! 1. Only headers are read, and they are not verified. [`Builder::verify`] reads the records.
 //! 2. A refresh reads only the headers that were written since the last one.
 //! 3. Nothing is changed, and no lock is taken. A segment that a writer removes during the scan is
 //!    left out.
@@ -137,8 +136,8 @@ pub struct SegmentStats {
 }
 
 impl Builder {
-    /// Collects statistics from the batch headers. This is fast even for a large log, because no
-    /// record is read. Changes nothing, takes no lock, and works while the log is being written.
+    /// Collects statistics from the batch headers. That takes one read for each batch, and checks
+    /// no record. Changes nothing, takes no lock, and works while the log is being written.
     ///
     /// # Errors
     ///
@@ -239,7 +238,10 @@ impl LogStats {
             self.scan(on_header.take().unwrap_or(&mut |_, _, _| ()))?;
             let before = std::mem::replace(&mut gaps, self.missing());
             // Every gap needs confirmation, so a new one goes first.
-            let gap = gaps.iter().find(|gap| !before.contains(gap)).or(gaps.last());
+            let is_new = |gap: &&RangeInclusive<Seq>| {
+                before.get(before.partition_point(|old| old.start() < gap.start())) != Some(gap)
+            };
+            let gap = gaps.iter().find(is_new).or(gaps.last());
             let gap = gap.cloned().map(|gap| {
                 let kind = CorruptionKind::Missing;
                 let witness = Witness::Itself;
@@ -278,7 +280,8 @@ impl LogStats {
             return Err(no_log_in(storage.dir(), "it has neither a segment nor a state file"));
         }
         let live = live_segments(segments, state.as_ref());
-        self.segments.retain(|old| live.iter().any(|(_, name)| *name == old.name));
+        let is_live = |seq: Seq| live.binary_search_by_key(&seq.get(), |(first, _)| *first).is_ok();
+        self.segments.retain(|old| is_live(old.first_seq));
         let tag = state.as_ref().map(State::log_tag);
         for (index, (first_seq, name)) in live.iter().enumerate() {
             let next = live.get(index + 1).map(|(next, _)| *next);
@@ -406,7 +409,10 @@ impl SegmentStats {
 }
 
 /// Drops the segments that are truncated but whose files still exist.
-fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec<(u64, String)> {
+pub(super) fn live_segments(
+    mut segments: Vec<(u64, String)>,
+    state: Option<&State>,
+) -> Vec<(u64, String)> {
     let Some(state) = state else { return segments };
     let dead = count_truncated(&segments, state.first_seq);
     segments.drain(..dead);
@@ -417,7 +423,7 @@ fn live_segments(mut segments: Vec<(u64, String)>, state: Option<&State>) -> Vec
 }
 
 /// `None` if a writer has removed the file meanwhile.
-fn or_gone<T>(opened: Result<T>) -> Result<Option<T>> {
+pub(super) fn or_gone<T>(opened: Result<T>) -> Result<Option<T>> {
     match opened {
         Ok(file) => Ok(Some(file)),
         Err(error) if error.is_missing() => Ok(None),

@@ -50,6 +50,9 @@ strings, because many JSON readers would round them. The last line also has the 
 export_records, without which `import` refuses the export as incomplete, and export_digest, by which
 it notices changed records.
 
+With a range or a limit, export reads only that part and the last segment. With --since, standard
+error says if records of that time may have been freed.
+
 An export takes no lock, changes nothing, and is one state of the log, even while the log is being
 written. If the writer overtakes the output and frees its next record, the exit code is 1: make a
 `ringwal backup`, and export that copy. An export also stops at damage, with exit code 1.
@@ -69,12 +72,12 @@ pub(crate) struct ExportArgs {
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let view = View::open(&dir, shard)?;
+    let view = View::open(&dir, shard, args.range.is_part())?;
     #[cfg(unix)]
     restrict_output(&dir);
     // This can read the whole log, so it comes while the view can still move on.
     let kind = view.recovery().kind.or_else(|| old_kind(&dir, shard));
-    let log = Reading::begin(view, &args.range, |_| true)?;
+    let log = Reading::begin(view, &args.range, None)?;
     let mut found = log.recovery().clone();
     found.kind = kind;
     let source = Log::builder(&dir).shard(shard).consumers();

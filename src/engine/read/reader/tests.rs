@@ -70,7 +70,7 @@ fn kept_bytes(page: &[Record]) -> u64 {
 }
 
 #[test]
-fn a_page_keeps_little_alive_and_reads_little_from_its_second_visit_on() {
+fn a_page_keeps_little_alive_and_reads_little() {
     for shape @ (_, records, _) in SHAPES {
         let (disk, half) = written(shape);
         // Ten records may lie in two large batches.
@@ -88,10 +88,9 @@ fn a_page_keeps_little_alive_and_reads_little_from_its_second_visit_on() {
                         let before = bytes_read(&disk);
                         let kept = kept_bytes(&page(reader, 10));
                         assert!(kept <= bytes_max, "{kept} bytes kept: {context}");
-                        if is_second && index_bytes > 0 {
-                            let read = bytes_read(&disk) - before;
-                            assert!(read <= bytes_max, "{read} bytes read: {context}");
-                        }
+                        let read = bytes_read(&disk) - before;
+                        let of_search = if is_second && index_bytes > 0 { 0 } else { 16 << 10 };
+                        assert!(read <= bytes_max + of_search, "{read} bytes read: {context}");
                     }
                 }
             }
@@ -127,7 +126,9 @@ fn fetching_each_new_record_reads_little_of_the_unwritten_blocks() {
             let seq = log.append(data(seq)).unwrap();
             let before = bytes_read(&disk);
             let page = page(&mut log.at(level).reader_from(seq).unwrap(), 1);
-            assert!(bytes_read(&disk) - before <= 8 << 10 && kept_bytes(&page) <= 8 << 10);
+            // The search may also read the segment's first header.
+            let read = bytes_read(&disk) - before;
+            assert!(read <= (8 << 10) + 64 && kept_bytes(&page) <= 8 << 10, "{read} bytes");
         }
     }
 }

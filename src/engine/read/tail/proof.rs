@@ -97,7 +97,9 @@ impl Proof {
         };
         proof.refuse_older_state()?;
         proof.list()?;
-        proof.scan(Depth::PastDamage)?;
+        // Beginning at the scan's result saves a read for each batch of the last segment.
+        let durable = proof.scan(Depth::PastDamage)?;
+        proof.anchor = durable.map(|batch| Anchor::at(batch, &proof.state));
         proof.anchor = proof.next_anchor()?;
         Ok(proof)
     }
@@ -171,8 +173,9 @@ impl Proof {
         self.watch.left()
     }
 
-    /// Polls for further witnesses. If nothing has changed, this costs a few small cached reads.
-    pub(super) fn poll(&mut self) -> Result<()> {
+    /// Polls for further witnesses, for a tail that returns record `next` next. If nothing has
+    /// changed, this costs a few small cached reads.
+    pub(super) fn poll(&mut self, next: Seq) -> Result<()> {
         let before = self.durable;
         self.scan(Depth::ValidBatches)?;
         if self.durable == before {
@@ -180,7 +183,7 @@ impl Proof {
                 self.scanner = None;
             }
             let (state, _) = self.watch.state()?;
-            if state != self.state || self.may_have_more_segments() {
+            if state != self.state || self.may_have_more_segments(next) {
                 if self.continues_in_another_file()? {
                     return Err(replaced(self.storage.dir(), "its last segment is another file"));
                 }
@@ -275,7 +278,7 @@ impl Proof {
 
     /// Whether `segments` may be outdated. Recovery removes a segment without batches, and another
     /// file may then take its name.
-    fn may_have_more_segments(&self) -> bool {
+    fn may_have_more_segments(&self, next: Seq) -> bool {
         let exists = |first_seq| {
             self.storage.open(&segment_filename(self.shard, first_seq), Access::Read).is_ok()
         };
@@ -284,7 +287,13 @@ impl Proof {
             let is_freed = scanner.expected_seq() <= self.state.first_seq;
             return is_freed || exists(scanner.expected_seq());
         }
-        if self.segments.last().is_some_and(|last| last.last_seq == Seq::NONE) {
+        let has_empty_last = self.segments.last().is_some_and(|last| last.last_seq == Seq::NONE);
+        if next <= self.durable() {
+            // A copy that is catching up polls after each segment, and a listing each time would
+            // take quadratic time. It finds an unexpected segment once it has reached the end.
+            return !has_empty_last && exists(self.durable.saturating_add(1));
+        }
+        if has_empty_last {
             return true;
         }
         // The log is empty or ends at a cut, and may stay so for long. The expected segment is
@@ -357,9 +366,11 @@ impl Proof {
         Ok(())
     }
 
-    /// Continues the scan of the last segment, and takes the watermark from each batch.
-    fn scan(&mut self, depth: Depth) -> Result<()> {
-        let Some(scanner) = &mut self.scanner else { return Ok(()) };
+    /// Continues the scan of the last segment, and takes the watermark from each batch. Returns
+    /// the last batch that was already known to be durable when it was read.
+    fn scan(&mut self, depth: Depth) -> Result<Option<BatchMark>> {
+        let Some(scanner) = &mut self.scanner else { return Ok(None) };
+        let mut durable_batch = None;
         let segment = scanner.segment();
         while depth == Depth::PastDamage || scanner.may_have_next()? {
             let (offset, header) = match scanner.next_batch()? {
@@ -376,13 +387,16 @@ impl Proof {
                 }
             };
             self.last_batch = Some(BatchMark { segment, offset, header });
+            if header.last_seq() <= self.durable {
+                durable_batch = self.last_batch;
+            }
             // A stand-alone batch can be forged, so it proves nothing.
             let stated = if header.salt == 0 { 0 } else { header.durable_seq };
             self.durable = self.durable.max(stated);
         }
         // Otherwise each new batch of a few KiB would cost the read of a whole window.
         scanner.expect_little();
-        Ok(())
+        Ok(durable_batch)
     }
 }
 
@@ -398,4 +412,44 @@ pub(super) fn watch_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<S
     let reason =
         "it has no `state` file, which records what is durable; open the log once to create it";
     Err(no_log_in(storage.dir(), reason))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crate::io::LISTED;
+    use crate::segment::name::segment_filename;
+    use crate::shard::ShardId;
+    use crate::{BackendKind, ConsumerOptions, Log, Seq};
+
+    #[test]
+    fn a_copy_catches_up_without_a_listing_for_each_segment_however_the_log_ends() {
+        const SEGMENTS: u64 = 40;
+        let dir = tempfile::tempdir().unwrap();
+        let builder = || Log::builder(dir.path()).backend(BackendKind::Std).segment_bytes(4096);
+        let log = builder().open().unwrap();
+        for _ in 0..=SEGMENTS {
+            log.append([7; 3000]).unwrap();
+        }
+        log.truncate_after(Seq::new(SEGMENTS)).unwrap();
+        log.close().unwrap();
+        let copy = || {
+            let mut feed =
+                builder().consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
+            LISTED.set(0);
+            for _ in 0..SEGMENTS {
+                assert!(feed.next(Duration::ZERO).unwrap().batches.is_some());
+            }
+            assert!(LISTED.get() < SEGMENTS / 4, "{} listings", LISTED.get());
+            feed
+        };
+        drop(copy());
+        // A crash can leave a segment without a batch.
+        let empty = dir.path().join(segment_filename(ShardId::SINGLE, SEGMENTS + 1));
+        std::fs::write(empty, [0; 4096]).unwrap();
+        let mut feed = copy();
+        let last = builder().open().unwrap().append("later").unwrap();
+        assert_eq!(feed.next(Duration::ZERO).unwrap().batches.unwrap().last().seq(), last);
+    }
 }

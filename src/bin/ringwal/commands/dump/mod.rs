@@ -10,7 +10,7 @@ use ringwal::replication::ShardId;
 use ringwal::{Kind, Record};
 
 use crate::commands::dump::stream::StreamArgs;
-use crate::options::format::{Format, Framing};
+use crate::options::format::StyleArgs;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
@@ -22,7 +22,7 @@ use crate::output::view::View;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal dump /srv/log --since 15m                       # the last 15 minutes
+  ringwal dump /srv/log --since 15m --timestamps          # the last 15 minutes
   ringwal dump /srv/log --since 2026-12-18 --until '2026-12-18 10:00+01:00'
   ringwal dump /srv/log --from 4711 --limit 1 --format jsonl
   ringwal dump /srv/log --stream 7 --index 0              # in a log of streams
@@ -35,8 +35,9 @@ Pipes and files get the exact bytes.
 --since and --until follow the wall clock. After it was set, or after a suspend, the printed times
 differ from it until the log is reopened.
 
-dump verifies the whole log, and reports damage with exit code 1 even if it is outside the requested
-range. `ringwal tail --from` is quicker.
+With a range or a limit, dump reads only that part and the last segment. It stops with exit code 1
+at any damage that it meets; `ringwal verify` checks the whole log. With --since, standard error
+says if records of that time may have been freed.
 
 dump takes no lock and can run while the log is being written. If the writer overtakes the output
 and frees its next record, the exit code is 1: make a `ringwal backup`, and dump that copy.")]
@@ -47,17 +48,13 @@ pub(crate) struct DumpArgs {
     pub(crate) range: RangeArgs,
     #[command(flatten)]
     pub(crate) of: StreamArgs,
-    /// Output format [default: by the kind of log; raw with --framing].
-    #[arg(long, value_enum)]
-    pub(crate) format: Option<Format>,
-    /// Framing of raw records [default: lines].
-    #[arg(long, value_enum)]
-    pub(crate) framing: Option<Framing>,
+    #[command(flatten)]
+    pub(crate) style: StyleArgs,
     /// Run this shell command for each record and print its output.
     ///
     /// The command gets the record on standard input and its sequence number in RINGWAL_SEQ. Its
     /// output is limited to 64 MiB plus 16 times the size of the record.
-    #[arg(long, value_name = "CMD", conflicts_with_all = ["format", "framing"])]
+    #[arg(long, value_name = "CMD", conflicts_with_all = ["format", "framing", "timestamps"])]
     pub(crate) decode: Option<String>,
     /// The shard to use, if the directory contains several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
@@ -65,9 +62,10 @@ pub(crate) struct DumpArgs {
 }
 
 pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
+    args.style.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let view = View::open(&dir, shard)?;
+    let view = View::open(&dir, shard, args.range.is_part())?;
     let kind = view.recovery().kind;
     if let Some(other) = kind.filter(|kind| *kind != Kind::Streams && args.of.stream.is_some()) {
         let dir = dir.display();
@@ -76,15 +74,14 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
         )));
     }
     let chooses = |record: &Record| args.of.chooses(record);
-    let format = Format::chosen(args.format, args.framing, kind);
-    let framing = args.framing.unwrap_or(Framing::Lines);
-    let log = Reading::begin(view, &args.range, chooses)?;
+    let style = args.style.of(kind);
+    let log = Reading::begin(view, &args.range, args.of.stream.is_some().then_some(&chooses))?;
     let mut is_empty = true;
     let code = log.print(|out, record| {
         is_empty = false;
         match &args.decode {
             Some(command) => decode::show(command, out, record),
-            None => write_formatted(out, record, &dir, format, framing),
+            None => write_formatted(out, record, &dir, style),
         }
     })?;
     match args.of.unseen().filter(|_| is_empty && args.range.is_whole()) {
