@@ -68,3 +68,22 @@ fn no_command_is_followed_by_a_comment() {
         }
     }
 }
+
+#[test]
+fn no_example_in_a_help_text_is_followed_by_a_comment() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let dirs = ["src/bin", "integrations/archive/src/bin"];
+    let mut examples = 0;
+    for file in dirs.map(|dir| support::tree(&root.join(dir))).concat() {
+        if file.extension().is_none_or(|end| end != "rs") {
+            continue;
+        }
+        for line in std::fs::read_to_string(&file).unwrap().lines() {
+            if line.starts_with("  ringwal") {
+                examples += 1;
+                assert!(!line.contains(" # "), "{file:?}: {line}");
+            }
+        }
+    }
+    assert!(examples > 30, "only {examples} examples");
+}

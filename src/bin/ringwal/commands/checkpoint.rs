@@ -21,8 +21,10 @@ use crate::output::stdio::print;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal checkpoint /srv/log                 # show the last one, even while the log is in use
-  ringwal checkpoint /srv/log --set 4711      # everything up to record 4711 is safe elsewhere
+  # Show the last checkpoint, even while the log is in use.
+  ringwal checkpoint /srv/log
+  # Declare that everything up to record 4711 is safe elsewhere.
+  ringwal checkpoint /srv/log --set 4711
 
 A service sets its own checkpoints. Use --set only if you know which records the service has
 applied, because it will not replay records up to SEQ. --set refuses a log that is in use. It

@@ -24,10 +24,15 @@ use crate::util::text::count;
 #[derive(Debug, clap::Args)]
 #[command(group = clap::ArgGroup::new("places").args(["set", "reset"]), after_help = "\
 Examples:
-  ringwal consumers /srv/log                                      # each consumer and its lag
-  ringwal consumers /srv/log --set billing                        # create it
-  ringwal consumers /srv/log --set mailer --lag-bytes-max 8GiB    # let it lose records beyond that
+  # List each consumer with its lag.
+  ringwal consumers /srv/log
+  # Create a consumer.
+  ringwal consumers /srv/log --set billing
+  # Let a consumer lose records once it is 8 GiB behind.
+  ringwal consumers /srv/log --set mailer --lag-bytes-max 8GiB
+  # Move a consumer to the first record.
   ringwal consumers /srv/log --reset billing --from first
+  # Remove it.
   ringwal consumers /srv/log --remove billing
 
 The log may be in use, but a consumer that is to be changed may not. After a change, the command \

@@ -40,8 +40,9 @@ const MINOR_VERSION: u64 = 1;
 Examples:
   ringwal export /srv/log > log.jsonl
   ringwal export /srv/log --since 1h | zstd > last-hour.jsonl.zst
-  ringwal import --from jsonl log.jsonl /srv/copy         # the same log again
   ringwal export /srv/log | jq -r 'select(.seq).data_b64'
+  # Create the same log again.
+  ringwal import --from jsonl log.jsonl /srv/copy
 
 The first line describes the log: its kind, label, shard, last checkpoint, vote, consumers and next
 sequence number, and whether a salvage has marked it. Every other line is a record, such as

@@ -19,8 +19,10 @@ use crate::util::text::count;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal history /srv/log                 # when it was opened, cut, restored or promoted
-  ringwal history /srv/log /srv/standby    # is one a prefix of the other, or where do they differ?
+  # Show when the log was opened, cut, restored or promoted.
+  ringwal history /srv/log
+  # Show whether one log is a prefix of the other, or where they differ.
+  ringwal history /srv/log /srv/standby
 
 The logs may be in use, and may be replicas. With OTHER, the exit code is 1 unless one log is a \
 prefix of the other.")]

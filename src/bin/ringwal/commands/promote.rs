@@ -18,7 +18,8 @@ use crate::output::stdio::{print, say, say_also};
 #[command(after_help = "\
 Examples:
   ringwal promote /srv/standby
-  ringwal promote /srv/standby --fast-open    # without verifying the whole replica
+  # Without verifying the whole replica.
+  ringwal promote /srv/standby --fast-open
 
 Stop the leader and `ringwal follow` first. Nothing prevents the old leader and the promoted \
 replica from both accepting appends. Followers and archives that have seen the new leader \

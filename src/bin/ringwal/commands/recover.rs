@@ -18,8 +18,10 @@ use crate::output::stdio::say;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal recover /srv/log                          # repair it as its service would
-  ringwal recover /srv/log --acknowledge-loss       # stop reporting records that were lost earlier
+  # Repair the log as its service would.
+  ringwal recover /srv/log
+  # Stop reporting records that were lost earlier.
+  ringwal recover /srv/log --acknowledge-loss
 
 To check a log without changing it, use `ringwal verify`.")]
 pub(crate) struct RecoverArgs {

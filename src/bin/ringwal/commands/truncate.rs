@@ -28,8 +28,11 @@ const LIMITS: [&str; 2] = ["retain_bytes", "retain_age"];
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal truncate /srv/log --before 4711              # dry run: show what this would delete
-  ringwal truncate /srv/log --before 4711 --execute    # delete it permanently
+  # Show what this would delete.
+  ringwal truncate /srv/log --before 4711
+  # Delete it permanently.
+  ringwal truncate /srv/log --before 4711 --execute
+  # Show what these limits would delete.
   ringwal truncate /srv/log --retain-age 30d --retain-bytes 100GiB
 
 Only whole segments are deleted, so some records before SEQ may stay. Records after the last

@@ -32,7 +32,8 @@ use crate::util::text::count;
 Examples:
   ringwal verify /srv/log
   ringwal verify /srv/log --json | jq -r .verdict
-  ringwal verify /srv/log --rate 20MiB   # scrub the disk while the log is in use
+  # Scrub the disk while the log is in use.
+  ringwal verify /srv/log --rate 20MiB
 
 Exit code 1 means that the log is damaged, a shard is missing or the disk is failing.
 `ringwal inspect --damage` shows the damage, and `ringwal salvage` copies the intact records to a

@@ -22,12 +22,18 @@ use crate::output::view::View;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal dump /srv/log --since 15m --timestamps          # the last 15 minutes
+  # The last 15 minutes.
+  ringwal dump /srv/log --since 15m --timestamps
+  # A range of times.
   ringwal dump /srv/log --since 2026-12-18 --until '2026-12-18 10:00+01:00'
+  # One record.
   ringwal dump /srv/log --from 4711 --limit 1 --format jsonl
-  ringwal dump /srv/log --stream 7 --index 0              # in a log of streams
-  ringwal dump /srv/log --decode 'protoc --decode_raw'    # one decoder process per record
-  ringwal dump /srv/log --framing len32 | my-decoder      # one process for all records
+  # One record of a stream.
+  ringwal dump /srv/log --stream 7 --index 0
+  # One decoder process per record.
+  ringwal dump /srv/log --decode 'protoc --decode_raw'
+  # One process for all records.
+  ringwal dump /srv/log --framing len32 | my-decoder
 
 On a terminal, control characters are escaped unless --format raw or --framing selects raw output.
 Pipes and files get the exact bytes.

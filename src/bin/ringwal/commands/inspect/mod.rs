@@ -27,10 +27,15 @@ const WHAT: [&str; 4] = ["seq", "segment", "damage", "stats"];
 #[derive(Debug, clap::Args)]
 #[command(group(ArgGroup::new("what").required(true).args(WHAT)), after_help = "\
 Examples:
-  ringwal inspect /srv/log --seq 4711            # the batch that contains record 4711
+  # The batch that contains record 4711.
+  ringwal inspect /srv/log --seq 4711
+  # The batch at an offset.
   ringwal inspect /srv/log --segment wal-00000000000000000001.seg --offset 8192
-  ringwal inspect /srv/log --damage              # damaged bytes and the likely cause
-  ringwal inspect /srv/log --stats               # sizes and throughput over time
+  # Damaged bytes and the likely cause.
+  ringwal inspect /srv/log --damage
+  # Sizes and throughput over time.
+  ringwal inspect /srv/log --stats
+  # The bytes of a record.
   ringwal inspect /srv/log --seq 4711 --json | jq -r '.records[0].data_b64' | base64 -d
 
 --seq searches one segment. --stats reads the log once, and counts the records before any damage.

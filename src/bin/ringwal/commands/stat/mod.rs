@@ -22,10 +22,14 @@ use crate::output::stdio::print;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ringwal stat /srv/log                  # size, times, batches and reclaimable space
-  ringwal stat /srv/log --watch          # throughput, once a second
+  # Size, times, batches and reclaimable space.
+  ringwal stat /srv/log
+  # Throughput, once a second.
+  ringwal stat /srv/log --watch
+  # The number of the last record.
   ringwal stat /srv/log --json | jq .last_seq
-  ringwal stat /srv/log --streams        # disk use by stream
+  # Disk use by stream.
+  ringwal stat /srv/log --streams
 
 stat reads the header of every batch, so its time grows with the log. It does not check records; use
 `ringwal verify` for that. To find the last snapshot of a state machine, it reads the whole log. It

@@ -40,12 +40,18 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 const EXAMPLES: &str = "\
 Examples:
-  ringwal tail /var/lib/app/log                        # the last ten records
+  # The last ten records.
+  ringwal tail /var/lib/app/log
+  # The last hundred, with their times.
   ringwal tail /var/lib/app/log -n 100 --timestamps
+  # The last 15 minutes, and what follows.
   ringwal tail /var/lib/app/log --since 15m --follow
-  ringwal tail /var/lib/app/log --from end --follow    # what comes from now on
+  # What comes from now on.
+  ringwal tail /var/lib/app/log --from end --follow
+  # From record 4711 on.
   ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
-  ringwal tail /var/lib/app/log --consumer audit       # what is new since the last such call
+  # What is new since the last such call.
+  ringwal tail /var/lib/app/log --consumer audit
 
 Only durable records are printed. A record appears once the writer has synced it and has then
 written another batch, been idle for a second, or closed the log. By default, that takes about a
