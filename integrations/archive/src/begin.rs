@@ -91,9 +91,9 @@ pub(crate) fn is_same_log(
     archived: &History,
     last_seq: Seq,
 ) -> bool {
-    // Each restore makes a new id, and a replica keeps the one with which it began. So after one
-    // restore, the machines of a pair differ for good. The ids say nothing more once both histories
-    // have the same restores.
+    // A restore of an unmarked log makes a new id, and a replica keeps the one with which it began.
+    // So after one restore, the machines of a pair differ for good. The ids say nothing more once
+    // both histories have the same restores.
     has_same_id
         || newest_shared(own, archived).is_some()
             && refusal_of_copy(own, archived, last_seq).is_none()

@@ -51,7 +51,8 @@ pub struct Restore {
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Plan {
-    /// The archived log. The restored one gets a new id.
+    /// The archived log. The restored one gets a new id, unless a salvage or an import has marked
+    /// the archived one.
     pub identity: LogIdentity,
     /// The timeline.
     pub timeline: u64,

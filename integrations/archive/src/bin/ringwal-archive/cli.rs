@@ -39,7 +39,7 @@ pub(crate) struct Args {
     /// Where the credentials of a cloud store come from.
     #[arg(long, global = true, value_name = "SOURCE", default_value = "env", display_order = 101)]
     pub(crate) credentials: Source,
-    /// How long to retry a store that fails for a passing reason [default: none for `run` and
+    /// How long to retry a transient failure of the store [default: no limit for `run` and
     /// `restore --follow`, 30s for `run --once` and `status`, otherwise 10m].
     #[arg(long, global = true, value_name = "DURATION|none", display_order = 102)]
     #[arg(value_parser = parse_time_limit)]
@@ -147,15 +147,16 @@ pub(crate) struct StatusArgs {
 pub(crate) struct RestoreArgs {
     /// The archive.
     pub(crate) url: String,
-    /// The new log's directory, which must be missing or empty unless you pass --replace.
+    /// The new log's directory. It must be missing or empty, unless you pass --replace, or --follow
+    /// continues a standby in it.
     #[arg(value_name = "NEWDIR")]
     pub(crate) dir: PathBuf,
     /// Replace the archived shard in NEWDIR, and move its old files to a subdirectory. Other files
     /// and shards stay. If the command is interrupted, repeat it.
     #[arg(long, conflicts_with = "follow")]
     pub(crate) replace: bool,
-    /// End with the last batch at or before this time: 2026-12-18 03:00 (UTC), @1797562800, or an
-    /// age such as 15m.
+    /// End before the first batch that is later than this time: 2026-12-18 03:00 (UTC),
+    /// @1797562800, or an age such as 15m.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "to_seq")]
     pub(crate) to_time: Option<u64>,
     /// End with the last batch that ends at or before this record.

@@ -45,7 +45,7 @@ Columns (latencies are in microseconds):
   x-prepared  throughput of a growing log relative to a prepared one (--grow)
   x-first     latency of a growing log's first append, in units of one pwrite + fdatasync
   stolen      share of CPU time withheld by the hypervisor; latencies include those pauses
-  explained   whether the device's flush count can account for the throughput
+  explained   whether the device stored its cache often enough to account for the throughput
   at-once     records or reads that a raw baseline has in flight
 
 Columns of --mode recovery and --mode age (times are in seconds):
@@ -137,7 +137,7 @@ pub(crate) struct BenchArgs {
     pub(crate) by_hand: bool,
     /// Prepare one segment of this size and no spares, and a file of this size for the baseline
     /// WAL, so that neither allocates space during the measurement. Warm-up writes need space too:
-    /// allow for twice --secs, or four times with slow flushes or thousands of tasks. The column
+    /// allow for twice --secs, or four times with slow syncs or thousands of tasks. The column
     /// outgrown marks cases that needed more. Growing logs are not affected [default:
     /// --segment-bytes, plus --spare-segments].
     #[arg(long, value_name = "BYTES", value_parser = parse_bytes)]
