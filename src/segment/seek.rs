@@ -178,7 +178,8 @@ impl<'f> Seek<'f> {
         self.run(None, place).at
     }
 
-    /// `place` compares a batch with the wanted one. `seq`, a record of that one, guides the probes.
+    /// `place` compares a batch with the wanted one. `seq`, a record of that one, guides the
+    /// probes.
     fn run(mut self, seq: Option<u64>, place: &mut dyn FnMut(&BatchHeader) -> Ordering) -> Found {
         let mut must_halve = false;
         let mut is_first = true;

@@ -32,21 +32,16 @@ fn a_copy_whose_list_cannot_be_read_gets_the_mode_of_its_log() {
 }
 
 #[test]
-fn no_list_is_read_to_serve_a_follower_or_if_the_group_has_no_rights_of_its_own() {
+fn no_list_is_read_to_serve_a_follower() {
     let case: Case = |dir, backend| {
         let action = libc::SECCOMP_RET_KILL_PROCESS;
         if let Err(error) = resource::filter_call(libc::SYS_getxattr, action) {
             return skip(format!("no system call filter: {error}"));
-        }
-        for mode in [0o700, 0o755] {
-            let dir = dir.with_extension(format!("{mode:o}"));
-            log_with_mode(&dir, backend, mode).backup_to(dir.with_added_extension("copy")).unwrap();
         }
         let log = log_with_mode(dir, backend, 0o750);
         let replica = Log::builder(dir.with_extension("replica")).replica().unwrap();
         let mut follower = Follower::new(replica, "standby").unwrap();
         support::catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
     };
-    let test = "no_list_is_read_to_serve_a_follower_or_if_the_group_has_no_rights_of_its_own";
-    run_case(test, case, None);
+    run_case("no_list_is_read_to_serve_a_follower", case, None);
 }

@@ -4,7 +4,8 @@
 //! the clock. They can fall after a restart, and those of an import can have any order. So each run
 //! is searched by itself, and the headers of records that belong to no known run are scanned.
 //!
-//! 1. The two batches between which a search ends are verified, so no damaged header can mislead it.
+//! 1. The two batches between which a search ends are verified, so no damaged header can mislead
+//!    it.
 //! 2. Elsewhere only headers are read. Damage to the time in one can hide that batch, but no other.
 //! 3. Records that are freed during the search are skipped. A cut fails it.
 //!
@@ -66,8 +67,8 @@ impl Log {
 
 impl Reader {
     /// The first record that was written at or after `time`, as [`Log::seq_at_time`] finds it, or
-    /// the number after [`end_seq`](Self::end_seq). The search begins at the log's first record, and
-    /// the reader does not move.
+    /// the number after [`end_seq`](Self::end_seq). The search begins at the log's first record,
+    /// and the reader does not move.
     ///
     /// # Errors
     ///
@@ -237,7 +238,8 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
         self.pass(last);
     }
 
-    /// The first record from `first` to `last`, which are in one run, whose place is at least `min`.
+    /// The first record from `first` to `last`, which are in one run, whose place is at least
+    /// `min`.
     fn search(&mut self, first: Seq, last: Seq, min: Ordering) -> Result<Option<Seq>> {
         if self.ends_before(first, last, min)? {
             return Ok(None);
@@ -268,8 +270,8 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
     }
 
     /// Whether the headers show that all these records are too late. As in
-    /// [`ends_before`](Self::ends_before), that takes two. A search would read a whole batch of each
-    /// later run.
+    /// [`ends_before`](Self::ends_before), that takes two. A search would read a whole batch of
+    /// each later run.
     fn begins_late(&mut self, mut first: Seq, last: Seq) -> Result<bool> {
         for _ in 0..2 {
             match self.reader.header_of(first)? {

@@ -1,8 +1,9 @@
 //! Reads one record by its sequence number.
 //!
 //! 1. A record in the sparse index takes one short read.
-//! 2. Any other record is found by a search of its segment, and a scan of its batch fills the index.
-//!    A record whose bytes no longer match the index is scanned too: only a scan reports damage.
+//! 2. Any other record is found by a search of its segment, and a scan of its batch fills the
+//!    index. A record whose bytes no longer match the index is scanned too: only a scan reports
+//!    damage.
 //! 3. Either way, cuts and truncations are checked after the read.
 //!
 //! Threading: any thread.

@@ -6,8 +6,8 @@
 //!
 //! 1. Only `io_uring_enter` runs during a hold, so user code never sees the changed mask.
 //! 2. A hold ends with the mask of all CPUs. The kernel would intersect every later cpuset with a
-//!    restored mask, so the thread could never gain a CPU. That erases the mask of a `taskset`, so a
-//!    thread that has one is never held.
+//!    restored mask, so the thread could never gain a CPU. That erases the mask of a `taskset`, so
+//!    a thread that has one is never held.
 //! 3. A change of the masks from outside, or a seccomp filter, ends the placement for good.
 
 #[cfg(test)]

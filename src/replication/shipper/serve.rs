@@ -165,7 +165,7 @@ fn pause_after_commit(feed: &Feed, took: Duration) -> Duration {
     if feed.reads_files() {
         // The writer may be waiting for the cursor. But its next write takes three syncs before it
         // is acknowledged here: of the batch, of its proof, and on the follower. So this pause has
-        // ended by then. Without one, a disk with slow flushes would delay all appends by a third,
+        // ended by then. Without one, a disk with slow syncs would delay all appends by a third,
         // even if none waits for the follower.
         COMMIT_INTERVAL.min(3 * took)
     } else if feed.has_small_limit() {
@@ -208,7 +208,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::open(dir.path()).unwrap();
         let feeds = feeds(&log, dir.path());
-        // The syncs of a local disk, a cloud volume and a disk with slow flushes.
+        // The syncs of a local disk, a cloud volume and a disk with slow syncs.
         for took in [100, 1000, 4000].map(Duration::from_micros) {
             let awaited = pause_after_commit(&feeds.in_another_process, took);
             let limited = pause_after_commit(&feeds.with_small_limit, took);

@@ -2,37 +2,20 @@
 //!
 //! The index knows the batches that were visited before, and a [search](crate::segment::seek) finds
 //! the others. Both give only a hint, so the reader repeats a scan that fails from the start of the
-//! segment. A hint can lead to a copy of the right batch inside a record, and no batch follows that.
+//! segment. A hint can lead to a copy of the right batch inside a record, and no batch follows
+//! that.
 
-use std::sync::Arc;
-
+use super::place::{Hint, OpenSegment};
 use super::{CurrentSegment, Reader};
 use crate::engine::catalog::borrowed::BorrowedFile;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::Truncation;
 use crate::engine::for_readers::sparse_index::Neighbours;
-use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
-use crate::io::StorageFile;
 use crate::segment::reader::SegmentScanner;
 use crate::segment::seek::{Boundary, Found, Seek, Shape, first_header};
 use crate::segment::window::{WINDOW_BYTES, Window};
 use crate::seq::Seq;
-
-/// A live segment and its file.
-pub(in crate::engine::read) struct OpenSegment {
-    pub(in crate::engine::read) info: SegmentInfo,
-    /// An upper bound on its last record.
-    pub(in crate::engine::read) last_seq: Seq,
-    pub(in crate::engine::read) file: Arc<dyn StorageFile>,
-}
-
-/// Where a scan can begin, and the bytes from there that are read already.
-pub(super) struct Hint {
-    pub(super) at: Boundary,
-    pub(super) salt: u64,
-    pub(super) window: Option<Window>,
-}
 
 impl Reader {
     /// Opens the segment that has the next record, at the batch of that record if it can be found.

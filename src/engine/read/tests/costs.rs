@@ -63,7 +63,7 @@ fn builder() -> Builder {
     builder.first_segment_bytes(SEGMENT_BYTES).sync_after(None).index_bytes(0).fast_open(true)
 }
 
-/// An open log with one segment of `load`.
+/// An open log of `load`, which has one segment unless it is an import.
 fn written(load: &Load) -> (SimDisk, Log) {
     let disk = SimDisk::new(1);
     disk.set_unit(4096);
@@ -184,7 +184,8 @@ fn going_back_reads_each_byte_at_most_twice_and_the_newest_records_take_few() {
         let reader = read_only(builder(), disk.clone());
         let records = reader.end_seq().get() as usize;
         let (_, bytes) = cost(&disk, || assert_eq!(reader.rev().flatten().count(), records));
-        let file_bytes = disk.content(&name_of(Seq::FIRST)).unwrap().len() as u64;
+        let segments = disk.list().unwrap().into_iter().filter(|name| name.ends_with(".seg"));
+        let file_bytes: u64 = segments.map(|name| disk.content(&name).unwrap().len() as u64).sum();
         assert!(bytes <= 2 * file_bytes, "{name}: {bytes} of {file_bytes} bytes");
     }
 }
