@@ -7,7 +7,7 @@
 //! - **Operate:** [The command](command), [Monitoring](monitoring),
 //!   [Retention and compaction](retention), [Full disks](full_disks), [Backup](backup),
 //!   [Replication](replication), [Failover](failover), [Recovery](recovery),
-//!   [Benchmarking](benchmarking), [Upgrading](upgrading)
+//!   [Benchmarking](benchmarking), [Upgrading](upgrading), [File systems](file_systems)
 //! - **Internals:** [Backends and platforms](backends), [Testing](testing),
 //!   [Measurements](measurements)
 //!
@@ -40,6 +40,7 @@ pages! {
     durability: "durability.md",
     events: "events.md",
     failover: "failover.md",
+    file_systems: "file-systems.md",
     full_disks: "full-disks.md",
     #[cfg(any(feature = "machine", not(doctest)))]
     getting_started: "getting-started.md",
