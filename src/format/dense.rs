@@ -20,7 +20,7 @@
 //! - G5 `state` has version 5 before the first dense frame is written, and while one may be live.
 //!   Releases that cannot read these frames therefore refuse the log.
 //!
-//! [storage]: crate::manual::durability#assumptions-about-storage
+//! [storage]: crate::manual::file_systems#rewritten-blocks
 
 use crate::format::HEADER_SIZE;
 

@@ -112,7 +112,7 @@ pub struct Backend {
     /// `nostrictsync`. An overlay is reported if it appears to be in memory, and ext4 if it has
     /// `fast_commit` or `journal_async_commit`, or has no journal and the kernel is not known to
     /// sync it correctly. Detected only on Linux, with `/proc` mounted; the
-    /// [manual](crate::manual::durability#mounts-that-ignore-syncs) lists what goes unnoticed.
+    /// [manual](crate::manual::file_systems#mounts-that-ignore-syncs) lists what goes unnoticed.
     pub warnings: Vec<String>,
     /// Why the log's lock may not keep out a second writer: a bind mount of Docker Desktop, gVisor,
     /// BeeGFS, 9p, FUSE, SMB before Linux 5.5, or one of the mount options `nolock`,

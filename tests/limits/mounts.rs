@@ -53,7 +53,7 @@ fn stored_option(dir: &Path, backend: BackendKind) {
         assert!(output.status.success(), "{script}: {output:?}");
         builder(dir, backend).open().unwrap().backend().warnings.first().cloned()
     };
-    let page = include_str!("../../docs/durability.md");
+    let page = include_str!("../../docs/file-systems.md");
     for (store, remove) in
         [("-o nobarrier", "-o ^nobarrier"), ("-E mount_opts=nobarrier", "-E mount_opts=")]
     {
@@ -97,7 +97,7 @@ fn assert_remedy(builder: impl Fn() -> Builder, steps: &[&str]) {
     assert_eq!(found.len(), 1, "{found:?}");
     assert!(!found[0].contains("Linux"), "no kernel is advised: {found:?}");
     let mut warning = found[0].as_str();
-    let mut page = include_str!("../../docs/durability.md");
+    let mut page = include_str!("../../docs/file-systems.md");
     for step in steps {
         warning = warning.split_once(&format!("`{step} /dev/")).expect(step).1;
         page = page.split_once(&format!("`{step} DEVICE`")).expect(step).1;

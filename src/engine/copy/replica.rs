@@ -153,7 +153,7 @@ impl Builder {
     /// The replica of an event log is in the subdirectory `wal`, as the event log is.
     ///
     /// When it is opened or created, a replica emits a log's
-    /// [warnings about its mount](crate::manual::durability#mounts-that-ignore-syncs) as tracing
+    /// [warnings about its mount](crate::manual::file_systems#mounts-that-ignore-syncs) as tracing
     /// events.
     ///
     /// # Errors

@@ -20,8 +20,7 @@ impl Builder {
     /// Like [`verify_telling`](Self::verify_telling), but reads at most `bytes_per_second`, and
     /// from the disk. Use it to find damage in segments that nobody reads, while the log is in use.
     ///
-    /// On [some systems](crate::manual::recovery#reading-past-the-page-cache), a cached copy can
-    /// still hide damage.
+    /// On [some systems](crate::manual::file_systems#caches), a cached copy can still hide damage.
     ///
     /// The scan starts again if a truncation overtakes it, so the rate should exceed the rate of
     /// appends.

@@ -6,7 +6,7 @@
 //!
 //! 1. Reads are aligned as the file system asks, or else to its blocks and to pages.
 //! 2. Unless `statx` confirms direct I/O for the file, the range is evicted first. The manual says
-//!    [where neither is sure](crate::manual::recovery#reading-past-the-page-cache).
+//!    [where neither is sure](crate::manual::file_systems#caches).
 //! 3. A read of any size needs memory for one piece.
 //!
 //! Threading: any thread. Nothing is kept between two calls, so the file may be a live segment.

@@ -86,8 +86,9 @@ pub struct Salvage {
     /// The ranges of records that can be saved, ascending.
     pub islands: Vec<Island>,
     /// The records that are known to be lost, ascending. All are after the last checkpoint, unless
-    /// a consumer needs them, or [two writers](crate::manual::recovery#two-writers) have used the
-    /// same numbers. Such a number is lost for one of them, and may be in an island for the other.
+    /// a consumer needs them, or [two writers](crate::manual::file_systems#two-writers) have used
+    /// the same numbers. Such a number is lost for one of them, and may be in an island for the
+    /// other.
     pub lost: Vec<LostRecords>,
     /// The other records that the new log will not have, ascending. They are not a loss, because
     /// the checkpoint says that they are safe elsewhere, and no consumer needs them.
