@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use advice::advice;
-use disk_cpu::DiskCpu;
 use strategies::{Choice, TimedWrites, choose, wanted};
 
 use crate::error::{Error, Result};
@@ -40,24 +39,22 @@ pub(super) fn uring(
         return without_probe(storage, options, filesystem, blocks, refused);
     };
     let mut unit = file.unit;
-    // This precedes the first linked pair, because the kernel does not move a worker that exists.
-    let disk_cpu = if options.auto_pin && options.ring_cpu.is_none() {
-        disk_cpu::find(&**storage, file).map_err(|why| why.to_string())
-    } else {
-        Err("auto_pin is off".to_owned())
-    };
-    let (name, synced_in) = (file.name, file.synced_in);
-    let trial = Trial { wanted: &wanted, name, unit, synced_in, disk_cpu: &disk_cpu };
+    let trial = Trial { wanted: &wanted, name: file.name, unit, synced_in: file.synced_in };
     let mut found = attempt(storage, options, trial, refused);
     if found.is_none() && unit.take().is_some() && only_direct_was_refused(refused) {
         found = attempt(storage, options, Trial { unit: None, ..trial }, refused);
     }
-    let (queue, Choice { strategy, measured, reason }, (cpu, pinning)) = found?;
+    let (mut queue, Choice { strategy, measured, reason }) = found?;
+    let followed = follow_disk(&mut queue, &**storage, file, options);
+    let pinning = match &followed {
+        Ok(cpu) => format!("CPU {cpu}, which gets the disk's completions, unless it is busy"),
+        Err(why) => format!("none, because {why}"),
+    };
     let backend = Backend {
         strategy,
         ring_flags: queue.ring_flags(),
         measured,
-        cpu,
+        cpu: followed.ok(),
         pinning,
         ..Backend::plain(BackendKind::Uring, filesystem, blocks, &reason).with_direct_io(unit)
     };
@@ -123,39 +120,31 @@ struct Trial<'a> {
     unit: Option<u64>,
     /// See [`TestFile::synced_in`].
     synced_in: Duration,
-    /// The CPU that gets the disk's completions, or why none is used.
-    disk_cpu: &'a Result<DiskCpu, String>,
 }
 
-/// [`Backend::cpu`] and [`Backend::pinning`].
-type Pinning = (Option<usize>, String);
-
-fn follow_disk(queue: &mut UringQueue, disk_cpu: &Result<DiskCpu, String>) -> Pinning {
-    let DiskCpu { cpu, is_narrowed } = match disk_cpu {
-        Ok(found) => *found,
-        Err(why) => return (None, format!("none, because {why}")),
-    };
-    if let Err(error) = queue.follow_disk(cpu, !is_narrowed) {
-        return (None, format!("none, because the kernel cannot pin its workers: {error}"));
+/// Lets `queue` commit on the CPU that gets the disk's completions. Returns that CPU, or why not.
+fn follow_disk(
+    queue: &mut UringQueue,
+    storage: &dyn Storage,
+    file: &TestFile<'_>,
+    options: &QueueOptions,
+) -> Result<usize, String> {
+    if !options.auto_pin || options.ring_cpu.is_some() {
+        return Err("auto_pin is off".to_owned());
     }
-    let ring_thread = if is_narrowed {
-        "not the ring thread, which has an affinity of its own"
-    } else {
-        "the ring thread while it waits for a commit"
-    };
-    let threads = format!("the kernel's workers, and {ring_thread}");
-    (Some(cpu), format!("CPU {cpu}, which gets the disk's completions, for {threads}"))
+    let cpu = disk_cpu::find(storage, file).map_err(|why| why.to_string())?;
+    let moved = queue.follow_disk(cpu).map(|()| cpu);
+    moved.map_err(|error| format!("the kernel's workers cannot be moved: {error}"))
 }
 
 /// Sets up a ring, and chooses a strategy that works on it.
 fn attempt(
     storage: &Arc<dyn Storage>,
     options: &QueueOptions,
-    Trial { wanted, name, unit, synced_in, disk_cpu }: Trial<'_>,
+    Trial { wanted, name, unit, synced_in }: Trial<'_>,
     refused: &mut Vec<Refusal>,
-) -> Option<(UringQueue, Choice, Pinning)> {
+) -> Option<(UringQueue, Choice)> {
     let mut queue = new_queue(storage, options, unit.is_some(), refused)?;
-    let pinning = follow_disk(&mut queue, disk_cpu);
     let mut refuse =
         |step: String, source: &io::Error| refused.push(Refusal::new(step, source, advice(source)));
     match open_for_commits(&**storage, name, unit.is_some()) {
@@ -192,7 +181,7 @@ fn attempt(
         return None;
     }
     refused.extend(dsync_refusal);
-    Some((queue, choice, pinning))
+    Some((queue, choice))
 }
 
 /// Why a commit leader cannot use the strategy dsync, if it cannot. It writes without the ring,

@@ -5,7 +5,7 @@ use std::io;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-const THIS_THREAD: Pid = Pid::from_raw(0);
+pub(crate) const THIS_THREAD: Pid = Pid::from_raw(0);
 
 /// A set of CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,17 +24,22 @@ impl Mask {
         Mask(set)
     }
 
+    /// The CPUs on which `thread` may run.
+    pub(crate) fn of(thread: Pid) -> io::Result<Mask> {
+        Ok(Mask(sched_getaffinity(thread)?))
+    }
+
     /// The CPUs on which the calling thread may run.
     pub(crate) fn of_this_thread() -> io::Result<Mask> {
-        Ok(Mask(sched_getaffinity(THIS_THREAD)?))
+        Mask::of(THIS_THREAD)
     }
 
     /// The CPUs on which the main thread may run.
     pub(crate) fn of_main_thread() -> io::Result<Mask> {
-        Ok(Mask(sched_getaffinity(Pid::this())?))
+        Mask::of(Pid::this())
     }
 
-    /// The CPUs on which `thread` may run.
+    /// The CPUs on which the thread of this handle may run.
     #[cfg(ringwal_uring)]
     pub(crate) fn of_thread(thread: &std::thread::JoinHandle<()>) -> io::Result<Mask> {
         use std::os::unix::thread::JoinHandleExt;
@@ -51,7 +56,11 @@ impl Mask {
 
     /// Keeps the calling thread on these CPUs. Threads that it starts afterwards inherit that.
     pub(crate) fn apply(self) -> io::Result<()> {
-        Ok(sched_setaffinity(THIS_THREAD, &self.0)?)
+        self.apply_to(THIS_THREAD)
+    }
+
+    pub(crate) fn apply_to(self, thread: Pid) -> io::Result<()> {
+        Ok(sched_setaffinity(thread, &self.0)?)
     }
 
     pub(crate) fn cpus(self) -> impl Iterator<Item = usize> {

@@ -20,18 +20,12 @@ const TRIES: usize = 8;
 /// the hand-offs between CPUs do not matter.
 const BUDGET: Duration = Duration::from_millis(4);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct DiskCpu {
-    pub(super) cpu: usize,
-    /// Somebody has restricted the thread to a part of its cpuset, as `taskset` does.
-    pub(super) is_narrowed: bool,
-}
-
 /// Why no CPU was found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum NotFound {
     Filtered,
     OneCpu,
+    Narrowed,
     Slow,
     Spread,
     Failed,
@@ -42,6 +36,7 @@ impl fmt::Display for NotFound {
         f.write_str(match self {
             NotFound::Filtered => "a seccomp filter may forbid it",
             NotFound::OneCpu => "the log may use only one CPU",
+            NotFound::Narrowed => "the log's threads have an affinity of their own",
             NotFound::Slow => "syncs took too long for it to matter",
             NotFound::Spread => "the disk's completions did not all reach one usable CPU",
             NotFound::Failed => "the search for the disk's CPU failed",
@@ -49,7 +44,7 @@ impl fmt::Display for NotFound {
     }
 }
 
-pub(super) fn find(storage: &dyn Storage, file: &TestFile<'_>) -> Result<DiskCpu, NotFound> {
+pub(super) fn find(storage: &dyn Storage, file: &TestFile<'_>) -> Result<usize, NotFound> {
     if cpus::is_filtered() {
         return Err(NotFound::Filtered);
     }
@@ -71,9 +66,10 @@ pub(super) fn find(storage: &dyn Storage, file: &TestFile<'_>) -> Result<DiskCpu
         cpus::current().map_err(failed)
     };
     let search = || {
-        let cpu = common_cpu(&cpus, sync_from, || fs::read_to_string("/proc/softirqs").ok())?;
-        let widest = Mask::ALL.apply().and_then(|()| Mask::of_this_thread()).map_err(failed)?;
-        Ok(DiskCpu { cpu, is_narrowed: widest != allowed })
+        if Mask::ALL.apply().and_then(|()| Mask::of_this_thread()).map_err(failed)? != allowed {
+            return Err(NotFound::Narrowed);
+        }
+        common_cpu(&cpus, sync_from, || fs::read_to_string("/proc/softirqs").ok())
     };
     // The kernel remembers each mask that a thread sets, so the ring thread must not search itself.
     thread::scope(|scope| {

@@ -1,25 +1,31 @@
-//! Keeps the ring thread on the disk's CPU while it waits for a commit.
+//! Keeps the kernel's workers on the disk's CPU, and the ring thread while it waits for a commit.
 //!
 //! The kernel runs each fsync on a worker. Left alone, it wakes that worker, and then the ring
 //! thread, on another, idle CPU, so each batch pays for two interrupts between CPUs. The workers'
 //! mask saves one of them, and *holding* the ring thread on the same CPU saves the other.
 //!
 //! 1. Only `io_uring_enter` runs during a hold, so user code never sees the changed mask.
-//! 2. A hold ends with the mask of all CPUs. The kernel would intersect every later cpuset with a
-//!    restored mask, so the thread could never gain a CPU. That erases the mask of a `taskset`, so
-//!    a thread that has one is never held.
-//! 3. A change of the masks from outside, or a seccomp filter, ends the placement for good.
+//! 2. A thread is freed with the mask of all CPUs. The kernel would intersect every later cpuset
+//!    with a restored mask, so the thread could never gain a CPU. That erases the mask of a
+//!    `taskset`, so a thread that has one is never placed.
+//! 3. While other threads need the disk's CPU, both are free; see [`credit`].
+//! 4. A change of the masks from outside, or a seccomp filter, ends the placement for good.
 
+mod credit;
 #[cfg(test)]
 mod tests;
-mod trials;
+mod workers;
 
+use std::fs::File;
 use std::io;
+use std::os::unix::fs::FileExt;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::sys::cpus::{self, Mask};
-use trials::Trials;
+use nix::unistd::Pid;
+
+use crate::sys::cpus::{self, Mask, THIS_THREAD};
+use credit::Credit;
 
 /// `taskset --all-tasks` changes the main thread first, and needs time to reach the others.
 const TASKSET_TAKES: Duration = Duration::from_millis(2);
@@ -29,12 +35,11 @@ pub(super) struct Placement {
     /// The masks at the open, of the log's threads and of the main thread.
     own: Mask,
     main: Mask,
-    /// `None` if the thread is never held.
-    trials: Option<Trials>,
+    schedstat: File,
+    credit: Credit,
 }
 
-/// The placement has ended, so the workers' mask must be unregistered: it outlives both `taskset`
-/// and a change of the cpuset.
+/// The placement must end, with [`Placement::leave`].
 pub(super) struct Ended;
 
 impl From<io::Error> for Ended {
@@ -43,70 +48,106 @@ impl From<io::Error> for Ended {
     }
 }
 
-/// A wait for a commit that has begun.
-pub(super) struct Waiting {
+/// A wait on the disk's CPU that has begun.
+pub(super) struct Hold {
     since: Instant,
-    is_held: bool,
+    delayed_before: Duration,
 }
 
 impl Placement {
-    /// A placement of the calling thread, whose workers are on `cpu`.
-    pub(super) fn new(cpu: usize, may_hold: bool) -> io::Result<Placement> {
-        Ok(Placement {
+    /// Moves the workers of the calling thread to `cpu`. Fails if it has none, because a worker
+    /// that cannot be found could not be freed.
+    pub(super) fn new(cpu: usize) -> io::Result<Placement> {
+        let placement = Placement {
             disk: Mask::only(cpu),
             own: Mask::of_this_thread()?,
             main: Mask::of_main_thread()?,
-            trials: may_hold.then(Trials::default),
-        })
+            schedstat: File::open("/proc/thread-self/schedstat")?,
+            credit: Credit::default(),
+        };
+        let workers = workers::list()?;
+        if workers.is_empty() {
+            return Err(io::Error::other("none was found"));
+        }
+        workers.into_iter().try_for_each(|worker| placement.disk.apply_to(worker))?;
+        Ok(placement)
     }
 
-    /// Precedes a wait for a commit.
-    pub(super) fn begin(&mut self) -> Result<Waiting, Ended> {
+    /// Precedes a wait for a commit. Returns `None` during a pause.
+    pub(super) fn begin(&mut self) -> Result<Option<Hold>, Ended> {
         let since = Instant::now();
+        let resumes = self.credit.resumes(since);
+        if self.credit.is_paused() {
+            return Ok(None);
+        }
         if cpus::is_filtered()
             || Mask::of_this_thread()? != self.own
             || Mask::of_main_thread()? != self.main
         {
             return Err(Ended);
         }
-        let is_held = self.trials.as_ref().is_some_and(Trials::holds);
-        if is_held {
-            self.disk.apply()?;
+        if resumes {
+            move_workers(self.disk)?;
         }
-        Ok(Waiting { since, is_held })
+        let delayed_before = self.delayed()?;
+        self.disk.apply()?;
+        Ok(Some(Hold { since, delayed_before }))
     }
 
     /// Follows the wait. `sibling` is another thread of the log, which is never held.
-    pub(super) fn end(&mut self, waiting: Waiting, sibling: &JoinHandle<()>) -> Result<(), Ended> {
-        if waiting.is_held {
-            // A thread that stays on the disk's CPU is better than a process that is killed.
-            if cpus::is_filtered() || Mask::of_this_thread()? != self.disk {
-                return Err(Ended);
-            }
-            Mask::ALL.apply()?;
-            // That may have erased a `taskset` to the disk's CPU, or one between the two calls.
-            if Mask::of_main_thread()? != self.main {
-                #[allow(clippy::disallowed_methods, reason = "a taskset reports no end")]
-                thread::sleep(TASKSET_TAKES);
-            }
-            let wanted = Mask::of_thread(sibling)?;
-            if wanted != self.own {
-                if Mask::of_this_thread()? != wanted {
-                    wanted.apply()?;
-                }
-                return Err(Ended);
-            }
+    pub(super) fn end(&mut self, hold: Hold, sibling: &JoinHandle<()>) -> Result<(), Ended> {
+        // A thread that stays on the disk's CPU is better than a process that is killed.
+        if cpus::is_filtered() || Mask::of_this_thread()? != self.disk {
+            return Err(Ended);
         }
-        if let Some(trials) = &mut self.trials {
-            trials.waited(waiting.since.elapsed());
+        Mask::ALL.apply()?;
+        // That may have erased a `taskset` to the disk's CPU, or one between the two calls.
+        if Mask::of_main_thread()? != self.main {
+            #[allow(clippy::disallowed_methods, reason = "a taskset reports no end")]
+            thread::sleep(TASKSET_TAKES);
+        }
+        let wanted = Mask::of_thread(sibling)?;
+        if wanted != self.own {
+            narrow(THIS_THREAD, wanted)?;
+            return Err(Ended);
+        }
+        let (delayed, now) = (self.delayed()?.saturating_sub(hold.delayed_before), Instant::now());
+        self.credit.count(now - hold.since, delayed, now);
+        if self.credit.is_paused() {
+            move_workers(Mask::ALL)?;
         }
         Ok(())
     }
 
-    /// Counts a finished commit.
-    pub(super) fn committed(&mut self) {
-        if let Some(trials) = &mut self.trials {
-            trials.committed();
+    /// Gives the workers the CPUs of `sibling`.
+    pub(super) fn leave(self, sibling: &JoinHandle<()>) -> io::Result<()> {
+        if cpus::is_filtered() {
+            return Ok(());
         }
+        let wanted = Mask::of_thread(sibling)?;
+        move_workers(Mask::ALL)?;
+        workers::list()?.into_iter().try_for_each(|worker| narrow(worker, wanted))
     }
+
+    /// The time that this thread has spent in run queues.
+    fn delayed(&self) -> io::Result<Duration> {
+        let mut text = [0; 64];
+        let len = self.schedstat.read_at(&mut text, 0)?;
+        let nanos = str::from_utf8(&text[..len]).ok().and_then(|it| it.split(' ').nth(1));
+        let nanos = nanos.and_then(|it| it.parse().ok()).ok_or(io::ErrorKind::InvalidData)?;
+        Ok(Duration::from_nanos(nanos))
+    }
+}
+
+fn move_workers(mask: Mask) -> io::Result<()> {
+    for worker in workers::list()? {
+        // An idle worker can end at any time.
+        let _ended = mask.apply_to(worker);
+    }
+    Ok(())
+}
+
+/// Restricts a freed thread to `wanted`, unless its cpuset does that already.
+fn narrow(thread: Pid, wanted: Mask) -> io::Result<()> {
+    if Mask::of(thread)? == wanted { Ok(()) } else { wanted.apply_to(thread) }
 }

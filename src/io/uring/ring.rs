@@ -172,11 +172,6 @@ impl Ring {
         self.ring.submitter().register_iowq_aff(&crate::sys::cpus::Mask::only(cpu).to_set())
     }
 
-    pub(super) fn unpin_workers(&self) {
-        // Only a filter can refuse this. The workers then stay where they are.
-        let _refused = self.ring.submitter().unregister_iowq_aff();
-    }
-
     /// Moves all completions into `reaped`, as user data and result.
     pub(super) fn reap(&mut self, reaped: &mut Vec<(u64, i32)>) {
         reaped.extend(self.ring.completion().map(|cqe| (cqe.user_data(), cqe.result())));

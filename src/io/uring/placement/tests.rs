@@ -1,6 +1,5 @@
 //! The masks of a thread that is held, also when something else changes them.
 
-use std::fs::{self, File};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
@@ -19,7 +18,7 @@ struct Setting {
 
 impl Setting {
     fn placement(&self) -> Placement {
-        Placement::new(self.disk, true).unwrap()
+        Placement::new(self.disk).unwrap()
     }
 
     /// Does what `taskset --all-tasks` does to the log's threads.
@@ -34,33 +33,65 @@ fn mask() -> Mask {
     Mask::of_this_thread().unwrap()
 }
 
-/// Runs `test` on a thread that may use all CPUs.
-fn with_two_cpus(test: impl FnOnce(&Setting) + Send + 'static) {
+fn have_workers(wanted: Mask) -> bool {
+    let masks: Vec<Mask> = workers::list().unwrap().into_iter().flat_map(Mask::of).collect();
+    !masks.is_empty() && masks.iter().all(|mask| *mask == wanted)
+}
+
+fn commit(queue: &mut UringQueue) {
+    let (buf, sync) = (AlignedBuf::zeroed(4096), Some(Strategy::LinkedFsync));
+    queue.submit(1, Op::Write { file: 1, offset: 0, buf, len: 4096, sync });
+    let mut done = Vec::new();
+    queue.wait(None, &mut done).unwrap();
+    done.pop().unwrap().result.unwrap();
+}
+
+/// Runs `test` on a thread that may use all CPUs, and whose queue has a worker.
+fn with_two_cpus(test: impl FnOnce(&Setting, &mut UringQueue) + Send + 'static) {
     let name = thread::current().name().unwrap_or("?").to_owned();
     let run = move || {
         if cpus::is_filtered() || Mask::ALL.apply().is_err() || mask().cpus().count() < 2 {
             return skipped!("{name}: it needs two CPUs, and no seccomp filter");
         }
+        let dir = tempfile::tempdir().unwrap();
+        let Ok(mut queue) = UringQueue::new(Arc::new(StdStorage::new(dir.path())), 1, false) else {
+            return skipped!("{name}: it needs io_uring");
+        };
+        queue.adopt(1, "a.seg", File::create(dir.path().join("a.seg")).unwrap());
+        commit(&mut queue);
+        let cpus: Vec<usize> = mask().cpus().collect();
+        if Placement::new(cpus[1]).is_err() {
+            return skipped!("{name}: it needs Linux 6.3, and the first PID namespace");
+        }
         let ((masks, wanted), (done, applied)) = (channel::<Mask>(), channel());
         let apply = move || wanted.iter().for_each(|it| done.send(it.apply().unwrap()).unwrap());
-        let cpus: Vec<usize> = mask().cpus().collect();
         let (other, disk, sibling) = (cpus[0], cpus[1], thread::spawn(apply));
-        test(&Setting { all: mask(), disk, other, sibling, masks, applied });
+        test(&Setting { all: mask(), disk, other, sibling, masks, applied }, &mut queue);
     };
     thread::spawn(run).join().unwrap();
 }
 
+fn hold(placement: &mut Placement) -> Hold {
+    placement.begin().ok().flatten().unwrap()
+}
+
 #[test]
-fn only_a_wait_is_on_the_disks_cpu() {
-    with_two_cpus(|it| {
-        for (may_hold, during) in [(true, Mask::only(it.disk)), (false, it.all)] {
-            let mut placement = Placement::new(it.disk, may_hold).unwrap();
-            for _ in 0..3 {
-                let waiting = placement.begin().ok().unwrap();
-                assert_eq!(mask(), during);
-                assert!(placement.end(waiting, &it.sibling).is_ok());
-                assert_eq!(mask(), it.all);
-            }
+fn a_wait_is_on_the_disks_cpu_unless_delays_have_freed_the_thread_and_its_workers() {
+    with_two_cpus(|it, _| {
+        let mut placement = it.placement();
+        for _ in 0..3 {
+            let mut hold = hold(&mut placement);
+            assert!(mask() == Mask::only(it.disk) && have_workers(mask()));
+            // All delays of this thread's life now count against a wait that has earned nothing.
+            hold.delayed_before = Duration::ZERO;
+            hold.since += Duration::from_secs(3600);
+            assert!(placement.end(hold, &it.sibling).is_ok());
+            assert!(mask() == it.all && have_workers(it.all));
+
+            let (nothing, delay, now) = (Duration::ZERO, Duration::from_secs(1), Instant::now());
+            placement.credit.count(nothing, delay, now + Duration::from_secs(3600));
+            assert!(placement.begin().is_ok_and(|hold| hold.is_none()) && mask() == it.all);
+            placement.credit.count(nothing, delay, now - credit::PAUSE);
         }
     });
 }
@@ -69,16 +100,17 @@ fn only_a_wait_is_on_the_disks_cpu() {
 fn a_taskset_ends_the_placement_and_stays_in_force() {
     for (is_to_disk, is_during_wait) in [(false, false), (false, true), (true, false), (true, true)]
     {
-        with_two_cpus(move |it| {
+        with_two_cpus(move |it, _| {
             let cpu = if is_to_disk { it.disk } else { it.other };
             let mut placement = it.placement();
-            let waiting = is_during_wait.then(|| placement.begin().ok().unwrap());
+            let waiting = is_during_wait.then(|| hold(&mut placement));
             it.taskset(cpu);
             match waiting {
                 Some(waiting) => assert!(placement.end(waiting, &it.sibling).is_err()),
                 None => assert!(placement.begin().is_err()),
             }
-            assert_eq!(mask(), Mask::only(cpu));
+            placement.leave(&it.sibling).unwrap();
+            assert!(mask() == Mask::only(cpu) && have_workers(mask()));
         });
     }
 }
@@ -101,58 +133,31 @@ fn install_filter() {
 
 #[test]
 fn no_mask_is_set_after_a_filter_is_installed() {
-    with_two_cpus(|it| {
+    with_two_cpus(|it, _| {
         let mut placement = it.placement();
         install_filter();
         assert!(placement.begin().is_err());
         assert_eq!(mask(), it.all);
     });
-    with_two_cpus(|it| {
+    with_two_cpus(|it, _| {
         let mut placement = it.placement();
-        let waiting = placement.begin().ok().unwrap();
+        let waiting = hold(&mut placement);
         install_filter();
         assert!(placement.end(waiting, &it.sibling).is_err());
         assert_eq!(mask(), Mask::only(it.disk));
     });
 }
 
-/// The CPUs of each of the kernel's workers for this thread.
-fn cpus_of_workers() -> Vec<String> {
-    let own = fs::read_link("/proc/thread-self").unwrap();
-    let name = format!("Name:\tiou-wrk-{}\n", own.file_name().unwrap().display());
-    let tasks = fs::read_dir("/proc/self/task").unwrap().flatten();
-    let statuses = tasks.filter_map(|task| fs::read_to_string(task.path().join("status")).ok());
-    let cpus = |status: String| {
-        status.lines().find_map(|it| it.strip_prefix("Cpus_allowed_list:\t")).map(str::to_owned)
-    };
-    statuses.filter(|status| status.starts_with(&name)).filter_map(cpus).collect()
-}
-
 #[test]
 fn a_queue_places_its_workers_until_its_thread_is_moved() {
-    with_two_cpus(|it| {
-        let dir = tempfile::tempdir().unwrap();
-        let queue = UringQueue::new(Arc::new(StdStorage::new(dir.path())), 1, false).ok();
-        let follows = |mut queue: UringQueue| queue.follow_disk(it.disk, true).map(|()| queue).ok();
-        let Some(mut queue) = queue.and_then(follows) else {
-            return skipped!("a_queue_places_its_workers: it needs io_uring, and Linux 5.14");
-        };
-        queue.adopt(1, "a.seg", File::create(dir.path().join("a.seg")).unwrap());
-        let commit = |queue: &mut UringQueue| {
-            let (buf, sync) = (AlignedBuf::zeroed(4096), Some(Strategy::LinkedFsync));
-            queue.submit(1, Op::Write { file: 1, offset: 0, buf, len: 4096, sync });
-            let mut done = Vec::new();
-            queue.wait(None, &mut done).unwrap();
-            done.pop().unwrap().result.unwrap();
-        };
-        commit(&mut queue);
-        assert_eq!(mask(), it.all);
-        let workers = cpus_of_workers();
-        assert!(!workers.is_empty() && workers.iter().all(|cpus| *cpus == it.disk.to_string()));
+    with_two_cpus(|it, queue| {
+        move_workers(Mask::ALL).unwrap();
+        queue.follow_disk(it.disk).unwrap();
+        assert!(mask() == it.all && have_workers(Mask::only(it.disk)));
 
         it.taskset(it.other);
-        commit(&mut queue);
+        commit(queue);
         assert!(queue.placement.is_none());
-        assert_eq!(mask(), Mask::only(it.other));
+        assert!(mask() == Mask::only(it.other) && have_workers(mask()));
     });
 }
