@@ -50,8 +50,7 @@ const UNSYNCED_TIME_MAX: Duration = Duration::from_millis(500);
 /// [module](crate::replication) has an example.
 ///
 /// The replica has the leader's sequence numbers, times, batches and checkpoint, and frees what the
-/// leader frees. A new replica starts at the leader's first retained record, so its
-/// [lag limit](crate::manual::replication#followers) must be above the size of the log.
+/// leader frees. A new replica starts at the leader's first retained record.
 #[derive(Debug)]
 pub struct Follower {
     replica: Replica,

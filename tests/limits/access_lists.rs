@@ -18,7 +18,7 @@ fn log_with_mode(dir: &Path, backend: BackendKind, mode: u32) -> Log {
 }
 
 #[test]
-fn a_copy_whose_list_cannot_be_read_gets_the_mode_of_its_log() {
+fn a_copy_whose_list_cannot_be_read_is_private() {
     let case: Case = |dir, backend| {
         let action = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
         if let Err(error) = resource::filter_call(libc::SYS_getxattr, action) {
@@ -26,9 +26,9 @@ fn a_copy_whose_list_cannot_be_read_gets_the_mode_of_its_log() {
         }
         let copy = dir.with_extension("backup");
         assert_eq!(log_with_mode(dir, backend, 0o750).backup_to(&copy).unwrap().records, 1);
-        assert_eq!(copy.metadata().unwrap().mode() & 0o777, 0o750);
+        assert_eq!(copy.metadata().unwrap().mode() & 0o777, 0o700);
     };
-    run_case("a_copy_whose_list_cannot_be_read_gets_the_mode_of_its_log", case, None);
+    run_case("a_copy_whose_list_cannot_be_read_is_private", case, None);
 }
 
 #[test]

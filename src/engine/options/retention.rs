@@ -61,8 +61,9 @@ impl Retention {
         Retention { bytes: Some(bytes), ..self }
     }
 
-    /// Frees a segment once its last batch is this old, even if the log is idle. The active segment
-    /// is sealed when its first batch is an eighth of this age, or one second if that is more.
+    /// Frees a segment once all its batches are this old, even if the log is idle. The active
+    /// segment is sealed when its first batch is an eighth of this age, or one second if that is
+    /// more.
     pub fn age(self, age: Duration) -> Retention {
         Retention { age: Some(age), ..self }
     }

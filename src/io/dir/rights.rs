@@ -63,13 +63,15 @@ impl Rights {
     }
 
     /// The rights of the file at `path`, which has the metadata `found`. If its list cannot be
-    /// read, its mode decides. Fails only if the file is gone.
+    /// read, only its owner has any, because the list may deny what the mode grants. Fails only if
+    /// the file is gone.
     pub(crate) fn of(path: &Path, found: &Metadata) -> io::Result<Rights> {
         let mut rights = Rights::of_mode(found.mode(), found.gid());
         let list = match read_acl(path, ACCESS) {
             Ok(list) => list,
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(error),
-            Err(_) => return Ok(rights),
+            Err(error) if is_absent(&error) => return Ok(rights),
+            Err(_) => return Ok(Rights::of_mode(0, found.gid())),
         };
         for entry in list.strip_prefix(&VERSION).unwrap_or_default().chunks_exact(ENTRY_BYTES) {
             let granted = u32::from(entry[2]) & ALL;
@@ -215,6 +217,11 @@ impl Rights {
         add(OTHERS, self.others, NO_ID);
         list
     }
+}
+
+/// Whether `error` says that a file has no list, or cannot have one.
+fn is_absent(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::Unsupported || error.raw_os_error() == Some(libc::ENODATA)
 }
 
 /// The list that a directory passes on to its new files, if it has one.

@@ -119,7 +119,8 @@ fn all_versions_import_and_the_current_one_exports_byte_for_byte() {
         let (said, is_current) = (stderr(&done), golden == VERSION_2_1);
         assert_eq!(said.contains("left out: any consumers"), !is_current, "{said}");
         assert_eq!(said.contains("consumers of shard 7: billing"), is_current, "{said}");
-        assert!(!said.contains("marked") && !said.contains("left out: fields"), "{said}");
+        assert_eq!(said.contains("marked"), !is_current, "{said}");
+        assert!(!said.contains("left out: fields"), "{said}");
         let export = stdout(&run(&["export", "--shard", &shard.to_string()], &new));
         assert!(!is_current || export == golden, "{export}");
         let log = Log::builder(&new).shard(ShardId::new(shard)).open().unwrap();

@@ -60,6 +60,7 @@ fn an_import_of_any_kind_is_marked_unless_its_records_are_those_of_one_export() 
             (edited(&export, |lines| lines[0]["marked"] = true.into()), true),
             (export.replace("export_digest", "other"), true),
             (joined.concat(), true),
+            ("{\"text\":\"plain\"}\n".to_owned(), true),
         ];
         for (case, (input, is_marked)) in inputs.into_iter().enumerate() {
             let new = parent.path().join(case.to_string());

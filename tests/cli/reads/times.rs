@@ -31,6 +31,11 @@ fn a_command_says_if_records_of_that_time_may_have_been_freed() {
     check(&second, 6, true);
     check(&fifth, 5, false);
     assert_eq!(stderr(&run_line("dump --since 1h --from 4", &dir)), "");
+    for command in ["dump", "export"] {
+        for range in ["--since 1h", "--until 2200-01-01"] {
+            assert_exit(&run_line(&format!("{command} {range} --from 3"), &dir), 1);
+        }
+    }
     free_before(10);
     check("1h", 0, true);
 }

@@ -38,10 +38,9 @@ impl RangeArgs {
         !self.is_whole() || self.limit.is_some()
     }
 
-    /// Whether reading must begin at `--from`, and fail if that record is freed. With a time range,
-    /// `--from` only narrows the search.
+    /// Whether reading must fail if the record that `--from` names is freed.
     pub(crate) fn has_fixed_start(&self) -> bool {
-        self.from.is_some_and(|from| from > 0) && !self.has_times()
+        self.from.is_some_and(|from| from > 0)
     }
 
     pub(crate) fn has_times(&self) -> bool {
@@ -64,7 +63,8 @@ impl RangeArgs {
     ) -> Result<Selection> {
         let (from, to) = (*self.seqs().start(), end.min(*self.seqs().end()));
         let mut selection = Selection { last: to, later: VecDeque::new(), searched_to: to };
-        if !self.has_times() {
+        let is_start_freed = self.has_fixed_start() && from < reader.next_seq();
+        if !self.has_times() || is_start_freed {
             if self.has_fixed_start() {
                 reader.seek(from);
             }

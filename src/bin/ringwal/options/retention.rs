@@ -11,7 +11,7 @@ pub(crate) struct RetentionArgs {
     /// Delete the oldest segments while the log's files are larger than this; at least 1MiB.
     #[arg(long, value_name = "BYTES", value_parser = parse_limit)]
     pub(crate) retain_bytes: Option<u64>,
-    /// Delete the segments whose last batch is older than this. A bare number is in seconds.
+    /// Delete the segments whose batches are all older than this. A bare number is in seconds.
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]
     pub(crate) retain_age: Option<Duration>,
     /// Also delete records that no checkpoint covers.

@@ -53,11 +53,11 @@ impl<'a> Reading<'a> {
                 _ => read(&mut selection, &mut view, chooses),
             };
             let needed = match &first {
-                // Only a cut counts. No new view has a freed start, but this one may still read it.
-                _ if range.has_fixed_start() => Seq::new(u64::MAX),
                 // The search for a time skips freed records, so no read would notice them. The
                 // output would then have the new start and the old end.
                 _ if range.has_times() => start,
+                // Only a cut counts. No new view has a freed start, but this one may still read it.
+                _ if range.has_fixed_start() => Seq::new(u64::MAX),
                 Some(Ok(record)) => record.seq(),
                 _ => view.reader.next_seq(),
             };

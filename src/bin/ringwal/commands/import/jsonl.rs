@@ -60,7 +60,7 @@ struct Importer<'a> {
     records: u64,
     /// The digest of all records so far.
     digest: RecordsDigest,
-    /// A header has announced a digest, which has not come yet.
+    /// No digest has come since the last header, or since the start of the input.
     is_digest_due: bool,
     /// A digest has differed from that of the records before it.
     is_edited: bool,
@@ -145,7 +145,7 @@ impl<'a> Importer<'a> {
             is_part: false,
             records: 0,
             digest: RecordsDigest::default(),
-            is_digest_due: false,
+            is_digest_due: true,
             is_edited: false,
             was_marked: false,
             log: None,
@@ -207,7 +207,7 @@ impl<'a> Importer<'a> {
             Content::Header(header) => {
                 self.is_part |= self.is_export_open;
                 (self.is_export_open, self.records) = (header.marks_end, 0);
-                self.is_digest_due |= header.has_digest;
+                self.is_digest_due = true;
                 self.was_marked |= header.is_marked;
                 self.header = header;
             }
@@ -342,7 +342,7 @@ impl<'a> Importer<'a> {
         }
         if is_edited || self.was_marked {
             let reason = match is_edited {
-                true => "the input is not one whole, unchanged export",
+                true => "no digest proves that the input is one whole, unchanged export",
                 false => "the exported log was marked",
             };
             say(format_args!(

@@ -45,8 +45,6 @@ pub(super) enum Content {
 pub(super) struct Header {
     /// Whether the export marks its last line, which version 1 does not.
     pub(super) marks_end: bool,
-    /// Whether its last line has a digest, as it does from version 2.1 on.
-    pub(super) has_digest: bool,
     /// Whether the exported log has the mark of a salvage.
     pub(super) is_marked: bool,
     pub(super) consumers: Option<ConsumerTable>,
@@ -184,7 +182,6 @@ fn header(line: &Value) -> Result<Header, String> {
     let is_marked = line.get("marked").map_or(Some(false), Value::as_bool);
     Ok(Header {
         marks_end: version >= 2,
-        has_digest: integer(line, "minor_version")?.unwrap_or(0) >= 1,
         is_marked: is_marked.ok_or("field marked: expected true or false")?,
         consumers: consumers(line).map_err(|reason| {
             format!("{reason}; to import the records without their consumers, remove that field")
