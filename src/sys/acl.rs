@@ -7,21 +7,26 @@ use std::io;
 use std::os::fd::AsRawFd;
 use std::path::Path;
 
+use nix::errno::Errno;
+
 use crate::sys::at::c_path;
 
 /// The kernel's limit for the value of an extended attribute.
 const LIST_BYTES_MAX: usize = 64 << 10;
 
-/// The list that `path` has under the attribute `name`. Fails if it has none.
-pub(crate) fn read_acl(path: &Path, name: &CStr) -> io::Result<Vec<u8>> {
+/// The list that `path` has under the attribute `name`, if it has one.
+pub(crate) fn read_acl(path: &Path, name: &CStr) -> io::Result<Option<Vec<u8>>> {
     let path = c_path(path)?;
     let mut list = vec![0_u8; LIST_BYTES_MAX];
     let buffer = list.as_mut_ptr().cast();
     // SAFETY: the path and the name are C strings, and the kernel writes at most `list.len()` bytes
     // to `list`, which outlives the call.
     let len = unsafe { libc::getxattr(path.as_ptr(), name.as_ptr(), buffer, list.len()) };
-    let len = usize::try_from(len).map_err(|_| io::Error::last_os_error())?;
-    Ok(list[..len].to_vec())
+    match Errno::result(len) {
+        Ok(len) => Ok(Some(list[..len as usize].to_vec())),
+        Err(Errno::ENODATA | Errno::EOPNOTSUPP) => Ok(None),
+        Err(errno) => Err(errno.into()),
+    }
 }
 
 /// Stores `list` under the attribute `name`.

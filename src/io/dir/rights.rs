@@ -68,9 +68,8 @@ impl Rights {
     pub(crate) fn of(path: &Path, found: &Metadata) -> io::Result<Rights> {
         let mut rights = Rights::of_mode(found.mode(), found.gid());
         let list = match read_acl(path, ACCESS) {
-            Ok(list) => list,
+            Ok(list) => list.unwrap_or_default(),
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(error),
-            Err(error) if is_absent(&error) => return Ok(rights),
             Err(_) => return Ok(Rights::of_mode(0, found.gid())),
         };
         for entry in list.strip_prefix(&VERSION).unwrap_or_default().chunks_exact(ENTRY_BYTES) {
@@ -219,18 +218,13 @@ impl Rights {
     }
 }
 
-/// Whether `error` says that a file has no list, or cannot have one.
-fn is_absent(error: &io::Error) -> bool {
-    error.kind() == ErrorKind::Unsupported || error.raw_os_error() == Some(libc::ENODATA)
-}
-
 /// The list that a directory passes on to its new files, if it has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DefaultList(Option<Vec<u8>>);
 
 impl DefaultList {
     pub(crate) fn of(dir: &Path) -> DefaultList {
-        DefaultList(read_acl(dir, DEFAULT).ok())
+        DefaultList(read_acl(dir, DEFAULT).ok().flatten())
     }
 
     pub(crate) fn exists(&self) -> bool {
