@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use ringwal::replication::WalShipper;
-use ringwal::{ConsumerError, ConsumerOptions, Consumers, Seq};
+use ringwal::{ConsumerError, ConsumerInfo, ConsumerOptions, Consumers, Seq};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
@@ -292,7 +292,7 @@ impl ArchiverBuilder {
         let id = self.source.consumers.identity()?.id;
         let uploads = async {
             let mut writer = self.start_writer().await?;
-            writer.notices.extend(self.risks()?);
+            writer.notices.extend(writer.at_start.iter().flat_map(|own| self.risks(own)));
             if !std::mem::replace(is_watching, true) {
                 let progress = shared.progress.subscribe();
                 let entries = move || progress.borrow().status.entries;
@@ -321,18 +321,14 @@ impl ArchiverBuilder {
     }
 
     /// The limits of the consumer that would let the log free records before they are archived.
-    fn risks(&self) -> Result<Vec<String>> {
-        let listed = self.source.consumers.list()?;
-        let Some(own) = listed.iter().find(|it| it.name == self.source.name) else {
-            return Ok(Vec::new());
-        };
+    fn risks(&self, own: &ConsumerInfo) -> Vec<String> {
         let lag = own.lag_bytes_max.filter(|&max| own.lag_bytes > max).map(|max| {
             format!("the backlog of {} bytes exceeds --lag-bytes-max {max}", own.lag_bytes)
         });
         let idle = own.idle_max.filter(|&max| max <= self.interval);
         let idle = idle.map(|max| format!("--idle-max {max:?} is not longer than the interval"));
         let explained = |risk| format!("{risk}, so the log may leave a gap; raise that limit");
-        Ok(lag.into_iter().chain(idle).map(explained).collect())
+        lag.into_iter().chain(idle).map(explained).collect()
     }
 
     async fn start_writer(&self) -> Result<Writer> {
@@ -456,9 +452,8 @@ impl Uploads<'_> {
                 Err(error @ (Error::Store { .. } | Error::Memory { .. })) => error,
                 uploaded => break uploaded?,
             };
-            let Source { consumers, name, .. } = &self.writer.source;
-            let mut listed = consumers.list().into_iter().flatten();
-            let lag_records = listed.find(|it| it.name == *name).map_or(0, |it| it.lag_records);
+            let lag_records =
+                self.writer.source.info().ok().flatten().map_or(0, |it| it.lag_records);
             self.publish(|it| {
                 it.status.lag_records = it.status.lag_records.max(lag_records);
                 it.status.failure = Some(error);

@@ -28,7 +28,7 @@ use std::time::SystemTime;
 use bytes::Bytes;
 use ringwal::cli_support::Lineage;
 use ringwal::replication::{Comparison, EpochReason, Feed, History, RetentionPoint};
-use ringwal::{ConsumerOptions, Consumers, Position, ReplicationError, Seq};
+use ringwal::{ConsumerInfo, ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 
 use crate::download::DOWNLOADS_MAX;
 use crate::entry::{self, Begun, Header, Reason};
@@ -130,9 +130,9 @@ impl Source {
         self.consumers.feed_with_history(&self.name, self.limits, after, history)
     }
 
-    pub(crate) fn committed(&self) -> Result<Option<Position>> {
-        let listed = self.consumers.list()?.into_iter().find(|info| info.name == self.name);
-        Ok(listed.and_then(|info| info.committed))
+    /// The archiver's own consumer, if it exists. This reads the log's last segment.
+    pub(crate) fn info(&self) -> Result<Option<ConsumerInfo>> {
+        Ok(self.consumers.list()?.into_iter().find(|info| info.name == self.name))
     }
 
     /// Opens the feed that continues the archive after `head`, and returns its begin entry.

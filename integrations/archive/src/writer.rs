@@ -15,7 +15,7 @@ use bytes::Bytes;
 use ringwal::replication::{
     Batches, ConsumerTable, Feed, History, RetentionPoint, Update, WalShipper,
 };
-use ringwal::{Position, Seq};
+use ringwal::{ConsumerInfo, Position, Seq};
 use tokio::time::Instant;
 
 use crate::begin::{ATTEMPTS_MAX, Source, contended, is_break, successor};
@@ -90,13 +90,15 @@ pub(crate) struct Writer {
     /// The first record that is written and not read yet.
     unread: Option<Position>,
     pub(crate) notices: Vec<String>,
+    /// The archiver's consumer, as it was when the feed had been opened.
+    pub(crate) at_start: Option<ConsumerInfo>,
 }
 
 impl Writer {
     /// Checks the store and the archive, and writes a begin entry. A replica that
     /// [must wait](Source::must_wait) gets [`Error::Fenced`].
     pub(crate) async fn start(archive: Archive, source: Source, take_over: bool) -> Result<Writer> {
-        let committed = source.committed()?;
+        let committed = source.info()?.and_then(|info| info.committed);
         let exists = archive.exists().await?;
         let mut last = if exists { archive.bounds().await?.1 } else { 0 };
         archive.prepare_to_write(exists).await?;
@@ -155,6 +157,7 @@ impl Writer {
                 heard,
                 checked: heard.0,
                 notices,
+                at_start: None,
             };
             return writer.measure_backlog().map(|()| writer);
         }
@@ -163,16 +166,15 @@ impl Writer {
 
     /// Finds the lag of a new feed. Its first read may take long, and the lag is not 0 until then.
     fn measure_backlog(&mut self) -> Result<()> {
-        let Source { consumers, name, .. } = &self.source;
         let seq = self.read_seq();
-        let own = consumers.list()?.into_iter().find(|it| it.name == *name);
-        let lag_records = own.map_or(0, |it| it.lag_records);
+        self.at_start = self.source.info()?;
+        let lag_records = self.at_start.as_ref().map_or(0, |it| it.lag_records);
         // The read reports an error, after the records that precede it.
-        let next = consumers.position(seq.next()).ok().flatten();
+        let next = || self.source.consumers.position(seq.next()).ok().flatten();
+        self.unread = if lag_records > 0 { next() } else { None };
         self.end_seq = seq;
         self.written_seq = Seq::new(seq.get().saturating_add(lag_records));
         self.unsynced_records = 0;
-        self.unread = next;
         Ok(())
     }
 
