@@ -11,14 +11,16 @@ use crate::{Batch, Builder, Log, Seq};
 const KIB: u64 = 1 << 10;
 const SEGMENT_BYTES: u64 = 8 << 20;
 
+/// The number and the size of the records in the nth batch.
+type BatchShape = fn(u64) -> (u64, usize);
+
 /// How a log is written, and the most that a lookup may read in it.
 struct Load {
     name: &'static str,
     /// `None` for an import, which has no padding.
     level: Option<Durability>,
     batches: u64,
-    /// The number and the size of the records in each batch.
-    batch: fn(u64) -> (u64, usize),
+    batch: BatchShape,
     reads_max: u64,
     bytes_max: u64,
 }
@@ -26,7 +28,7 @@ struct Load {
 const fn load(
     name: &'static str,
     level: Option<Durability>,
-    (batches, batch): (u64, fn(u64) -> (u64, usize)),
+    (batches, batch): (u64, BatchShape),
     (reads_max, kib_max): (u64, u64),
 ) -> Load {
     Load { name, level, batches, batch, reads_max, bytes_max: kib_max * KIB }

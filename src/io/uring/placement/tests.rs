@@ -13,7 +13,7 @@ struct Setting {
     other: usize,
     sibling: JoinHandle<()>,
     masks: Sender<Mask>,
-    applied: Receiver<()>,
+    applied: Receiver<io::Result<()>>,
 }
 
 impl Setting {
@@ -25,7 +25,7 @@ impl Setting {
     fn taskset(&self, cpu: usize) {
         Mask::only(cpu).apply().unwrap();
         self.masks.send(Mask::only(cpu)).unwrap();
-        self.applied.recv().unwrap();
+        self.applied.recv().unwrap().unwrap();
     }
 }
 
@@ -64,7 +64,7 @@ fn with_two_cpus(test: impl FnOnce(&Setting, &mut UringQueue) + Send + 'static) 
             return skipped!("{name}: it needs Linux 6.3, and the first PID namespace");
         }
         let ((masks, wanted), (done, applied)) = (channel::<Mask>(), channel());
-        let apply = move || wanted.iter().for_each(|it| done.send(it.apply().unwrap()).unwrap());
+        let apply = move || wanted.iter().for_each(|it| done.send(it.apply()).unwrap());
         let (other, disk, sibling) = (cpus[0], cpus[1], thread::spawn(apply));
         test(&Setting { all: mask(), disk, other, sibling, masks, applied }, &mut queue);
     };
@@ -124,11 +124,11 @@ fn install_filter() {
         k: libc::SECCOMP_RET_ALLOW,
     };
     let program = libc::sock_fprog { len: 1, filter: (&raw const allow).cast_mut() };
+    // SAFETY: this operation takes no pointer.
+    assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }, 0);
     // SAFETY: the kernel only reads the program, which outlives the call.
-    unsafe {
-        assert_eq!(libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0), 0);
-        assert_eq!(libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program), 0);
-    }
+    let code = unsafe { libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &program) };
+    assert_eq!(code, 0);
 }
 
 #[test]
