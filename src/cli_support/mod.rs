@@ -11,6 +11,7 @@ pub mod kept;
 pub mod left_out;
 #[cfg(feature = "cli-support")]
 pub mod parse;
+pub mod pauses;
 #[cfg(feature = "cli-support")]
 pub mod printer;
 #[cfg(feature = "cli-support")]

@@ -11,6 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use ringwal::cli_support::pauses::Pauses;
 use ringwal::replication::WalShipper;
 use ringwal::{ConsumerError, ConsumerInfo, ConsumerOptions, Consumers, Seq};
 use tokio::sync::{Notify, watch};
@@ -35,8 +36,8 @@ const POLL: Duration = Duration::from_millis(100);
 const CONSUMERS_POLL: Duration = Duration::from_secs(1);
 /// How often a waiting archiver checks whether its replica was promoted.
 const ROLE_POLL: Duration = Duration::from_millis(500);
-/// The pauses between attempts double from the first value to the second.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(10));
+/// The pauses between attempts.
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(50), Duration::from_secs(10));
 /// A status check, or a process that was just killed, may have the consumer for a moment.
 const LOCK_TRIES: u32 = 10;
 /// The most notices that an archiver keeps. It drops later ones.
@@ -262,20 +263,19 @@ impl ArchiverBuilder {
 
     /// Uploads, waits while it is another machine's turn, and starts again after a shortage.
     async fn work(mut self, shared: &Shared) -> Result<()> {
-        let mut pause = BACKOFF.0;
+        let mut pauses = PAUSES;
         let mut is_watching = false;
         loop {
             match self.take_turn(shared, &mut is_watching).await {
                 Ok(ControlFlow::Break(())) => return Ok(()),
-                Ok(ControlFlow::Continue(())) => pause = BACKOFF.0,
+                Ok(ControlFlow::Continue(())) => pauses = PAUSES,
                 Err(error) if error.may_pass() && shared.progress.borrow().is_started => {
                     shared.progress.send_modify(|Progress { status, .. }| {
                         status.failure = Some(error);
                         status.failures += 1;
                         status.is_waiting = false;
                     });
-                    sleep(pause).await;
-                    pause = (pause * 2).min(BACKOFF.1);
+                    sleep(pauses.take()).await;
                 }
                 Err(error) => return Err(error),
             }
@@ -444,7 +444,7 @@ impl Uploads<'_> {
 
     /// Uploads one entry, with as many attempts as the store needs.
     async fn upload(&mut self) -> Result<()> {
-        let mut pause = BACKOFF.0;
+        let mut pauses = PAUSES;
         let bytes = loop {
             let error = match self.writer.upload().await {
                 // An operator can grant a permission or free memory while the service keeps
@@ -459,8 +459,7 @@ impl Uploads<'_> {
                 it.status.failure = Some(error);
                 it.status.failures += 1;
             });
-            sleep(pause).await;
-            pause = (pause * 2).min(BACKOFF.1);
+            sleep(pauses.take()).await;
         };
         self.publish(|Progress { status, oldest, .. }| {
             status.entries += 1;

@@ -18,6 +18,7 @@ use object_store::path::Path;
 use object_store::{
     GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload,
 };
+use ringwal::cli_support::pauses::Pauses;
 use tokio::time::Instant;
 
 use crate::cause::{NO_BUCKET, with_sources};
@@ -33,8 +34,8 @@ const BYTES_PER_SECOND_MIN: u64 = 100_000;
 /// A local store reads every name in a directory, and may find nothing to report for this long.
 const LOCAL_LIST_TIMEOUT: Duration = Duration::from_mins(10);
 const RETRY_FOR_DEFAULT: Duration = Duration::from_mins(10);
-/// The pauses between attempts double from the first value to the second, less a random part.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The pauses between attempts, before a random part is taken off.
+const PAUSES: Pauses = Pauses::new(Duration::from_millis(100), Duration::from_secs(5));
 /// The shortest time between two notices of retries.
 const NOTICE_EVERY: Duration = Duration::from_secs(30);
 /// The objects in a page of a listing that is in order, and of one that is not.
@@ -113,8 +114,8 @@ pub(crate) fn stored_nanos(meta: &ObjectMeta) -> u64 {
 /// The attempts of one request.
 pub(crate) struct Attempts<'a> {
     archive: &'a Archive,
-    /// The first failure since the request last made progress, and the next pause.
-    failing: Option<(Instant, Duration)>,
+    /// The first failure since the request last made progress, and the next pauses.
+    failing: Option<(Instant, Pauses)>,
     has_noticed: bool,
 }
 
@@ -131,7 +132,7 @@ impl Attempts<'_> {
             }
             result => return result.map(Some),
         };
-        let (since, pause) = self.failing.unwrap_or((now, BACKOFF.0));
+        let (since, mut pauses) = self.failing.unwrap_or((now, PAUSES));
         let Some(left) = archive.retry_for.checked_sub(now - since).filter(|it| !it.is_zero())
         else {
             archive.notice(format_args!("gave up after retrying for {:?}", archive.retry_for));
@@ -147,7 +148,8 @@ impl Attempts<'_> {
             archive.notice(format_args!("retrying: {error}"));
             self.has_noticed = true;
         }
-        self.failing = Some((since, (pause * 2).min(BACKOFF.1)));
+        let pause = pauses.take();
+        self.failing = Some((since, pauses));
         // Requests that a store has throttled together must not all return together.
         let share = 50 + getrandom::u32().unwrap_or(0) % 51;
         tokio::time::sleep((pause * share / 100).min(left)).await;

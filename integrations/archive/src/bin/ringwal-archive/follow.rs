@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ringwal::ReplicationError::{Diverged, Gap, LateStart, NotReplica, Superseded};
 use ringwal::cli_support::Replacement;
+use ringwal::cli_support::pauses::Pauses;
 use ringwal::replication::LogIdentity;
 use ringwal::{Builder, Kind, Log};
 use ringwal_archive::{Archive, Error};
@@ -20,8 +21,8 @@ use crate::store;
 
 /// How often a standby asks for new entries.
 const POLL: Duration = Duration::from_secs(1);
-/// After a failure, that pause doubles up to this length.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The pauses after failures.
+const PAUSES: Pauses = Pauses::new(POLL.saturating_mul(2), Duration::from_secs(10));
 /// How often in a row a standby tries again after damage or a refusal. A reply that was damaged on
 /// its way can look like either.
 const RETRIES_MAX: u32 = 2;
@@ -52,7 +53,7 @@ pub(crate) async fn follow(
     }
     let mut standby = None;
     let mut shown = None;
-    let mut pause = POLL;
+    let mut pauses = PAUSES;
     let mut retries = 0;
     // Only at the start: a later divergence is news to the operator.
     let mut may_start_anew = options.start_anew;
@@ -65,9 +66,10 @@ pub(crate) async fn follow(
                     standby.take().map_or_else(|| open().map(|it| archive.standby(it)), Ok)?;
                 it.catch_up().await.inspect(|_| standby = Some(it))
             };
+            let pause;
             match caught_up.await {
                 Ok(seq) => {
-                    pause = POLL;
+                    (pause, pauses) = (POLL, PAUSES);
                     retries = 0;
                     may_start_anew = false;
                     if shown.replace(seq) != Some(seq) {
@@ -95,7 +97,7 @@ pub(crate) async fn follow(
                     } else if !lacks_resources(&error) {
                         return Err(error.into());
                     }
-                    pause = (pause * 2).min(PAUSE_MAX);
+                    pause = pauses.take();
                     output::say(&format!("{error}; the next try is in {pause:?}"));
                 }
             }
