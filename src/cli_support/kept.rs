@@ -12,7 +12,7 @@ use crate::shell::shell_word;
 /// The lines that list the consumers of these shards of the new log in `dir`, and say how to remove
 /// one; `None` if it has none. Those that cannot resume get a line each.
 pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
-    let mut lines = Vec::new();
+    let (mut lines, mut warnings) = (Vec::new(), Vec::new());
     for &shard in shards {
         let consumers = Log::builder(log_dir(dir)).shard(shard).consumers();
         let of_shard = if shard.get() == 0 { String::new() } else { format!(" of shard {shard}") };
@@ -20,7 +20,7 @@ pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
         let listed = match consumers.list() {
             Ok(listed) => listed,
             Err(error) => {
-                lines.push(format!("warning:  cannot list the consumers{of_shard}: {error}"));
+                warnings.push(format!("warning:  cannot list the consumers{of_shard}: {error}"));
                 continue;
             }
         };
@@ -29,17 +29,15 @@ pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
             lines.push(format!("kept:     consumers{of_shard}: {}", names.join(", ")));
         }
         let errors = listed.iter().filter_map(|info| info.error.as_ref());
-        lines.extend(errors.map(|error| format!("warning:  {error}")));
-    }
-    if lines.is_empty() {
-        return None;
+        warnings.extend(errors.map(|error| format!("warning:  {error}")));
     }
     let option = if shards.iter().all(|shard| shard.get() == 0) { "" } else { " --shard N" };
-    lines.push(format!(
-        "          each holds records; to remove one: ringwal consumers {} --remove NAME{option}",
-        shell_word(dir)
-    ));
-    Some(lines.join("\n"))
+    let removal = format!("ringwal consumers {} --remove NAME{option}", shell_word(dir));
+    if !lines.is_empty() {
+        lines.push(format!("          each holds records; to remove one: {removal}"));
+    }
+    lines.extend(warnings);
+    (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
 /// Whether `backup` is from a release whose backups leave the consumers out.

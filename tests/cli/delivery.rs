@@ -111,6 +111,17 @@ fn a_reader_that_closes_gets_again_what_it_has_not_read_whole() {
 }
 
 #[test]
+fn a_tail_of_an_idle_log_ends_when_its_reader_has_gone() {
+    for stream in [Stream::Pipe, Stream::Socket] {
+        let mut tail = Tail::start(FEW, (stream, true));
+        tail.read(FEW * LINE_BYTES);
+        poll_until(|| tail.committed() == FEW);
+        tail.reader = None;
+        assert!(tail.wait().success(), "{stream:?}");
+    }
+}
+
+#[test]
 fn a_signal_ends_the_wait_and_commits_what_was_read() {
     for case in CASES {
         for (records, read) in [(FEW, 3), (MANY, 1500)] {

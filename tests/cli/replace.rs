@@ -99,19 +99,22 @@ fn the_directory_and_its_other_files_stay_and_a_private_copy_is_not_exposed() {
         let (root, link) = new_dir();
         let volume = root.path().join("volume");
         fs::create_dir(&volume).unwrap();
+        fs::set_permissions(&volume, fs::Permissions::from_mode(0o755)).unwrap();
         symlink(&volume, &link).unwrap();
         damaged_log_and_backup(root.path());
         fs::write(volume.join("own"), "of the program").unwrap();
         fs::set_permissions(root.path().join("backup"), fs::Permissions::from_mode(0o700)).unwrap();
         let place = || fs::metadata(&volume).map(|it| (it.ino(), it.mode())).unwrap();
-        let before = place();
+        let (inode, mode) = place();
+        // Only its directory keeps others from the segments that a replica gets later.
+        let before = (inode, if command == ANEW { mode & !0o077 } else { mode });
 
         assert_eq!(paste(command, root.path()), 0, "{command}");
         assert_eq!((place(), records(&link)), (before, left));
         assert!(link.is_symlink() && volume.join("own").exists());
         assert_exit(&run(&["verify"], &old_dir(&volume)), 1);
         assert_eq!(Log::builder(&volume).consumers().other_files().unwrap(), [volume.join("own")]);
-        for segment in support::segments(&volume).iter().filter(|_| command != SALVAGE) {
+        for segment in support::segments(&volume).iter().filter(|_| command == RESTORE) {
             assert_eq!(fs::metadata(segment).unwrap().mode() & 0o077, 0, "{command}");
         }
     }
@@ -170,17 +173,30 @@ fn an_interrupted_replacement_is_refused_until_its_command_is_repeated() {
 }
 
 #[test]
-fn another_command_finishes_an_interrupted_replacement_and_then_does_its_own_work() {
-    for has_new_files in [true, false] {
+fn another_command_is_refused_unless_the_new_files_of_the_interrupted_one_are_gone() {
+    let (root, dir) = new_dir();
+    damaged_log_and_backup(root.path());
+    raw_log(&root.path().join("new"), 1);
+    interrupt(&dir, &root.path().join("new"), "ringwal restore /new /log");
+    let before = contents(&dir);
+    for command in [RESTORE, SALVAGE, ANEW] {
+        assert_eq!(paste(command, root.path()), 1, "{command}");
+        assert!(contents(&dir) == before, "{command}");
+    }
+    fs::remove_dir_all(dir.join("replaced-17/new")).unwrap();
+    assert_eq!(paste(RESTORE, root.path()), 0);
+    assert_eq!(records(&dir), 3);
+}
+
+#[test]
+fn a_cursor_that_vanishes_after_a_replacement_is_reported() {
+    for command in [RESTORE, SALVAGE] {
         let (root, dir) = new_dir();
         damaged_log_and_backup(root.path());
-        raw_log(&root.path().join("new"), 1);
-        interrupt(&dir, &root.path().join("new"), "ringwal restore /new /log");
-        if !has_new_files {
-            fs::remove_dir_all(dir.join("replaced-17/new")).unwrap();
-        }
-        assert_eq!(paste(RESTORE, root.path()), 0);
-        assert_eq!(records(&dir), 3);
+        assert_exit(&run(&["consumers", "--set", "billing"], &dir), 0);
+        assert_eq!(paste(command, root.path()), 0, "{command}");
+        fs::remove_file(dir.join("consumer-billing.cursor")).unwrap();
+        assert_exit(&run(&["consumers"], &dir), 1);
     }
 }
 

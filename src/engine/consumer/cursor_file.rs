@@ -365,7 +365,7 @@ impl CursorFile {
     }
 
     /// Records that the cursor file exists, which must be durable: invariant 4.
-    fn mark_created(&self) -> Result<()> {
+    pub(super) fn mark_created(&self) -> Result<()> {
         if self.dir.kind != ConsumerFile::Cursor {
             return Ok(());
         }

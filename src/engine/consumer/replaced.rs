@@ -77,6 +77,11 @@ impl Consumers {
         {
             storage.open(&file, Access::Write)?.sync()?;
         }
+        // The lock files stay in the directory, so with these marks a cursor cannot vanish
+        // unnoticed.
+        for name in self.0.dir.names()? {
+            self.0.dir.unlocked(&name)?.mark_created()?;
+        }
         Ok(())
     }
 }

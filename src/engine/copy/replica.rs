@@ -22,7 +22,7 @@
 //! Threading: one owner.
 
 #[cfg(unix)]
-mod access;
+pub(super) mod access;
 mod following;
 mod full_disk;
 mod marker;

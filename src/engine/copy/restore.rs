@@ -97,7 +97,7 @@ fn restore(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<Replaced
         ));
     }
     let shards = match shard {
-        Some(shard) => BTreeSet::from([shard]),
+        Some(shard) => BTreeSet::from([present(&source, shard)?]),
         None => all_shards(&source)?,
     };
     let mut identities = Vec::new();
@@ -116,6 +116,16 @@ fn restore(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<Replaced
     shards.into_iter().try_for_each(|shard| copy.add(shard).map(drop))?;
     copy.finish()?;
     replacement.finish()
+}
+
+/// Fails if `backup` has other shards but not this one.
+fn present(backup: &Path, shard: ShardId) -> Result<ShardId> {
+    let found = ShardSet::of(backup)?;
+    if found.has(shard) || found.logs().is_empty() {
+        return Ok(shard);
+    }
+    let reason = format!("it has other shards, but not shard {shard}; select one that it has");
+    Err(Error::NotALog { path: backup.to_path_buf(), reason })
 }
 
 /// The shards of a backup, which must have all that it shows to have existed.

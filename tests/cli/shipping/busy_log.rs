@@ -134,7 +134,8 @@ fn a_gap_before_the_first_record_is_explained_and_retried_unless_once() {
     // welcome, the gap, and the end of the session.
     let identity = Log::builder(&leader).consumers().identity().unwrap().to_bytes();
     let welcome = [&identity[..], &[1, 0]].concat();
-    let replies = [frame(129, 2, &welcome), frame(133, 3, &[9; 8]), frame(136, 4, &[])];
+    let fetch = (1 << 32) + 1;
+    let replies = [frame(129, 2, &welcome), frame(133, fetch, &[9; 8]), frame(136, fetch + 1, &[])];
     let file = parent.path().join("replies");
     std::fs::write(&file, replies.concat()).unwrap();
     let script = r#"test -e "$0.off" && exec "$@"; cat "$0"; cat >"$0.requests""#;

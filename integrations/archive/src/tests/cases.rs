@@ -159,7 +159,7 @@ async fn a_directory_that_is_gone_gets_no_entry_and_is_continued_when_it_returns
     log.append("one").unwrap();
     std::fs::rename(&dir, &away).unwrap();
     assert!(upload(&mut writer).await.unwrap_err().is_transient() && !dir.exists());
-    assert_eq!(source.committed().unwrap().unwrap().seq(), Seq::NONE);
+    assert_eq!(source.info().unwrap().unwrap().committed.unwrap().seq(), Seq::NONE);
     std::fs::rename(&away, &dir).unwrap();
     upload(&mut writer).await.unwrap();
     assert_eq!(records_of(archive.restore()).await.unwrap(), [(1, b"one".to_vec())]);

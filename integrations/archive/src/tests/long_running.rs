@@ -71,7 +71,8 @@ async fn an_archiver_that_is_catching_up_commits_each_entry() {
     for seq in 1..=3 {
         it.writer.read(Duration::ZERO).unwrap();
         it.writer.upload().await.unwrap();
-        assert_eq!(it.writer.source.committed().unwrap().unwrap().seq().get(), seq);
+        let committed = it.writer.source.info().unwrap().unwrap().committed;
+        assert_eq!(committed.unwrap().seq().get(), seq);
     }
 }
 

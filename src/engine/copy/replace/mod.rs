@@ -26,6 +26,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::replace::locks::Locks;
 use crate::engine::copy::replace::swap::{NEW, Swap};
+#[cfg(unix)]
+use crate::engine::copy::replica::access::keep_private;
 use crate::engine::dir::log_dir::{create_all, log_dir};
 use crate::engine::dir::partial_dir::PartialDir;
 #[cfg(unix)]
@@ -79,8 +81,11 @@ struct Inside {
 }
 
 impl Replacement {
-    /// Finishes the interrupted replacements in `dir`. If `command` began one of them, returns its
-    /// result, and the caller has nothing left to do. Call this before you read anything else.
+    /// If `command` has begun a replacement in `dir`, finishes it and returns its result, and the
+    /// caller has nothing left to do. Call this before you read anything else.
+    ///
+    /// That of another command stays, so that no command replaces a log without reporting it. Only
+    /// the remains of one that has changed nothing, or has ended, are removed.
     ///
     /// # Errors
     ///
@@ -105,7 +110,9 @@ impl Replacement {
                 swap.discard()?;
                 continue;
             }
-            swap.finish(&swap.command()?.unwrap_or_default())?;
+            if is_own || swap.command()?.is_none() {
+                swap.finish(command)?;
+            }
             if is_own {
                 own = Some(replaced(&dir, &swap));
             }
@@ -231,6 +238,10 @@ impl Replacement {
         locks.take_consumers()?;
         for &shard in &self.shards {
             consumers(&made, shard).keep_those_of(&consumers(&dir, shard))?;
+            #[cfg(unix)]
+            if consumers(&made, shard).is_replica()? {
+                keep_private(&new_dir, &self.given)?;
+            }
         }
         let storage = StdStorage::new(&made);
         for name in storage.list()? {
@@ -280,8 +291,8 @@ fn place(given: &Path, kind: Option<Kind>) -> Result<PathBuf> {
     match names.iter().find(|name| !is_expected(name)) {
         Some(foreign) => {
             let reason = format!(
-                "it contains other files, such as {foreign:?}, and no log; check the path, or name \
-                 a subdirectory of it"
+                "it contains other files, such as {foreign:?}, and no log; check the path, or move \
+                 those files away until the log is in place"
             );
             Err(no_log_in(&dir, &reason))
         }

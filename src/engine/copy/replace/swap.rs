@@ -18,6 +18,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::engine::manifest::state_file::read_guard;
@@ -119,7 +120,13 @@ impl Swap {
     pub(super) fn finish(&self, command: &str) -> Result<()> {
         crate::changes::note_change();
         for step in self.steps(command)? {
-            step.take().map_err(|error| error.or_no_space(self.aside.clone(), 0))?;
+            step.take().map_err(|error| match error.or_no_space(self.aside.clone(), 0) {
+                Error::Io { op, path, source } => {
+                    let advice = format!("{source}; once that is repaired, run: {command}");
+                    Error::io(op, path, io::Error::new(source.kind(), advice))
+                }
+                other => other,
+            })?;
         }
         Ok(())
     }

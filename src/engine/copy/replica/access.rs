@@ -12,6 +12,13 @@ use std::path::Path;
 
 use crate::error::{Error, Result};
 
+/// Closes `dir` to other users if they cannot enter `replica`, whose files are about to move there.
+/// Only the directory keeps them from the segments that the replica gets later.
+pub(crate) fn keep_private(replica: &Path, dir: &Path) -> Result<()> {
+    let found = replica.metadata().map_err(|error| Error::io("open", replica, error))?;
+    if found.mode() & 0o007 == 0 { make_private(dir, false) } else { Ok(()) }
+}
+
 /// Closes `dir` to other users. `is_new` says that no operator has prepared it.
 pub(super) fn make_private(dir: &Path, is_new: bool) -> Result<()> {
     change(dir, 0, |file, found| {

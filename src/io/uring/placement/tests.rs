@@ -158,6 +158,7 @@ fn a_queue_places_its_workers_until_its_thread_is_moved() {
         it.taskset(it.other);
         commit(queue);
         assert!(queue.placement.is_none());
-        assert!(mask() == Mask::only(it.other) && have_workers(mask()));
+        // The queue's other threads were not moved, and the workers follow those.
+        assert!(mask() == Mask::only(it.other) && have_workers(it.all));
     });
 }

@@ -188,7 +188,10 @@ impl<'a> Importer<'a> {
                     return Err(format!("its record does not fit {kind}, which the header names"));
                 }
                 if let Some((seq, next)) = record.seq.zip(self.next_seq()).filter(|(a, b)| a != b) {
-                    return Err(format!("it has record {seq}, but record {next} must come next"));
+                    return Err(format!(
+                        "it has record {seq}, but record {next} must come next; a log has no gaps, \
+                         so export a range with --from and --to"
+                    ));
                 }
                 self.records + 1
             }

@@ -22,6 +22,16 @@ use crate::util::system::{Peer, stdout_backlog};
 /// The output between two looks at the reader, which bounds the list of unread records.
 const LOOK_BYTES: u64 = 64 << 10;
 
+/// Whether the reader has closed the pipe or the socket. An idle log causes no write that would
+/// show it.
+pub(super) fn has_reader_gone() -> bool {
+    backlog().is_some_and(|(_, peer)| peer != Peer::Open)
+}
+
+fn backlog() -> Option<(u64, Peer)> {
+    matches!(sink(), Sink::Pipe | Sink::Socket).then(stdout_backlog).flatten()
+}
+
 /// The records that a consumer has printed and not committed.
 #[derive(Default)]
 pub(super) struct Delivery {
@@ -90,8 +100,7 @@ impl Delivery {
 
     /// At least the bytes that the reader has not taken; `None` if it may have discarded any.
     fn unread_bytes(&mut self) -> Option<u64> {
-        let mut backlog =
-            matches!(sink(), Sink::Pipe | Sink::Socket).then(stdout_backlog).flatten();
+        let mut backlog = backlog();
         if backlog.is_some_and(|(_, peer)| peer != Peer::Open) {
             self.is_over = true;
             // The reader may have taken more between the count and its close.

@@ -18,7 +18,7 @@ use ringwal::cli_support::parse::parse_time;
 use ringwal::replication::ShardId;
 use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
-use crate::commands::tail::delivery::Delivery;
+use crate::commands::tail::delivery::{Delivery, has_reader_gone};
 use crate::commands::tail::since::Since;
 use crate::commands::tail::source::{Printed, Source};
 use crate::options::format::StyleArgs;
@@ -323,7 +323,7 @@ fn print_source(
             say_also(format_args!("ringwal: {}", reason.explain(args, next, written)));
             has_explained = Some(reason);
         }
-        if !args.follow || tail.is_over() {
+        if !args.follow || tail.is_over() || has_reader_gone() {
             return Ok(());
         }
     }
