@@ -173,19 +173,21 @@ fn an_interrupted_replacement_is_refused_until_its_command_is_repeated() {
 }
 
 #[test]
-fn another_command_is_refused_unless_the_new_files_of_the_interrupted_one_are_gone() {
-    let (root, dir) = new_dir();
-    damaged_log_and_backup(root.path());
-    raw_log(&root.path().join("new"), 1);
-    interrupt(&dir, &root.path().join("new"), "ringwal restore /new /log");
-    let before = contents(&dir);
-    for command in [RESTORE, SALVAGE, ANEW] {
-        assert_eq!(paste(command, root.path()), 1, "{command}");
-        assert!(contents(&dir) == before, "{command}");
+fn a_restore_finishes_the_replacement_of_another_command_and_a_salvage_is_refused() {
+    for has_new_files in [true, false] {
+        let (root, dir) = new_dir();
+        damaged_log_and_backup(root.path());
+        raw_log(&root.path().join("new"), 1);
+        interrupt(&dir, &root.path().join("new"), "ringwal restore /new /log");
+        if !has_new_files {
+            fs::remove_dir_all(dir.join("replaced-17/new")).unwrap();
+        }
+        let before = contents(&dir);
+        assert_eq!(paste(SALVAGE, root.path()), 1);
+        assert!(contents(&dir) == before);
+        assert_eq!(paste(RESTORE, root.path()), 0);
+        assert_eq!(records(&dir), 3);
     }
-    fs::remove_dir_all(dir.join("replaced-17/new")).unwrap();
-    assert_eq!(paste(RESTORE, root.path()), 0);
-    assert_eq!(records(&dir), 3);
 }
 
 #[test]

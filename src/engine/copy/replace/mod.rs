@@ -81,11 +81,8 @@ struct Inside {
 }
 
 impl Replacement {
-    /// If `command` has begun a replacement in `dir`, finishes it and returns its result, and the
-    /// caller has nothing left to do. Call this before you read anything else.
-    ///
-    /// That of another command stays, so that no command replaces a log without reporting it. Only
-    /// the remains of one that has changed nothing, or has ended, are removed.
+    /// Finishes the interrupted replacements in `dir`. If `command` began one of them, returns its
+    /// result, and the caller has nothing left to do. Call this before you read anything else.
     ///
     /// # Errors
     ///
@@ -110,14 +107,28 @@ impl Replacement {
                 swap.discard()?;
                 continue;
             }
-            if is_own || swap.command()?.is_none() {
-                swap.finish(command)?;
-            }
+            swap.finish(&swap.command()?.unwrap_or_default())?;
             if is_own {
                 own = Some(replaced(&dir, &swap));
             }
         }
         Ok(own)
+    }
+
+    /// Fails if a command other than `command` was interrupted while it replaced `shard`. It is for
+    /// a command that may leave the log as it finds it, and so would never report that replacement.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Replacing`], [`Error::Io`].
+    pub fn require_no_other(dir: &Path, shard: ShardId, command: &str) -> Result<()> {
+        let path = log_dir(dir);
+        match read_guard(&StdStorage::new(&path), shard)? {
+            Some(guard) if guard.command != Guard::stored_command(command) => {
+                Err(Error::Replacing { path, command: guard.command })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Fails unless `dir` has nothing but what an empty directory or a killed replacement leaves.

@@ -163,8 +163,6 @@ fn after_a_crash_each_shard_is_old_new_or_refused_and_the_command_finishes_the_w
     let mut seen = BTreeSet::new();
     each_crash(&prepared(parent.path()), true, &mut |dir| {
         let before = outcomes(dir);
-        assert_eq!(Replacement::resume(dir, "another command").unwrap(), None);
-        assert_eq!(outcomes(dir), before);
         let resumed = Replacement::resume(dir, COMMAND).unwrap();
         assert_eq!(resumed.is_some(), before.contains("refused"));
         if before == BTreeSet::from(["ooo".to_owned()]) {

@@ -102,6 +102,7 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
             shard_option(),
             options(args, args.max_loss)
         );
+        Replacement::require_no_other(&args.dir, shard, &command)?;
         if let Some(done) = Replacement::resume(&args.dir, &command)? {
             return report_resumed(args, &done);
         }
