@@ -10,15 +10,16 @@ use std::time::{Duration, Instant};
 /// A commit on the disk's CPU saves about one part in this many of its time.
 const SAVED_PART: u32 = 3;
 
-/// The most credit. It outlasts a single time slice of another thread.
+/// The most credit, with which each attempt begins. It outlasts a single time slice of another
+/// thread, and the first commits, which must move the thread.
 const CREDIT_MAX: Duration = Duration::from_millis(4);
 
-/// The next attempt can lose a time slice, so this keeps that loss well below 1% of the time.
+/// The next attempt can lose its whole credit, so this keeps that loss below 1% of the time.
 pub(super) const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Credit {
-    left: Duration,
+    spent: Duration,
     /// The end of the pause, if there is one.
     resumes_at: Option<Instant>,
 }
@@ -36,9 +37,10 @@ impl Credit {
     /// Counts a wait that has just ended, and the part of it that the thread spent in a run queue.
     pub(super) fn count(&mut self, waited: Duration, delayed: Duration, now: Instant) {
         let earned = waited.saturating_sub(delayed) / SAVED_PART;
-        let left = (self.left + earned).checked_sub(delayed);
-        self.left = left.unwrap_or_default().min(CREDIT_MAX);
-        self.resumes_at = left.is_none().then(|| now + PAUSE);
+        self.spent = (self.spent + delayed).saturating_sub(earned);
+        if self.spent > CREDIT_MAX {
+            *self = Credit { spent: Duration::ZERO, resumes_at: Some(now + PAUSE) };
+        }
     }
 }
 
@@ -66,7 +68,10 @@ mod tests {
         assert!(!credit.resumes(now + PAUSE / 2) && credit.is_paused());
         assert!(credit.resumes(now + PAUSE) && !credit.is_paused());
         assert!(!credit.resumes(now + PAUSE));
-        count(&mut credit, 120, 60, now);
-        assert!(credit.is_paused());
+        let is_pausing = |_: &u32| {
+            count(&mut credit, 120, 140, now);
+            credit.is_paused()
+        };
+        assert_eq!((1..100).find(is_pausing), Some(41));
     }
 }

@@ -80,15 +80,13 @@ fn a_wait_is_on_the_disks_cpu_unless_delays_have_freed_the_thread_and_its_worker
     with_two_cpus(|it, _| {
         let mut placement = it.placement();
         for _ in 0..3 {
-            let mut hold = hold(&mut placement);
+            let hold = hold(&mut placement);
             assert!(mask() == Mask::only(it.disk) && have_workers(mask()));
-            // All delays of this thread's life now count against a wait that has earned nothing.
-            hold.delayed_before = Duration::ZERO;
-            hold.since += Duration::from_secs(3600);
+            let (nothing, delay, now) = (Duration::ZERO, Duration::from_secs(1), Instant::now());
+            placement.credit.count(nothing, delay, now);
             assert!(placement.end(hold, &it.sibling).is_ok());
             assert!(mask() == it.all && have_workers(it.all));
 
-            let (nothing, delay, now) = (Duration::ZERO, Duration::from_secs(1), Instant::now());
             placement.credit.count(nothing, delay, now + Duration::from_secs(3600));
             assert!(placement.begin().is_ok_and(|hold| hold.is_none()) && mask() == it.all);
             placement.credit.count(nothing, delay, now - credit::PAUSE);
