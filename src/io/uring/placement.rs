@@ -8,7 +8,8 @@
 //! 2. A thread is freed with the mask of all CPUs. The kernel would intersect every later cpuset
 //!    with a restored mask, so the thread could never gain a CPU. That erases the mask of a
 //!    `taskset`, so a thread that has one is never placed.
-//! 3. While other threads need the disk's CPU, both are free; see [`credit`].
+//! 3. While other threads need the disk's CPU, both are free; see [`credit`]. While the ring thread
+//!    wakes there by itself, it is not held.
 //! 4. A change of the masks from outside, or a seccomp filter, ends the placement for good.
 
 mod credit;
@@ -30,8 +31,13 @@ use credit::Credit;
 /// `taskset --all-tasks` changes the main thread first, and needs time to reach the others.
 const TASKSET_TAKES: Duration = Duration::from_millis(2);
 
+/// The holds after which the thread tries a wait without one. A hold makes a commit about 15%
+/// slower if the thread would wake on the disk's CPU anyway, as it does while all others are busy.
+const HOLDS: u32 = 64;
+
 pub(super) struct Placement {
     disk: Mask,
+    holds_left: u32,
     /// The masks at the open, of the log's threads and of the main thread.
     own: Mask,
     main: Mask,
@@ -60,6 +66,7 @@ impl Placement {
     pub(super) fn new(cpu: usize) -> io::Result<Placement> {
         let placement = Placement {
             disk: Mask::only(cpu),
+            holds_left: HOLDS,
             own: Mask::of_this_thread()?,
             main: Mask::of_main_thread()?,
             schedstat: File::open("/proc/thread-self/schedstat")?,
@@ -73,7 +80,7 @@ impl Placement {
         Ok(placement)
     }
 
-    /// Precedes a wait for a commit. Returns `None` during a pause.
+    /// Precedes a wait for a commit. Returns `None` if the thread is not held.
     pub(super) fn begin(&mut self) -> Result<Option<Hold>, Ended> {
         let since = Instant::now();
         let resumes = self.credit.resumes(since);
@@ -89,13 +96,27 @@ impl Placement {
         if resumes {
             move_workers(self.disk)?;
         }
+        if self.holds_left == 0 {
+            return Ok(None);
+        }
+        self.holds_left -= 1;
         let delayed_before = self.delayed()?;
         self.disk.apply()?;
         Ok(Some(Hold { since, delayed_before }))
     }
 
     /// Follows the wait. `sibling` is another thread of the log, which is never held.
-    pub(super) fn end(&mut self, hold: Hold, sibling: &JoinHandle<()>) -> Result<(), Ended> {
+    pub(super) fn end(
+        &mut self,
+        hold: Option<Hold>,
+        sibling: &JoinHandle<()>,
+    ) -> Result<(), Ended> {
+        let Some(hold) = hold else {
+            if !self.credit.is_paused() && Mask::only(cpus::current()?) != self.disk {
+                self.holds_left = HOLDS;
+            }
+            return Ok(());
+        };
         // A thread that stays on the disk's CPU is better than a process that is killed.
         if cpus::is_filtered() || Mask::of_this_thread()? != self.disk {
             return Err(Ended);

@@ -71,8 +71,8 @@ fn with_two_cpus(test: impl FnOnce(&Setting, &mut UringQueue) + Send + 'static) 
     thread::spawn(run).join().unwrap();
 }
 
-fn hold(placement: &mut Placement) -> Hold {
-    placement.begin().ok().flatten().unwrap()
+fn hold(placement: &mut Placement) -> Option<Hold> {
+    Some(placement.begin().ok().flatten().unwrap())
 }
 
 #[test]
@@ -90,6 +90,20 @@ fn a_wait_is_on_the_disks_cpu_unless_delays_have_freed_the_thread_and_its_worker
             placement.credit.count(nothing, delay, now + Duration::from_secs(3600));
             assert!(placement.begin().is_ok_and(|hold| hold.is_none()) && mask() == it.all);
             placement.credit.count(nothing, delay, now - credit::PAUSE);
+        }
+    });
+}
+
+#[test]
+fn the_thread_is_held_again_only_after_it_has_woken_on_another_cpu() {
+    with_two_cpus(|it, _| {
+        for (woken_on, is_held) in [(it.disk, false), (it.other, true)] {
+            let mut placement = Placement { holds_left: 0, ..it.placement() };
+            assert!(placement.begin().is_ok_and(|hold| hold.is_none()) && mask() == it.all);
+            Mask::only(woken_on).apply().unwrap();
+            assert!(placement.end(None, &it.sibling).is_ok());
+            Mask::ALL.apply().unwrap();
+            assert!(placement.begin().is_ok_and(|hold| hold.is_some() == is_held));
         }
     });
 }
