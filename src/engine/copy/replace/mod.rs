@@ -265,14 +265,12 @@ impl Replacement {
 
         let name = create_aside(&dir)?;
         let aside = dir.join(&name);
-        let moved = (|| {
-            #[cfg(unix)]
-            MovedPermissions::new(&new_dir, &made, &dir)
-                .and_then(|permissions| permissions.apply(&made, &aside))
-                .map_err(|error| Error::io("set the permissions of", &made, error))?;
-            partial.move_out(&made, &aside.join(NEW))
-        })();
-        moved.inspect_err(|_| drop(fs::remove_dir(&aside)))?;
+        #[cfg(unix)]
+        MovedPermissions::new(&new_dir, &made, &dir)
+            .and_then(|permissions| permissions.apply(&made, &aside))
+            .map_err(|error| Error::io("set the permissions of", &made, error))
+            .inspect_err(|_| drop(fs::remove_dir(&aside)))?;
+        partial.move_out(&made, &aside.join(NEW)).inspect_err(|_| drop(fs::remove_dir(&aside)))?;
         locks.keep_files();
         let swap = Swap::find(&dir, &name)?.expect("the new files were just moved there");
         assert_eq!(swap.shards(), self.shards, "the new log has exactly the locked shards");
