@@ -76,7 +76,9 @@ mod tests {
         let next = consumers.reset("audit", crate::Seq::new(KEYS + 1)).unwrap();
         LISTED.set(0);
         let done = store.compact().unwrap();
-        assert!(LISTED.get() < KEYS / 8, "{} listings", LISTED.get());
+        // A segment takes at least a block, and larger ones pay for a listing sooner.
+        let listings_max = KEYS / 8 * store.backend().unit_bytes.div_ceil(4096);
+        assert!(LISTED.get() < listings_max, "{} listings", LISTED.get());
         assert_eq!(done.freed_segments as u64, KEYS / 2);
         assert_eq!(consumers.open("audit").unwrap().next().unwrap().unwrap().seq(), next);
     }
