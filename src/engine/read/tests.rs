@@ -1,7 +1,10 @@
 //! Lock-free readers whose storage calls are interleaved with a writer at chosen points.
 
+#[cfg(not(ringwal_model))]
 mod costs;
+#[cfg(not(ringwal_model))]
 mod lookups;
+#[cfg(not(ringwal_model))]
 mod world;
 
 use std::sync::Arc;

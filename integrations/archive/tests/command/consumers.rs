@@ -55,7 +55,7 @@ fn a_replaced_log_keeps_its_newer_positions_and_its_new_consumers() {
 #[test]
 fn an_archive_of_an_earlier_release_restores_with_a_note_until_an_archiver_continues_it() {
     let it = Fixture::local();
-    let released = support::releases::copies(18, &["archive"]);
+    let released = support::releases::copies(19, &["archive"]);
     for name in ["archive", "archived"] {
         support::copy_tree(&released.path().join(name), &it.path(name));
     }
