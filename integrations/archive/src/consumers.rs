@@ -1,7 +1,7 @@
 //! How the log's consumers get into the archive, and which of their tables a copy takes.
 //!
 //! 1. Every data entry has a table. It is read after the entry's retention point, so no consumer
-//!    that the log could serve is behind that point.
+//!    that the log could serve is before that point.
 //! 2. A consumer that is only ahead of the entry is moved back to its end. It then repeats records
 //!    after a restore, where it would otherwise get `Diverged` whenever the archive lags.
 //! 3. A table causes an entry only after a begin entry, or if an older table would be wrong. A

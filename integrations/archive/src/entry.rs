@@ -69,7 +69,7 @@ pub(crate) const HEADER_BYTES_MAX: usize = 4096;
 pub(crate) const ENTRY_BYTES: usize = 16 << 20;
 /// The largest body, before and after decompression.
 pub(crate) const BODY_BYTES_MAX: usize = Batches::BYTES_MAX + 2 * ENTRY_BYTES;
-/// So many bytes at the start of an entry include its consumers, even if they do not compress.
+/// The length of an entry's start that includes its consumers, even if they do not compress.
 pub(crate) const CONSUMERS_END_MAX: usize = 2 * HEADER_BYTES_MAX + ConsumerTable::BYTES_MAX;
 
 const MAGIC: [u8; 4] = *b"RWAR";

@@ -54,7 +54,7 @@ impl RangeArgs {
     /// Prepares to read the range up to `end` from a new reader, or its first `count` records.
     ///
     /// The search for a time skips freed records, so it ends here, while the caller can still begin
-    /// again. If it went on during the output, a truncation could leave a hole that nobody notices.
+    /// again. If it continued during the output, a truncation could leave an unnoticed hole.
     pub(crate) fn select(
         &self,
         reader: &mut Reader,
