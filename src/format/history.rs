@@ -39,7 +39,7 @@ const EPOCHS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EpochReason {
-    /// The log was opened for writing, or was made by a salvage or an import.
+    /// The log was opened for writing, or was made by an import or by a salvage that changed it.
     Open,
     /// [`truncate_after`](crate::Log::truncate_after) removed records. This is the only reason
     /// for which a copy removes them too.
@@ -48,7 +48,7 @@ pub enum EpochReason {
     Damage,
     /// The log was made as a backup of another.
     Backup,
-    /// The log was restored from an archive.
+    /// The log was restored from an archive, or was made by a salvage that kept its numbers.
     Restore,
     /// A replica became the log.
     Promote,
@@ -103,9 +103,10 @@ pub(crate) struct EpochLink {
 /// - The file `history` has 32 KiB. If it is missing, damaged or cannot be written, the log still
 ///   opens, and begins a new history when it can. A promotion, however, fails if it cannot write
 ///   the file. An unrecognizable file of that name is renamed to `history.replaced`.
-/// - A salvaged or imported log begins a new history, whose first epoch inherits its records.
+/// - A salvaged or imported log begins a new history, whose first epoch inherits its records. But a
+///   salvage that changes no record and no number keeps the epochs, under a new origin.
 /// - A [`Position`](crate::Position) alone has no epochs. [`tail_after`](crate::Log::tail_after)
-///   finds the last common record after a cut, but reports 0 after a restore.
+///   finds the last common record after a cut, but not after a restore.
 /// - A comparison is wrong between a [salvaged](crate::manual::recovery#after-a-salvage) log and a
 ///   copy of the old one. Followers and archivers refuse that by the log's id.
 /// - A virtual machine that is cloned with its memory has the same epoch as its original, so only
@@ -160,6 +161,19 @@ impl History {
 
     pub(crate) fn links(&self) -> Vec<EpochLink> {
         self.epochs.iter().map(|it| EpochLink { id: it.id, after: it.after.get() }).collect()
+    }
+
+    pub(crate) fn has_epoch(&self, id: u64) -> bool {
+        self.epochs.iter().any(|epoch| epoch.id == id)
+    }
+
+    pub(crate) fn shares_epoch(&self, links: &[EpochLink]) -> bool {
+        links.iter().any(|link| self.has_epoch(link.id))
+    }
+
+    /// These epochs as the history of another log.
+    pub(crate) fn with_origin(self, origin: [u8; 16]) -> History {
+        History { origin, ..self }
     }
 
     /// Adds an epoch. An empty history takes `log_id` as its origin.
