@@ -7,8 +7,8 @@
 //!  at bytes
 //!   0    4  magic RWCU
 //!   4    1  version of the cursor format
-//!   5    1  1 if the extension, from byte 80 on, follows
-//!   6    2  zeros
+//!   5    1  revision: 0 ends at byte 80; 1 has the extension; 2 also has the fields marked *
+//!   6    2  * the number of resets
 //!   8    8  generation
 //!  16    8  position: sequence number
 //!  24    8  position: time of the record's batch; 0 if the record is unknown
@@ -22,10 +22,12 @@
 //!  80    1  version of the extension: 1
 //!  81    1  role: 0 unknown, 1 consumer, 2 copy, 3 unconfirmed copy, 4 copy of another leader
 //!  82    1  n, at most 24
-//!  83    1  flags: 1 an archiver's, 2 a follower's, 4 copied, 8 refused; the others are ignored
+//!  83    1  flags: 1 an archiver's, 2 a follower's, 4 copied, 8 refused; * 16 the lag limit was
+//!           chosen, 32 the idle limit was, 64 the replica has consumers, 128 the archive is known
 //!  84    4  the end of the first copy: low half
 //!  88    8  the first record that the copy or the consumer was given; 0 if it is unknown
 //!  96  16n  trail, oldest first: an epoch's id, and the last record that it inherits; zeros
+//! 464    8  * with flag 128, the archive's id, in place of the 24th epoch
 //! 480    8  digest: first 8 bytes of BLAKE3 over bytes 0..480
 //! ```
 //!
@@ -35,6 +37,9 @@
 //! Releases up to 0.1.16 ignore the flags and the end of the first copy, and clear them when they
 //! write the cursor. They would take another version, role or length of a slot for damage, which is
 //! why these fields lie in bytes that were zeros, and why one is split.
+//!
+//! Release 0.2.0 treats revision 2 as revision 1, and so clears its fields in the same way. A slot
+//! has the lowest revision that holds its fields.
 
 use super::history::EpochLink;
 use super::{u32_at, u64_at};
@@ -50,6 +55,13 @@ const FLAG_ARCHIVER: u8 = 1;
 const FLAG_FOLLOWER: u8 = 2;
 const FLAG_COPIED: u8 = 4;
 const FLAG_REFUSED: u8 = 8;
+const FLAG_LAG_CHOSEN: u8 = 16;
+const FLAG_IDLE_CHOSEN: u8 = 32;
+const FLAG_HAS_CONSUMERS: u8 = 64;
+const FLAG_ARCHIVE: u8 = 128;
+const FLAGS_OF_REVISION_1: u8 = 15;
+const REVISION_AT: usize = 5;
+const RESETS_AT: usize = 6;
 const FIRST_COPY_HIGH_AT: usize = 36;
 const FIRST_COPY_LOW_AT: usize = 84;
 const TRAIL_AT: usize = 96;
@@ -57,6 +69,7 @@ const LINKS_MAX: usize = 24;
 /// The id of an empty history. No epoch has it.
 const NO_EPOCH: u64 = 0;
 const EXTENSION_DIGEST_AT: usize = TRAIL_AT + 16 * LINKS_MAX;
+const ARCHIVE_AT: usize = EXTENSION_DIGEST_AT - 16;
 
 /// The version of the cursor format, which is independent of the log's.
 pub(crate) const CURSOR_VERSION: u8 = 1;
@@ -174,6 +187,15 @@ pub(crate) struct Cursor {
     pub(crate) start_seq: u64,
     /// The record at which a consumer was created or last reset. It is stored for that role only.
     pub(crate) placed_seq: u64,
+    /// How often the cursor was reset after its first use. The count stops at its maximum.
+    pub(crate) resets: u16,
+    /// Whether a user has set each limit, so that it is no default, whatever its value.
+    pub(crate) is_lag_chosen: bool,
+    pub(crate) is_idle_chosen: bool,
+    /// Whether the replica has consumers of its own. It is stored for a follower only.
+    pub(crate) has_consumers: bool,
+    /// The archive that the cursor serves, if that is known. It is stored for an archiver only.
+    pub(crate) archive: Option<u64>,
     pub(crate) trail: Trail,
 }
 
@@ -195,6 +217,16 @@ impl Cursor {
         self.seq == 0 || self.placed_seq.checked_sub(1) == Some(self.seq)
     }
 
+    /// Whether the consumer is known to be where it was created, and never to have committed.
+    pub(crate) fn was_never_used(&self) -> bool {
+        self.is_unused() && self.resets == 0
+    }
+
+    /// The count of resets for this cursor once it is moved by anything but a commit.
+    pub(crate) fn next_resets(&self) -> u16 {
+        self.resets.saturating_add(u16::from(!self.was_never_used()))
+    }
+
     /// The part of the cursor that means something in a copy of the log.
     pub(crate) fn for_copy(&self) -> Cursor {
         let copied = Cursor { is_copied: true, ..*self };
@@ -202,9 +234,16 @@ impl Cursor {
             return Cursor { generation: 0, first_copy_end: 0, ..copied };
         }
         // An archive knows its own position, and may be behind the cursor or a new one.
-        let Cursor { copier, lag_bytes_max, idle_nanos_max, is_copied, .. } = copied;
-        let role = CursorRole::Unconfirmed;
-        Cursor { role, copier, lag_bytes_max, idle_nanos_max, is_copied, ..Cursor::default() }
+        Cursor {
+            role: CursorRole::Unconfirmed,
+            copier: self.copier,
+            lag_bytes_max: self.lag_bytes_max,
+            idle_nanos_max: self.idle_nanos_max,
+            is_lag_chosen: self.is_lag_chosen,
+            is_idle_chosen: self.is_idle_chosen,
+            is_copied: true,
+            ..Cursor::default()
+        }
     }
 
     /// This cursor for a new log that has its records only up to `last_common`, and none of its
@@ -234,7 +273,10 @@ impl Cursor {
     pub(crate) fn encode(&self) -> [u8; CURSOR_SLOT_BYTES] {
         let mut slot = [0; CURSOR_SLOT_BYTES];
         slot[..4].copy_from_slice(&MAGIC);
-        slot[4..6].copy_from_slice(&[CURSOR_VERSION, 1]);
+        let flags = self.flags();
+        let has_revision_2 = flags & !FLAGS_OF_REVISION_1 != 0 || self.resets > 0;
+        slot[4..6].copy_from_slice(&[CURSOR_VERSION, if has_revision_2 { 2 } else { 1 }]);
+        slot[RESETS_AT..][..2].copy_from_slice(&self.resets.to_le_bytes());
         let words = [
             self.generation,
             self.seq,
@@ -251,13 +293,16 @@ impl Cursor {
         let first_copy_end = self.first_copy_end.to_le_bytes();
         slot[FIRST_COPY_LOW_AT..][..4].copy_from_slice(&first_copy_end[..4]);
         slot[FIRST_COPY_HIGH_AT..][..4].copy_from_slice(&first_copy_end[4..]);
-        slot[FLAGS_AT] = self.copier.map_or(0, Copier::flag);
-        slot[FLAGS_AT] |= if self.is_copied { FLAG_COPIED } else { 0 };
-        slot[FLAGS_AT] |= if self.is_refused { FLAG_REFUSED } else { 0 };
         sign(&mut slot, DIGEST_AT);
-        let extension = [EXTENSION_VERSION, self.role as u8, self.trail.len as u8];
-        slot[SLOT_BYTES..][..3].copy_from_slice(&extension);
-        let links = self.trail.links().iter().flat_map(|link| [link.id, link.after]);
+        let mut links = self.trail.links();
+        if let Some(archive) = self.served_archive() {
+            // An archive stores the log's whole history, so its cursor can spare the oldest epoch.
+            links = &links[links.len().saturating_sub(LINKS_MAX - 1)..];
+            slot[ARCHIVE_AT..][..8].copy_from_slice(&archive.to_le_bytes());
+        }
+        let extension = [EXTENSION_VERSION, self.role as u8, links.len() as u8, flags];
+        slot[SLOT_BYTES..][..4].copy_from_slice(&extension);
+        let links = links.iter().flat_map(|link| [link.id, link.after]);
         let first =
             if self.role == CursorRole::Consumer { self.placed_seq } else { self.start_seq };
         let words = [first].into_iter().chain(links);
@@ -266,6 +311,21 @@ impl Cursor {
         }
         sign(&mut slot, EXTENSION_DIGEST_AT);
         slot
+    }
+
+    fn served_archive(&self) -> Option<u64> {
+        if self.copier == Some(Copier::Archiver) { self.archive } else { None }
+    }
+
+    fn flags(&self) -> u8 {
+        let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
+        self.copier.map_or(0, Copier::flag)
+            | flag(self.is_copied, FLAG_COPIED)
+            | flag(self.is_refused, FLAG_REFUSED)
+            | flag(self.is_lag_chosen, FLAG_LAG_CHOSEN)
+            | flag(self.is_idle_chosen, FLAG_IDLE_CHOSEN)
+            | flag(self.has_consumers && self.copier == Some(Copier::Follower), FLAG_HAS_CONSUMERS)
+            | flag(self.served_archive().is_some(), FLAG_ARCHIVE)
     }
 
     /// A whole file with this cursor in both slots.
@@ -288,7 +348,7 @@ impl Cursor {
         if slot[..4] != MAGIC || version != CURSOR_VERSION || !is_ours {
             return Err(CursorError::Damaged);
         }
-        let extension = match slot[5] {
+        let extension = match slot[REVISION_AT] {
             0 => Cursor::default(),
             _ => Cursor::decode_extension(bytes).ok_or(CursorError::Damaged)?,
         };
@@ -315,12 +375,20 @@ impl Cursor {
         let first = u64_at(slot, TRAIL_AT - 8);
         let (start_seq, placed_seq) =
             if role == CursorRole::Consumer { (0, first) } else { (first, 0) };
-        let has_flag = |copier: &Copier| slot[FLAGS_AT] & copier.flag() != 0;
+        let has_revision_2 = slot[REVISION_AT] >= 2;
+        let flags = slot[FLAGS_AT] & if has_revision_2 { u8::MAX } else { FLAGS_OF_REVISION_1 };
+        let has = |flag: u8| flags & flag != 0;
+        let resets = u16::from_le_bytes([slot[RESETS_AT], slot[RESETS_AT + 1]]);
         let cursor = Cursor {
             role,
-            copier: [Copier::Archiver, Copier::Follower].into_iter().find(has_flag),
-            is_copied: slot[FLAGS_AT] & FLAG_COPIED != 0,
-            is_refused: slot[FLAGS_AT] & FLAG_REFUSED != 0,
+            copier: [Copier::Archiver, Copier::Follower].into_iter().find(|it| has(it.flag())),
+            is_copied: has(FLAG_COPIED),
+            is_refused: has(FLAG_REFUSED),
+            resets: if has_revision_2 { resets } else { 0 },
+            is_lag_chosen: has(FLAG_LAG_CHOSEN),
+            is_idle_chosen: has(FLAG_IDLE_CHOSEN),
+            has_consumers: has(FLAG_HAS_CONSUMERS),
+            archive: has(FLAG_ARCHIVE).then(|| u64_at(slot, ARCHIVE_AT)),
             first_copy_end: u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32
                 | u64::from(u32_at(slot, FIRST_COPY_LOW_AT)),
             start_seq,
@@ -365,9 +433,13 @@ pub(super) fn is_signed(slot: &[u8], at: usize) -> bool {
 mod tests {
     use super::*;
 
+    const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors");
+
+    fn read(name: &str) -> Vec<u8> {
+        std::fs::read(format!("{GOLDEN_DIR}/{name}.cursor")).unwrap()
+    }
+
     fn golden() -> [(Vec<u8>, Cursor); 4] {
-        let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors");
-        let read = |name| std::fs::read(format!("{dir}/v1-{name}.cursor")).unwrap();
         let archiver = Cursor {
             generation: 3,
             seq: 42,
@@ -393,7 +465,7 @@ mod tests {
         let copied = Cursor { is_copied: true, first_copy_end: u64::MAX, ..archiver };
         let refused = Cursor { is_refused: true, ..follower };
         [("archiver", archiver), ("follower", follower), ("copied", copied), ("refused", refused)]
-            .map(|(name, cursor)| (read(name), cursor))
+            .map(|(name, cursor)| (read(&format!("v1-{name}")), cursor))
     }
 
     #[test]
@@ -404,14 +476,48 @@ mod tests {
         }
     }
 
+    /// Each cursor of revision 2, with its file, and with what revision 1 has of it.
+    fn golden_of_revision_2() -> [(Vec<u8>, Cursor, Cursor); 3] {
+        let [(_, archiver), (_, follower), ..] = golden();
+        let epochs: Vec<_> = (1..=23).map(|id| EpochLink { id, after: id }).collect();
+        let archiver = Cursor { trail: Trail::of(&epochs), ..archiver };
+        let role = CursorRole::Consumer;
+        let consumer = Cursor { role, copier: None, start_seq: 0, placed_seq: 41, ..follower };
+        [
+            ("archiver", Cursor { archive: Some(0x1112_1314_1516_1718), ..archiver }, archiver),
+            ("follower", Cursor { has_consumers: true, is_lag_chosen: true, ..follower }, follower),
+            ("consumer", Cursor { resets: 0x0102, is_idle_chosen: true, ..consumer }, consumer),
+        ]
+        .map(|(name, cursor, earlier)| (read(&format!("v1.2-{name}")), cursor, earlier))
+    }
+
     #[test]
-    fn unknown_flags_are_ignored() {
-        for (_, cursor) in golden() {
-            let mut slot = cursor.encode();
-            slot[FLAGS_AT] |= !(FLAG_ARCHIVER | FLAG_FOLLOWER | FLAG_COPIED | FLAG_REFUSED);
-            sign(&mut slot, EXTENSION_DIGEST_AT);
-            assert_eq!(Cursor::decode(&slot), Ok(cursor));
+    fn the_golden_cursors_of_revision_2_are_read_and_equal_what_this_version_writes() {
+        for (file, cursor, _) in golden_of_revision_2() {
+            assert_eq!(file[REVISION_AT], 2);
+            assert_eq!(Cursor::newest(&file), Ok((cursor, 0)));
+            assert_eq!(cursor.encode_file(), file);
         }
+    }
+
+    #[test]
+    fn revision_1_has_none_of_the_later_fields_whatever_their_bytes_are() {
+        for (_, cursor, earlier) in golden_of_revision_2() {
+            let mut slot = cursor.encode();
+            slot[REVISION_AT] = 1;
+            sign(&mut slot, DIGEST_AT);
+            sign(&mut slot, EXTENSION_DIGEST_AT);
+            assert_eq!(Cursor::decode(&slot), Ok(earlier));
+        }
+    }
+
+    #[test]
+    fn the_id_of_an_archive_displaces_only_the_oldest_epoch_of_a_full_trail() {
+        let [(_, archiver, _), ..] = golden_of_revision_2();
+        let epochs: Vec<_> = (1..=24).map(|id| EpochLink { id, after: id }).collect();
+        let full = Cursor { trail: Trail::of(&epochs), ..archiver };
+        let trail = Trail::of(&epochs[1..]);
+        assert_eq!(Cursor::decode(&full.encode()), Ok(Cursor { trail, ..full }));
     }
 
     #[test]

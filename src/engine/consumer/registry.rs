@@ -342,6 +342,7 @@ impl Consumers {
         cursor: Cursor,
         from: TailFrom,
     ) -> Result<()> {
+        let cursor = Cursor { resets: cursor.next_resets(), ..cursor };
         let mut paused = None;
         for _ in 0..PLACEMENTS_MAX {
             let view = self.0.view(from)?;
