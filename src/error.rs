@@ -311,6 +311,14 @@ pub enum Error {
         /// The maximum value length.
         limit: u64,
     },
+    /// A [repair](crate::manual::recovery#repairing-from-a-copy) cannot prove that the records of
+    /// a copy are the lost ones. Nothing was changed.
+    WrongCopy {
+        /// The copy.
+        path: PathBuf,
+        /// Why the copy is refused.
+        reason: String,
+    },
     /// The file has a format version that this version of the crate does not read.
     UnsupportedVersion {
         /// The file.

@@ -127,7 +127,10 @@ impl fmt::Display for Corruption {
         if self.kind == CorruptionKind::Damaged && self.last_seq > self.first_seq {
             f.write_str("; those after the first may be intact")?;
         }
-        f.write_str("; nothing was changed: restore the file, or salvage the rest into a new log")?;
+        f.write_str(
+            "; nothing was changed: take the records from a copy with `ringwal repair`, or salvage \
+             the rest into a new log",
+        )?;
         if self.kind == CorruptionKind::OtherLog {
             return Ok(());
         }

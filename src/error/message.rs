@@ -245,6 +245,12 @@ impl fmt::Display for Error {
             Error::StreamName { bytes, limit } => {
                 write!(f, "a stream name of {bytes} bytes: expected 1 to {limit}")
             }
+            Error::WrongCopy { path, reason } => write!(
+                f,
+                "{} cannot repair the log: {reason}; nothing was changed: use another copy, or \
+                 salvage the log",
+                path.display()
+            ),
             Error::ValueTooLarge { bytes, limit } => {
                 write!(f, "a value of {bytes} bytes is over the limit of {limit}; split it")
             }
