@@ -152,7 +152,7 @@ impl Consumers {
 
     /// Where the new consumer `name` starts. The caller has locked the name, so no promotion or
     /// demotion moves its cursor meanwhile.
-    fn start_of_new(&self, name: &str, options: ConsumerOptions) -> Result<TailFrom> {
+    pub(super) fn start_of_new(&self, name: &str, options: ConsumerOptions) -> Result<TailFrom> {
         if let Some(start) = options.start {
             return Ok(start);
         }

@@ -327,6 +327,13 @@ impl Rebuild {
         self.keep_consumers(consumers);
     }
 
+    /// Continues the `history` of a log whose records these are, with their numbers. Unlike a
+    /// restore, the new log is its own origin, so call this once its id is final.
+    pub(crate) fn keep_epochs(&mut self, history: History) {
+        let id = self.state.log_id;
+        self.source = Some((id, history.with_origin(id)));
+    }
+
     /// Sets the checkpoint without checking it.
     pub(crate) fn set_checkpoint(&mut self, checkpoint: Option<format::Checkpoint>) {
         self.state.checkpoint = checkpoint;

@@ -115,6 +115,8 @@ pub struct Salvage {
     origin: Origin,
     runs: Vec<Run>,
     missing: Missing,
+    /// Whether this is the result of [`up_to_first_loss`](Self::up_to_first_loss).
+    is_unbroken: bool,
     /// The damaged batches whose intact records were rescued, ascending.
     damaged: Vec<Arc<DamagedBatch>>,
     /// The records whose numbers a second writer has used too.
@@ -203,6 +205,7 @@ impl Salvage {
             covered: Vec::new(),
             needed_by: Vec::new(),
             missing: Missing::default(),
+            is_unbroken: false,
             damaged: Vec::new(),
             displaced: Vec::new(),
             consumers: ConsumerTable::default(),
@@ -224,11 +227,13 @@ impl Salvage {
     /// so they still match the program's snapshots. The numbers after them are reused.
     ///
     /// The range ends before the batch with the first lost record. Damage that the checkpoint
-    /// covers does not end it: the range starts after the last such damage.
+    /// covers does not end it: the range starts after the last such damage, and a consumer that has
+    /// not read that far is [lost](crate::ConsumerError::Lost).
     ///
     /// Do not use this for key-value logs and streams, whose compaction copies old records to the
     /// end of the log.
     pub fn up_to_first_loss(mut self) -> Salvage {
+        self.is_unbroken = true;
         // Damage that only a consumer needs is a loss, but the program's state is complete.
         let Missing { covered, uncovered, .. } = &mut self.missing;
         if let Some(lost) = uncovered.first() {
