@@ -73,6 +73,14 @@ pub enum ConsumerError {
         /// The consumer.
         name: String,
     },
+    /// The name is in use by another kind of consumer, or by another archive. Moving its cursor
+    /// would release the records that this owner still needs.
+    Taken {
+        /// The consumer.
+        name: String,
+        /// Who uses it, in words, such as "a follower".
+        owner: &'static str,
+    },
 }
 
 impl ConsumerError {
@@ -136,6 +144,11 @@ impl fmt::Display for ConsumerError {
                 f,
                 "follower {name} has stopped, because this log cannot continue its replica; see \
                  its own message for the next step, such as `ringwal follow --start-anew`"
+            ),
+            ConsumerError::Taken { name, owner } => write!(
+                f,
+                "consumer {name} belongs to {owner}, whose records this would release; use another \
+                 name, or if that is retired, remove the consumer first"
             ),
             ConsumerError::OnLeader { name } => write!(
                 f,

@@ -11,6 +11,7 @@
 //! | `table` | reads the consumers for a copy of the log, and writes them into it |
 //! | `renewal` | renews a replica's cursors of its leader from such a table |
 //! | `replaced` | locks and keeps the consumers of a log that is being replaced |
+//! | `owner` | decides who may move a cursor, and which consumers count as a sink |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `full_disk` | finds the consumer to name when the disk is full |
 //! | `view` | compares a cursor with the log |
@@ -44,6 +45,7 @@ pub(crate) mod handle;
 pub(crate) mod handover;
 pub(crate) mod hold;
 pub(crate) mod options;
+pub(crate) mod owner;
 pub(crate) mod registry;
 mod renewal;
 mod replaced;

@@ -86,8 +86,9 @@ impl ConsumerTable {
     /// is false if one was created, removed, reset or given other limits. A copy that has `earlier`
     /// then repeats records, and is otherwise right.
     pub fn only_advances(&self, earlier: &ConsumerTable) -> bool {
-        let settings =
-            |it: &Cursor| (it.role, it.copier, it.lag_bytes_max, it.idle_nanos_max, it.placed_seq);
+        let settings = |it: &Cursor| {
+            (it.role, it.copier, it.lag_bytes_max, it.idle_nanos_max, it.placed_seq, it.resets)
+        };
         let advances = |(new, old): (&Option<Cursor>, &Option<Cursor>)| match (new, old) {
             (Some(new), Some(old)) => {
                 let is_forwards = new.seq > old.seq || position_of(new) == position_of(old);

@@ -18,6 +18,7 @@ pub(crate) fn status(info: &ConsumerInfo) -> &'static str {
         Some(Error::Diverged { .. }) => "diverged",
         Some(Error::Consumer(ConsumerError::Damaged { .. })) => "damaged",
         Some(Error::Consumer(ConsumerError::Refused { .. })) => "refused",
+        Some(Error::Corrupt(_)) => "corrupt",
         Some(_) => "unreadable",
     }
 }

@@ -124,6 +124,7 @@ pub(crate) fn code_of(error: &Error) -> u8 {
             ConsumerError::InvalidName { .. }
             | ConsumerError::NotFound { .. }
             | ConsumerError::OnLeader { .. }
+            | ConsumerError::Taken { .. }
             | ConsumerError::TooMany { .. },
         )
         | Error::Replication(
@@ -187,6 +188,9 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Error::Consumer(ConsumerError::OnLeader { name }) => {
             let shard = shard_option();
             write!(f, "{error} (ringwal consumers DIR{shard} --set {name} --from SEQ|first)")
+        }
+        Error::Consumer(ConsumerError::Taken { name, .. }) => {
+            write!(f, "{error} (ringwal consumers DIR{} --remove {name})", shard_option())
         }
         Error::Import { .. } => write!(f, "{error} (--up-to-damage imports the records before it)"),
         Error::RecordTooLarge { .. } => {
