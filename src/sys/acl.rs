@@ -10,6 +10,7 @@ use std::path::Path;
 use nix::errno::Errno;
 
 use crate::sys::at::c_path;
+use crate::sys::os_error;
 
 /// The kernel's limit for the value of an extended attribute.
 const LIST_BYTES_MAX: usize = 64 << 10;
@@ -25,7 +26,7 @@ pub(crate) fn read_acl(path: &Path, name: &CStr) -> io::Result<Option<Vec<u8>>> 
     match Errno::result(len) {
         Ok(len) => Ok(Some(list[..len as usize].to_vec())),
         Err(Errno::ENODATA | Errno::EOPNOTSUPP) => Ok(None),
-        Err(errno) => Err(errno.into()),
+        Err(errno) => Err(os_error(errno)),
     }
 }
 

@@ -13,6 +13,7 @@ use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
+use crate::sys::os_error;
 use crate::sys::streams::above_standard_streams;
 
 /// Opens `path` relative to `dir` with these flags of `open(2)`, on a descriptor above 2.
@@ -87,7 +88,7 @@ fn retry<T>(mut call: impl FnMut() -> nix::Result<T>) -> io::Result<T> {
     loop {
         match call() {
             Err(Errno::EINTR) => {}
-            result => return Ok(result?),
+            result => return result.map_err(os_error),
         }
     }
 }

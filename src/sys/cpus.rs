@@ -5,6 +5,8 @@ use std::io;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
+use crate::sys::os_error;
+
 pub(crate) const THIS_THREAD: Pid = Pid::from_raw(0);
 
 /// A set of CPUs.
@@ -26,7 +28,7 @@ impl Mask {
 
     /// The CPUs on which `thread` may run.
     pub(crate) fn of(thread: Pid) -> io::Result<Mask> {
-        Ok(Mask(sched_getaffinity(thread)?))
+        Ok(Mask(sched_getaffinity(thread).map_err(os_error)?))
     }
 
     /// The CPUs on which the calling thread may run.
@@ -60,7 +62,7 @@ impl Mask {
     }
 
     pub(crate) fn apply_to(self, thread: Pid) -> io::Result<()> {
-        Ok(sched_setaffinity(thread, &self.0)?)
+        sched_setaffinity(thread, &self.0).map_err(os_error)
     }
 
     pub(crate) fn cpus(self) -> impl Iterator<Item = usize> {
@@ -86,7 +88,7 @@ pub(crate) fn allowed() -> io::Result<Vec<usize>> {
 /// The CPU on which the calling thread runs.
 #[cfg(ringwal_uring)]
 pub(crate) fn current() -> io::Result<usize> {
-    Ok(nix::sched::sched_getcpu()?)
+    nix::sched::sched_getcpu().map_err(os_error)
 }
 
 /// Whether the calling thread may have a seccomp filter. Such a filter can kill the process for

@@ -8,6 +8,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags as Flags, InitFlags, InotifyEvent};
 pub(crate) use nix::sys::inotify::{Inotify as Events, WatchDescriptor as Watch};
 
+use crate::sys::os_error;
 use crate::sys::streams::above_standard_streams;
 
 /// What an inotify instance reports.
@@ -23,7 +24,8 @@ pub(crate) enum WatchEvent {
 
 /// Creates an inotify instance.
 pub(crate) fn new_inotify() -> io::Result<Events> {
-    let create = || Ok(OwnedFd::from(Events::init(InitFlags::IN_CLOEXEC)?).into());
+    let create =
+        || Ok(OwnedFd::from(Events::init(InitFlags::IN_CLOEXEC).map_err(os_error)?).into());
     let file = above_standard_streams(create)?;
     // SAFETY: the descriptor is that of an inotify instance.
     Ok(unsafe { Events::from_owned_fd(file.into()) })
@@ -42,13 +44,14 @@ pub(crate) fn watch_file(events: &Events, file: &Path) -> io::Result<Watch> {
 
 fn add_watch(events: &Events, path: &Path, mask: Flags) -> io::Result<Watch> {
     // Replacing the mask of an existing watch could lose a concurrent event.
-    Ok(events.add_watch(path, mask | Flags::from_bits_retain(libc::IN_MASK_ADD))?)
+    events.add_watch(path, mask | Flags::from_bits_retain(libc::IN_MASK_ADD)).map_err(os_error)
 }
 
 /// Waits for events for at most `millis` milliseconds. Only one thread at a time may call this.
 pub(crate) fn watch_events(events: &Events, millis: i32) -> io::Result<Vec<WatchEvent>> {
     let timeout = PollTimeout::try_from(millis).map_err(io::Error::other)?;
-    if poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], timeout)? == 0 {
+    if poll(&mut [PollFd::new(events.as_fd(), PollFlags::POLLIN)], timeout).map_err(os_error)? == 0
+    {
         return Ok(Vec::new());
     }
     let convert = |InotifyEvent { wd: watch, mask, name, .. }| match name {
@@ -56,5 +59,5 @@ pub(crate) fn watch_events(events: &Events, millis: i32) -> io::Result<Vec<Watch
         None => WatchEvent::Changed { watch },
         Some(name) => WatchEvent::Entry { watch, name: name.to_string_lossy().into_owned() },
     };
-    Ok(events.read_events()?.into_iter().map(convert).collect())
+    Ok(events.read_events().map_err(os_error)?.into_iter().map(convert).collect())
 }

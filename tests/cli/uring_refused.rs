@@ -73,6 +73,18 @@ fn a_reservation_that_signals_interrupt_for_ever_is_given_up() {
 }
 
 #[test]
+fn an_errno_that_only_the_kernel_knows_keeps_its_number() {
+    const ENOTSUPP: i32 = 524;
+    for call in [libc::SYS_fallocate, libc::SYS_getdents64] {
+        let (_parent, dir) = new_dir();
+        let refusal = Refusal::new(call, ENOTSUPP, "os error 524");
+        let said = append_under(&refusal, "std", &dir);
+        assert_exit(&said, 1);
+        assert_names(&refusal, &said);
+    }
+}
+
+#[test]
 fn under_a_filter_nothing_is_pinned() {
     if !support::uring_runs("under_a_filter_nothing_is_pinned") {
         return;

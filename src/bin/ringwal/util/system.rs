@@ -317,6 +317,7 @@ mod unix {
     use nix::sys::resource::{RLIM_INFINITY, Resource, getrlimit};
     use nix::sys::signal::{SigSet, SigmaskHow, Signal};
     use nix::sys::socket::{MsgFlags, recv, send};
+    use ringwal::cli_support::os_error;
 
     use super::Limit;
 
@@ -386,7 +387,7 @@ mod unix {
 
     /// Writes some of `bytes` in one call.
     pub(crate) fn write(fd: BorrowedFd<'_>, bytes: &[u8]) -> io::Result<usize> {
-        Ok(nix::unistd::write(fd, &bytes[..bytes.len().min(CALL_BYTES_MAX)])?)
+        nix::unistd::write(fd, &bytes[..bytes.len().min(CALL_BYTES_MAX)]).map_err(os_error)
     }
 
     /// Like [`write()`], to a socket, which takes up to [`super::ATOMIC_WRITE_BYTES`] whole.
@@ -402,14 +403,14 @@ mod unix {
             Err(
                 Errno::EOPNOTSUPP | Errno::EINVAL | Errno::EPERM | Errno::EACCES | Errno::ENOSYS,
             ) => write(fd, bytes),
-            sent => Ok(sent?),
+            sent => sent.map_err(os_error),
         }
     }
 
     /// Reads into `buf` in one call.
     pub(crate) fn read(fd: BorrowedFd<'_>, buf: &mut [u8]) -> io::Result<usize> {
         let len = buf.len().min(CALL_BYTES_MAX);
-        Ok(nix::unistd::read(fd, &mut buf[..len])?)
+        nix::unistd::read(fd, &mut buf[..len]).map_err(os_error)
     }
 
     /// Copies the next bytes of a file, a socket or, on Linux, a pipe, and leaves them there. Fails
@@ -422,13 +423,14 @@ mod unix {
             return file.read_at(buf, offset);
         }
         if kind.is_socket() {
-            return Ok(recv(fd.as_raw_fd(), buf, MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT)?);
+            let flags = MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT;
+            return recv(fd.as_raw_fd(), buf, flags).map_err(os_error);
         }
         #[cfg(target_os = "linux")]
         if kind.is_fifo() {
             let (mut copy, writer) = io::pipe()?;
             let flags = nix::fcntl::SpliceFFlags::SPLICE_F_NONBLOCK;
-            let copied = nix::fcntl::tee(fd, &writer, buf.len(), flags)?;
+            let copied = nix::fcntl::tee(fd, &writer, buf.len(), flags).map_err(os_error)?;
             return io::Read::read_exact(&mut copy, &mut buf[..copied]).map(|()| copied);
         }
         Err(io::ErrorKind::Unsupported.into())
@@ -471,7 +473,7 @@ mod unix {
             Ready::ToRead => PollFlags::POLLIN,
             Ready::ToWrite => PollFlags::POLLOUT,
         };
-        poll(&mut [PollFd::new(fd, events)], PollTimeout::NONE)?;
+        poll(&mut [PollFd::new(fd, events)], PollTimeout::NONE).map_err(os_error)?;
         Ok(())
     }
 }
