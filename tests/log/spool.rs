@@ -238,7 +238,8 @@ fn a_record_that_can_never_fit_frees_nothing_and_stops_no_other() {
     let log = builder(dir.path()).spare_segments(0).open().unwrap();
     let mut consumer = log.consumer("fast").unwrap();
     for _ in 0..5 {
-        assert_full(log.append(vec![7; LIMIT as usize]), "raise the limit");
+        let refused = log.append(vec![7; LIMIT as usize]).unwrap_err();
+        assert!(matches!(refused, Error::RecordTooLarge { limit: ..LIMIT, .. }), "{refused}");
         log.append(RECORD).unwrap();
         catch_up(&log, &mut consumer);
     }

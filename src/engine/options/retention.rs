@@ -85,7 +85,7 @@ impl Retention {
     ///
     /// - The limit counts padding, so a record that is written alone takes a whole block; in a
     ///   `Written` log, only if it is also synced alone. A record larger than about three quarters
-    ///   of the limit never fits.
+    ///   of the limit never fits, and gets [`Error::RecordTooLarge`].
     /// - Creating a consumer in a full log can exceed the limit by 12 KiB, and opening the log
     ///   briefly by 128 KiB.
     /// - While the log checks whether it can free a segment, [`try_submit`](crate::Log::try_submit)

@@ -171,21 +171,16 @@ impl Supply {
         Ok(())
     }
 
-    /// Rewords the `refusal` of the append that has just found no segment, if it can never fit in
-    /// the spool. The usual message advises a retry, which would go on for ever. Permits have
-    /// reserved `reserved_bytes`.
-    pub(crate) fn explain(&self, mut refusal: Error, reserved_bytes: u64) -> Error {
+    /// The error for the append that has just found no segment. If it can never fit in the spool,
+    /// the `refusal` would make the caller retry for ever. Permits have reserved `reserved_bytes`.
+    pub(crate) fn explain(&self, refusal: Error, reserved_bytes: u64) -> Error {
         // The refused spare may have been for a larger append, so its size does not decide. Nor do
         // the permits, for which a request includes up to twice their bytes.
         let bytes = self.demand.last_need.saturating_sub(2 * reserved_bytes);
-        if let (Error::LogFull { reason, .. }, Some(quota)) = (&mut refusal, self.gate.quota())
+        if let (Error::LogFull { .. }, Some(quota)) = (&refusal, self.gate.quota())
             && bytes.next_multiple_of(quota.block_bytes) > quota.spare_bytes_max
         {
-            *reason = format!(
-                "it needs {bytes} bytes, and retention never makes space for more than {}, so do \
-                 not retry; append or reserve less at a time, or raise the limit",
-                quota.spare_bytes_max
-            );
+            return Error::RecordTooLarge { bytes, limit: quota.spare_bytes_max };
         }
         refusal
     }
