@@ -14,6 +14,7 @@ pub mod parse;
 pub mod pauses;
 #[cfg(feature = "cli-support")]
 pub mod printer;
+pub mod private;
 #[cfg(feature = "cli-support")]
 pub mod replaced;
 #[cfg(feature = "cli-support")]
@@ -30,3 +31,5 @@ pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;
 pub use crate::segment::name::is_harmless;
 pub use crate::shell::{absolute_word, argument_word, shell_word};
+#[cfg(unix)]
+pub use crate::sys::os_error;

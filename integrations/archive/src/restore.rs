@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use ringwal::cli_support::private::close_unless_in_use;
 use ringwal::cli_support::{Replacement, absolute_word};
 use ringwal::replication::{Batches, ConsumerTable, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
@@ -432,6 +433,8 @@ impl Plan {
         progress: impl FnMut(u64, u64),
     ) -> Result<(BackupReport, Replaced)> {
         let LogIdentity { shard, kind, .. } = self.identity;
+        // The new files get the permissions of the directory, so this comes first.
+        close_unless_in_use(dir)?;
         let replacement = Replacement::begin(dir, [shard].into(), kind, &self.command(dir))?;
         replacement.require_fit(self.identity)?;
         let report = self.write(self.rebuild(&replacement.new_dir())?, progress).await?;

@@ -82,6 +82,12 @@ impl Archive {
         self.within_bounds(|floor, last_entry| self.status_within(floor, last_entry)).await
     }
 
+    /// Whether no archiver has written to the prefix. For `ringwal-archive`; not stable.
+    #[doc(hidden)]
+    pub async fn is_empty(&self) -> Result<bool> {
+        Ok(!self.exists().await?)
+    }
+
     async fn status_within(&self, floor: u64, last_entry: u64) -> Result<Status> {
         let Dated { header: head, stored_nanos } = self.dated(last_entry).await?;
         let mut ends = vec![head.clone()];

@@ -4,8 +4,11 @@
 //! |---|---|
 //! | `log_dir` | creates a log's directory, or checks that it may hold a log |
 //! | `partial_dir` | a new directory that gets its final name once it is complete |
+//! | `private` | closes the directory of a private log's copy to other users |
 //! | `target_dir` | which existing directory a copy may replace |
 
 pub(crate) mod log_dir;
 pub(crate) mod partial_dir;
+#[cfg(unix)]
+pub(crate) mod private;
 pub(crate) mod target_dir;

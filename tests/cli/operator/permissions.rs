@@ -9,7 +9,7 @@ use ringwal::streams::Streams;
 use support::tree;
 
 use super::{event_log, raw_log, store};
-use crate::command::{assert_exit, damage_the_middle, new_dir, ringwal, run, run_with};
+use crate::command::{assert_exit, damage_the_middle, new_dir, ringwal, run, run_with, stderr};
 
 const SERVICE: u32 = 4711;
 
@@ -108,6 +108,21 @@ fn exports_and_imports_of_a_private_log_are_private() {
     let args = ["import", piped.to_str().unwrap(), "--from", "jsonl"];
     assert_exit(&run_with(&args, "-".as_ref(), &fs::read(&lines).unwrap()), 0);
     assert_eq!([mode(&new), mode(&piped)], [0o700; 2]);
+}
+
+#[test]
+fn an_import_from_a_pipe_closes_a_directory_that_admits_every_user() {
+    let (parent, _) = new_dir();
+    for (before, after) in [(0o755, 0o700), (0o775, 0o770), (0o750, 0o750), (0o777, 0o777)] {
+        let new = prepared(parent.path().join(before.to_string()), before);
+        let args = ["import", new.to_str().unwrap(), "--from", "jsonl"];
+        assert_exit(&run_with(&args, "-".as_ref(), b"no JSON\n"), 1);
+        assert_eq!(mode(&new), before);
+        let done = run_with(&args, "-".as_ref(), b"{\"text\":\"one\"}\n");
+        assert_exit(&done, 0);
+        assert_eq!(mode(&new), after);
+        assert_eq!(stderr(&done).contains("to other users"), before != after, "{done:?}");
+    }
 }
 
 #[test]

@@ -10,13 +10,14 @@
 //! 5. Within these limits, a copy has its source's list, and none that it has inherited. The umask
 //!    limits only a copy without a list, as it would shut out the users that a list names.
 
-use std::fs::{self, File, Metadata, OpenOptions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use crate::engine::dir::private::closed_mode;
 use crate::io::{DefaultList, ENTER, READ, Rights, WRITE, try_set_owner};
-use crate::segment::name::{is_harmless, is_replaced_with_log};
+use crate::segment::name::{is_harmless, is_replaced_with_log, is_replacement};
 
 const ROOT: u32 = 0;
 
@@ -28,6 +29,8 @@ pub(crate) struct CopyPermissions {
     source: Option<Source>,
     /// Whether the source has no permissions to pass on, and the user has prepared no target.
     is_private: bool,
+    /// Whether the source has none, and the prepared target gets its [`closed_mode`].
+    closes_target: bool,
     /// The directory or the file that the copy replaces.
     replaced: Option<Model>,
 }
@@ -113,7 +116,7 @@ impl Source {
 impl CopyPermissions {
     /// The permissions for a copy of `source` that gets the path `target`, where it replaces
     /// `replaced`. The source is a directory or a file. Anything else, such as a pipe, counts as
-    /// private unless the user has prepared a target.
+    /// private.
     pub(crate) fn new(path: Option<&Path>, target: &Path, replaced: Option<&Metadata>) -> Self {
         let source = path.and_then(|path| {
             let mut source = Source::of(path, super::parent_of(target), Rights::of)?;
@@ -132,8 +135,12 @@ impl CopyPermissions {
             let rights = Rights::of(target, found).ok()?;
             Some(Model { mode: found.mode(), rights, default: DefaultList::of(target) })
         });
-        let is_private = path.is_some() && source.is_none() && replaced.is_none();
-        CopyPermissions { owner, source, is_private, replaced }
+        let is_unknown = path.is_some() && source.is_none();
+        let is_private = is_unknown && replaced.is_none();
+        // A log that is in use keeps its readers when its files are replaced.
+        let replaces_log = target.iter().filter_map(|name| name.to_str()).any(is_replacement);
+        let closes_target = is_unknown && replaced.is_some() && !replaces_log;
+        CopyPermissions { owner, source, is_private, closes_target, replaced }
     }
 
     /// Whether the modes of `source`, or of a directory above it, keep some users from reading it.
@@ -147,7 +154,16 @@ impl CopyPermissions {
 
     /// Applies the permissions to a new directory and to everything in it, durably.
     pub(crate) fn apply_to_dir(&self, dir: &Path) -> io::Result<()> {
-        self.apply_below(dir, true)
+        self.apply_below(dir, true)?;
+        if self.closes_target {
+            let file = open_unfollowed(dir)?;
+            let mode = file.metadata()?.mode() & 0o7777;
+            if closed_mode(mode) != mode {
+                file.set_permissions(Permissions::from_mode(closed_mode(mode)))?;
+                file.sync_all()?;
+            }
+        }
+        Ok(())
     }
 
     fn apply_below(&self, path: &Path, is_top: bool) -> io::Result<()> {
