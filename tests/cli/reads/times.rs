@@ -12,6 +12,20 @@ use crate::command::{assert_exit, new_dir, stderr};
 use crate::operator::{event_log, stdout, store};
 
 #[test]
+fn times_in_the_wrong_order_are_a_usage_error() {
+    let (_parent, dir) = new_dir();
+    nine_records(&dir);
+    for command in ["dump", "export"] {
+        let refused = run_line(&format!("{command} --since 1h --until 2h"), &dir);
+        assert_exit(&refused, 2);
+        assert!(stderr(&refused).contains("--since is later") && refused.stdout.is_empty());
+        for range in ["--since 2h --until 1h", "--since 2020-01-01 --until 2020-01-01"] {
+            assert_exit(&run_line(&format!("{command} {range}"), &dir), 0);
+        }
+    }
+}
+
+#[test]
 fn a_command_says_if_records_of_that_time_may_have_been_freed() {
     let (_parent, dir) = new_dir();
     nine_records(&dir);

@@ -28,6 +28,18 @@ pub(crate) struct RangeArgs {
 }
 
 impl RangeArgs {
+    /// Refuses times in the wrong order, which would look like a period without records.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        match self.since.zip(self.until) {
+            Some((since, until)) if since > until => Err(
+                "--since is later than --until, so no record can match; swap them (of two ages, \
+                 --since takes the greater)"
+                    .to_owned(),
+            ),
+            _ => Ok(()),
+        }
+    }
+
     /// Returns whether no option excludes any part of the log from the search.
     pub(crate) fn is_whole(&self) -> bool {
         [self.from, self.to, self.since, self.until] == [None; 4] && self.limit != Some(0)

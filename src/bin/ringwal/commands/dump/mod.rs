@@ -69,6 +69,7 @@ pub(crate) struct DumpArgs {
 
 pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     args.style.check().map_err(Failure::Request)?;
+    args.range.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let view = View::open(&dir, shard, args.range.is_part())?;
