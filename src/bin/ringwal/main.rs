@@ -56,6 +56,6 @@ fn run() -> Result<ExitCode, Failure> {
         signal::without_signals(say_in_background);
     }
     advice::remember_shard(&matches);
-    shards::name_other_shards(&matches);
+    shards::check_default_shard(&matches)?;
     args.command.run()
 }

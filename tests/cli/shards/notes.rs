@@ -10,7 +10,7 @@ use crate::operator::{raw_log, stdout};
 
 const NOTE: &str = "left out: shard 1, 2, 3; ";
 
-/// Every command that takes shard 0 of an existing directory by default, in an order in which each
+/// Every command that works on one shard of an existing directory, in an order in which each
 /// succeeds.
 const COMMANDS: [&str; 15] = [
     "recover log",
@@ -30,6 +30,9 @@ const COMMANDS: [&str; 15] = [
     "promote log",
 ];
 
+/// Those that do not take shard 0 of several by default.
+const NEED_A_SHARD: [&str; 3] = ["export log", "demote log", "promote log"];
+
 fn command(root: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
     command.args(line.split(' ')).current_dir(root).stdin(Stdio::null());
@@ -37,13 +40,21 @@ fn command(root: &Path, line: &str) -> Command {
 }
 
 #[test]
-fn without_the_option_every_command_names_the_other_shards_once() {
+fn without_the_option_every_command_names_the_other_shards_once_or_is_refused() {
     for kind in [Kind::Raw, Kind::Events] {
         for (option, notes) in [("", 1), (" --shard 0", 0), (" --shard 2", 0)] {
             let (parent, dir) = new_dir();
             Service { kind, count: 4 }.write(&dir, 1..=3);
             for line in COMMANDS {
                 let done = command(parent.path(), &format!("{line}{option}")).output().unwrap();
+                if option.is_empty() && NEED_A_SHARD.contains(&line) {
+                    assert_exit(&done, 2);
+                    assert!(stderr(&done).contains("has shard 0, 1, 2, 3, and"), "{done:?}");
+                    assert_eq!(stdout(&done), "");
+                    let mut named = command(parent.path(), &format!("{line} --shard 0"));
+                    assert_exit(&named.output().unwrap(), 0);
+                    continue;
+                }
                 assert_exit(
                     &done,
                     if (kind, line) == (Kind::Events, "append log") { 2 } else { 0 },
@@ -54,6 +65,17 @@ fn without_the_option_every_command_names_the_other_shards_once() {
                 assert!(!stdout(&done).contains(NOTE), "{line}");
             }
         }
+    }
+}
+
+#[test]
+fn the_advice_for_shard_0_of_several_names_it() {
+    let (parent, dir) = new_dir();
+    FOUR.write(&dir, 1..=3);
+    assert_exit(&run(&["demote", "--shard", "0"], &dir), 0);
+    for line in ["recover log", "recover log --shard 0"] {
+        let said = stderr(&command(parent.path(), line).output().unwrap());
+        assert!(said.contains("(ringwal promote DIR --shard 0)"), "{said}");
     }
 }
 

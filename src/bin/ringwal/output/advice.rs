@@ -2,20 +2,24 @@
 //! or change another log of the directory.
 
 use std::path::Path;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use clap::ArgMatches;
+use clap::parser::ValueSource;
 use ringwal::cli_support::shell_word;
 use ringwal::replication::ShardId;
 
 /// A process works on one shard at a time. It is kept here because errors give advice too, and most
 /// of them do not know it.
-static SHARD: AtomicU16 = AtomicU16::new(0);
+static SHARD: AtomicU32 = AtomicU32::new(UNNAMED);
+/// The directory is not known to have several shards.
+const UNNAMED: u32 = u32::MAX;
 
-/// Notes the `--shard` of the command line, if the command has that option.
+/// Notes the `--shard` of the command line, if there is one.
 pub(crate) fn remember_shard(matches: &ArgMatches) {
     if let Some((_, command)) = matches.subcommand()
         && let Ok(Some(&shard)) = command.try_get_one::<u16>("shard")
+        && command.value_source("shard") != Some(ValueSource::DefaultValue)
     {
         set_shard(ShardId::new(shard));
     }
@@ -23,13 +27,14 @@ pub(crate) fn remember_shard(matches: &ArgMatches) {
 
 /// Makes all further advice name this shard.
 pub(crate) fn set_shard(shard: ShardId) {
-    SHARD.store(shard.get(), Ordering::Relaxed);
+    SHARD.store(shard.get().into(), Ordering::Relaxed);
 }
 
-/// ` --shard N`, or nothing for the default shard.
+/// ` --shard N`, or nothing for a directory with one log. Beside other shards, some commands need
+/// the option even for shard 0.
 pub(crate) fn shard_option() -> String {
     match SHARD.load(Ordering::Relaxed) {
-        0 => String::new(),
+        UNNAMED => String::new(),
         shard => format!(" --shard {shard}"),
     }
 }

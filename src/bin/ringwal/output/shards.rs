@@ -6,25 +6,25 @@ use std::path::{Path, PathBuf};
 use clap::ArgMatches;
 use clap::parser::ValueSource;
 use ringwal::cli_support::ShardSet;
-use ringwal::cli_support::left_out::{list, other_shards_note};
+use ringwal::cli_support::left_out::{list, other_shards_note, require_one_shard};
 use ringwal::replication::ShardId;
 
 use crate::options::log_dir::{log_dir, no_shard_in};
+use crate::output::advice::set_shard;
 use crate::output::exit::Failure;
 use crate::output::stdio::say_also;
 
-/// Names the other shards if a command takes shard 0 by default. That changes no exit code, even if
-/// the message cannot be written.
-pub(crate) fn name_other_shards(matches: &ArgMatches) {
-    let Some((name, command)) = matches.subcommand() else { return };
+/// If a command would take shard 0 of several by default, refuses it or names the others. A note
+/// changes no exit code, even if it cannot be written.
+pub(crate) fn check_default_shard(matches: &ArgMatches) -> Result<(), Failure> {
+    let Some((name, command)) = matches.subcommand() else { return Ok(()) };
     let is_default = matches!(command.try_get_one::<u16>("shard"), Ok(Some(_)))
         && command.value_source("shard") == Some(ValueSource::DefaultValue);
-    if !is_default {
-        return;
+    // `bench` measures a new log in a subdirectory.
+    if !is_default || name == "bench" {
+        return Ok(());
     }
     let next_step = match name {
-        // It measures a new log in a subdirectory.
-        "bench" => return,
         "follow" | "ship" => "follow each with --shard",
         _ => "select each with --shard",
     };
@@ -34,14 +34,28 @@ pub(crate) fn name_other_shards(matches: &ArgMatches) {
     for argument in ["dir", "other"] {
         let Ok(Some(dir)) = command.try_get_one::<PathBuf>(argument) else { continue };
         let dir = log_dir(dir);
-        let Ok(shards) = ShardSet::of(&dir) else { continue };
-        // Otherwise the command is refused, and the error names them.
-        if (may_create || shards.has(ShardId::SINGLE))
-            && let Some(note) = other_shards_note(&shards, ShardId::SINGLE, next_step)
-        {
-            return say_also(note);
+        if matches!(name, "export" | "promote" | "demote") {
+            return require_one_shard(&dir).map_err(Failure::Request);
+        }
+        if name_other_shards(&dir, may_create, next_step) {
+            break;
         }
     }
+    Ok(())
+}
+
+/// Names the shards of `dir` other than 0, and returns whether it did.
+pub(crate) fn name_other_shards(dir: &Path, may_create: bool, next_step: &str) -> bool {
+    let Ok(shards) = ShardSet::of(dir) else { return false };
+    // Otherwise the command is refused, and the error names them.
+    if (may_create || shards.has(ShardId::SINGLE))
+        && let Some(note) = other_shards_note(&shards, ShardId::SINGLE, next_step)
+    {
+        set_shard(ShardId::SINGLE);
+        say_also(note);
+        return true;
+    }
+    false
 }
 
 /// The shards that `verify` and `backup` take if `--shard` names none.
