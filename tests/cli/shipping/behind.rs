@@ -1,4 +1,4 @@
-//! `promote` says if the replica is known to lack records.
+//! `promote` refuses a replica that is known to lack records.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -43,34 +43,46 @@ impl Transport for OneAtATime {
     }
 }
 
-/// Promotes a replica, and returns its `missing_records` and the messages.
-fn promote(replica: &Path) -> (u64, String) {
-    let output = run(&["promote", "--json"], replica);
+/// Promotes a replica with any loss, and returns its `missing_records`.
+fn promote(replica: &Path) -> u64 {
+    let output = run(&["promote", "--json", "--max-loss", "any"], replica);
     assert_exit(&output, 0);
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
-    (report["missing_records"].as_u64().unwrap(), stderr(&output))
+    report["missing_records"].as_u64().unwrap()
 }
 
 #[test]
-fn a_half_copied_replica_is_promoted_with_a_warning_whose_advice_fetches_the_rest() {
+fn a_half_copied_replica_is_refused_until_it_has_fetched_the_rest() {
     for pair in Pair::of_each_kind() {
         let (last, end) = fall_behind(&pair);
-        assert_exit(&run(&["tail", "--consumer", "reports"], &pair.replica), 0);
-        let (missing, said) = promote(&pair.replica);
-        assert_eq!(missing, end.get() - last.get());
-        assert!(said.contains(&format!("records {} to {end};", last.next())), "{said}");
-        pair.obey(&said, "demote");
-        pair.obey(&said, "follow");
-        pair.obey(&said, "consumers");
+        let missing = end.get() - last.get();
+        assert_eq!(Log::builder(&pair.replica).replica().unwrap().missing_records(), missing);
+        let too_few = (missing - 1).to_string();
+        for args in [&["promote"][..], &["promote", "--json", "--max-loss", &too_few]] {
+            let refused = run(args, &pair.replica);
+            assert_exit(&refused, 1);
+            let named = format!("{missing} records of its leader ({} to {end})", last.next());
+            assert!(stderr(&refused).contains(&named) && refused.stdout.is_empty(), "{refused:?}");
+        }
         pair.follow();
+        assert_eq!(Log::builder(&pair.replica).replica().unwrap().missing_records(), 0);
         pair.assert_takes_over_with(6);
-        let reports = Log::builder(&pair.replica).consumers().open("reports").unwrap();
-        assert_eq!(reports.next_seq(), last.next());
     }
 }
 
 #[test]
-fn fetching_from_a_copy_that_is_behind_too_keeps_the_warning() {
+fn the_advised_option_gives_up_the_missing_records() {
+    for pair in Pair::of_each_kind() {
+        let (last, _) = fall_behind(&pair);
+        assert_exit(&run(&["promote", "--max-loss", "all"], &pair.replica), 2);
+        pair.obey(&stderr(&run(&["promote"], &pair.replica)), "promote");
+        let log = Log::builder(&pair.replica).kind(None).open().unwrap();
+        assert_eq!(log.durable_seq(), last);
+    }
+}
+
+#[test]
+fn fetching_from_a_copy_that_is_behind_too_keeps_the_count() {
     for pair in Pair::of_each_kind() {
         for value in 2..=6 {
             pair.open(&pair.leader).write(value);
@@ -79,21 +91,21 @@ fn fetching_from_a_copy_that_is_behind_too_keeps_the_warning() {
         assert_exit(&ringwal(&other, &pair.copy).arg(&pair.leader).output().unwrap(), 0);
         fall_behind(&pair);
         assert_exit(&once(&pair.replica, &pair.copy), 0);
-        assert_eq!(promote(&pair.replica).0, 5);
+        assert_eq!(promote(&pair.replica), 5);
     }
 }
 
 #[test]
-fn a_cut_or_an_earlier_promotion_leaves_no_false_warning() {
+fn a_cut_or_an_earlier_promotion_leaves_no_false_count() {
     let pair = Pair::of_each_kind().next().unwrap();
     let (last, _) = fall_behind(&pair);
     Log::open(&pair.leader).unwrap().truncate_after(last).unwrap();
     pair.follow();
-    assert_eq!(promote(&pair.replica).0, 0);
+    assert_eq!(promote(&pair.replica), 0);
 
     let pair = Pair::of_each_kind().next().unwrap();
     fall_behind(&pair);
-    assert!(promote(&pair.replica).0 > 0);
+    assert!(promote(&pair.replica) > 0);
     pair.open(&pair.replica).write(7);
     assert_exit(&run(&["demote"], &pair.replica), 0);
     pair.assert_takes_over_with(7);
@@ -106,7 +118,7 @@ fn a_replica_that_has_stopped_at_a_gap_is_known_to_be_behind() {
         pair.open(&pair.leader).write(2);
         pair.open(&pair.leader).write(3).free();
         pair.refusal("the leader now begins");
-        assert!(promote(&pair.replica).0 > 0);
+        assert!(promote(&pair.replica) > 0);
     }
 }
 
@@ -120,10 +132,9 @@ fn records_that_a_killed_leader_withholds_are_missing_until_it_is_recovered() {
         drop(service);
         std::fs::write(pair.leader.join("state"), state).unwrap();
         pair.refusal("run `ringwal recover`");
-        let (missing, said) = promote(&pair.replica);
-        assert_eq!(missing, 1);
-        pair.obey(&said, "demote");
-        pair.obey(&said, "follow");
+        let refused = run(&["promote"], &pair.replica);
+        assert_exit(&refused, 1);
+        assert!(stderr(&refused).contains("--max-loss 1)"), "{refused:?}");
         assert_exit(&run(&["recover"], &pair.leader), 0);
         pair.follow();
         pair.assert_takes_over_with(2);

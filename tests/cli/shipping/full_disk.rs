@@ -92,7 +92,7 @@ fn roles_change_on_a_full_disk_with_their_history_and_consumers() {
         code=0; once || code=$?
         test $code = 1
         for round in 1 2; do
-            "$R" promote "$D/log"
+            "$R" promote "$D/log" --max-loss any
             test "$("$R" history "$D/log" | grep -c promote)" = $round
             "$R" consumers "$D/log" | grep audit
             "$R" demote "$D/log"

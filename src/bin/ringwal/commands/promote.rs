@@ -12,6 +12,7 @@ use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::stdio::{print, say, say_also};
+use crate::util::text::count;
 
 /// `ringwal promote`.
 #[derive(Debug, clap::Args)]
@@ -20,14 +21,16 @@ Examples:
   ringwal promote /srv/standby
   # Without verifying the whole replica.
   ringwal promote /srv/standby --fast-open
+  # If the leader is lost, and its service confirmed every write.
+  ringwal promote /srv/standby --max-loss any
 
 Stop the leader and `ringwal follow` first. Nothing prevents the old leader and the promoted \
 replica from both accepting appends. Followers and archives that have seen the new leader \
 refuse the old one, and `ringwal demote` makes that a replica.
 
-If the replica is known to lack records of its leader, standard error names them, and the JSON \
-field missing_records counts them. The exit code is still 0. A replica knows only what the leader \
-had at their last contact.
+A replica that is known to lack records of its leader is refused with exit code 1, unless \
+--max-loss allows it. The JSON field missing_records counts them. A replica knows only what the \
+leader had at their last contact.
 
 The leader's consumers continue at the positions that `follow` last received. If the replica \
 has a consumer of the same name, standard error says which of the two cursors is used. If that \
@@ -39,10 +42,14 @@ pub(crate) struct PromoteArgs {
     /// when they are read, or by `ringwal verify`.
     #[arg(long)]
     fast_open: bool,
+    /// Promote a replica that is known to lack up to N records of its leader. The count can include
+    /// records that were never confirmed.
+    #[arg(long, value_name = "N|any", default_value = "0", value_parser = parse_loss)]
+    max_loss: u64,
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// The shard, if the directory holds several logs.
+    /// The shard. It must be given if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     shard: u16,
 }
@@ -62,29 +69,23 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     // These only serve the report, so they must not stop a failover.
     let own = consumers.list().unwrap_or_default();
     let of_leader = consumers.list_of_leader().unwrap_or_default();
-    let leader_end = replica.leader_end().unwrap_or(Seq::NONE);
+    let missing = replica.missing_records();
+    // An incomplete replica has another error, which no option overrides.
+    if replica.is_complete() && missing > args.max_loss {
+        return Err(Failure::Loss(format!(
+            "the replica lacks at least {}, so it was not promoted; if the old leader or an \
+             archive still has them, fetch them and promote again (see \"Failing over\" in the \
+             manual); otherwise give them up (ringwal promote DIR{} --max-loss {missing})",
+            describe_missing(replica.position().map_or(Seq::NONE, |it| it.seq()), missing),
+            shard_option(),
+        )));
+    }
     let last = replica.promote()?;
-    let missing = leader_end.get().saturating_sub(last.get());
     if missing > 0 {
         say(format_args!(
-            "ringwal: warning: the replica was behind its leader, and lacks at least records {} to \
-             {leader_end}; if the old leader or an archive still has them, do not start the \
-             service: undo the promotion (ringwal demote DIR{shard}, then ringwal follow \
-             DIR{shard} --rewind-to {last}), fetch them, and promote again",
-            last.next(),
-            shard = shard_option(),
+            "ringwal: the log lacks {}; new records will have those numbers",
+            describe_missing(last, missing)
         ))?;
-        // A demotion hands every closed consumer to the leader, which does not know these.
-        for info in own.iter().filter(|info| of_leader.iter().all(|it| it.name != info.name)) {
-            let Some(position) = info.committed else { continue };
-            say(format_args!(
-                "ringwal: undoing the promotion removes consumer {name} unless it is running, so \
-                 create it again afterwards (ringwal consumers DIR{shard} --set {name} --from {})",
-                position.seq().next(),
-                name = info.name,
-                shard = shard_option(),
-            ))?;
-        }
     }
     let listed = consumers.list()?;
     for info in &listed {
@@ -96,10 +97,8 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         match (&info.error, info.committed) {
             (Some(error), _) => {
                 let error = Failure::from(error.clone());
-                let condition = if missing > 0 { "if you keep this promotion: " } else { "" };
                 say(format_args!(
-                    "ringwal: {condition}{error}; a follower or an archiver needs no reset, so \
-                     just start it"
+                    "ringwal: {error}; a follower or an archiver needs no reset, so just start it"
                 ))?;
             }
             (None, position) => {
@@ -127,6 +126,19 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         print(format!("promoted {}; its next record is {}\n", args.dir.display(), last.next()))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+fn parse_loss(text: &str) -> Result<u64, &'static str> {
+    match text {
+        "any" => Ok(u64::MAX),
+        number => number.parse().or(Err("it is neither a number of records nor any")),
+    }
+}
+
+/// Counts and names the `missing` records after `last`.
+fn describe_missing(last: Seq, missing: u64) -> String {
+    let records = count(missing, "record");
+    format!("{records} of its leader ({} to {})", last.next(), last.get() + missing)
 }
 
 /// Says which of a consumer's two cursors has become `used`, if they differed.

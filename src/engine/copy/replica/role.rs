@@ -228,7 +228,21 @@ impl Replica {
         self.open.iter_mut().for_each(|open| open.has_history = false);
     }
 
-    /// Makes the replica an ordinary log. Returns its last record.
+    /// How many records the leader is known to have had after the replica's
+    /// [`position`](Self::position). A [promotion](Self::promote) gives them up, and reuses their
+    /// numbers.
+    ///
+    /// The count can include records that were never confirmed. The replica knows only what the
+    /// leader last reported, so it [can be behind] although the count is 0.
+    ///
+    /// [can be behind]: crate::manual::failover#a-replica-that-is-behind
+    pub fn missing_records(&self) -> u64 {
+        let Some((end, last)) = self.leader_end().zip(self.position()) else { return 0 };
+        end.get().saturating_sub(last.seq.get())
+    }
+
+    /// Makes the replica an ordinary log, even if it has
+    /// [`missing_records`](Self::missing_records). Returns its last record.
     ///
     /// The leader's consumers become the log's own, at the positions that the follower last
     /// received; see the [manual](crate::manual::failover#consumers-after-a-promotion). If the

@@ -38,9 +38,7 @@ impl Hosts {
     /// Runs one command. A follower in the background is stopped at its first report.
     pub(super) fn run_line(&self, disk: &Disk, line: &str, shard: u16) -> Output {
         let mut line = line.replace("-o BatchMode=yes ", "");
-        if shard != 0 {
-            line = line.replace("/srv/orders", &format!("/srv/orders --shard {shard}"));
-        }
+        line = line.replace("/srv/orders", &format!("/srv/orders --shard {shard}"));
         for name in ["ship", "verify", "history"] {
             let remote = format!("ssh db1 ringwal {name} /srv");
             line = line.replace(&remote, &format!("ringwal {name} \"$DB1\""));
@@ -87,6 +85,14 @@ impl Hosts {
     pub(super) fn promote(&self, shard: u16) -> Service {
         let [promoted] = self.run(FAILOVER, "Promote the standby", shard);
         assert_exit(&promoted, 0);
+        self.open(&self.db2, shard)
+    }
+
+    /// Promotes a replica that may be behind, as the manual says for confirmed writes.
+    pub(super) fn promote_with_loss(&self, shard: u16) -> Service {
+        assert!(FAILOVER.contains("add `--max-loss any`"));
+        let line = "ringwal promote /srv/orders --max-loss any";
+        assert_exit(&self.run_line(&self.db2, line, shard), 0);
         self.open(&self.db2, shard)
     }
 }

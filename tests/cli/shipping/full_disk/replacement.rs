@@ -219,7 +219,7 @@ impl Pair {
     fn assert_old_replica_takes_over(&self) {
         self.hosts.db2.resize(4 * STANDBY_BYTES);
         for shard in 0..self.shards {
-            self.hosts.promote(shard).assert_has(CONFIRMED_KEY, 1);
+            self.hosts.promote_with_loss(shard).assert_has(CONFIRMED_KEY, 1);
         }
     }
 }
@@ -522,7 +522,7 @@ fn a_replica_that_is_promoted_on_a_full_disk_takes_writes_once_there_is_space() 
         let pair = Pair::new(&root, kind, 1);
         let db2 = &pair.hosts.db2;
         db2.resize(db2.used_bytes());
-        let service = pair.hosts.promote(0);
+        let service = pair.hosts.promote_with_loss(0);
         service.assert_has(CONFIRMED_KEY, 1);
         let refused = service.put(LATE_KEY, 1).unwrap_err();
         assert!(matches!(refused, Error::NoSpace { .. }), "{refused}");
