@@ -33,6 +33,7 @@ pub struct WalShipper {
     options: ConsumerOptions,
     timeout: Duration,
     confirmations: Arc<Confirmations>,
+    refusal_of_new: Option<String>,
 }
 
 impl WalShipper {
@@ -41,7 +42,8 @@ impl WalShipper {
     pub fn new(consumers: Consumers) -> WalShipper {
         let options = ConsumerOptions::new();
         let timeout = TIMEOUT_DEFAULT;
-        WalShipper { consumers, options, timeout, confirmations: Arc::default() }
+        let confirmations = Arc::default();
+        WalShipper { consumers, options, timeout, confirmations, refusal_of_new: None }
     }
 
     /// The limits to store with each follower's consumer; 1 GiB and seven days for a new one by
@@ -57,8 +59,19 @@ impl WalShipper {
         WalShipper { timeout, ..self }
     }
 
+    /// Refuses, for this `reason`, a follower whose name is new both to the log and to its replica.
+    /// For `ringwal ship`; not stable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refuse_new_followers(self, reason: Option<String>) -> WalShipper {
+        WalShipper { refusal_of_new: reason, ..self }
+    }
+
     fn session(&self) -> Session {
-        Session::new(self.consumers.clone(), self.options, Arc::clone(&self.confirmations))
+        let confirmations = Arc::clone(&self.confirmations);
+        let mut session = Session::new(self.consumers.clone(), self.options, confirmations);
+        session.refusal_of_new.clone_from(&self.refusal_of_new);
+        session
     }
 
     /// Serves one follower until it ends the session. Call this on a thread for each connection.

@@ -18,7 +18,9 @@ fn the_files_of_logs_are_not_named() {
     let other = Log::builder(&leader).shard(ShardId::new(3)).open().unwrap();
     other.append("one").unwrap();
     fs::create_dir(leader.join("lost+found")).unwrap();
-    let followed = once(&leader.with_extension("replica"), &leader);
+    let mut follow =
+        super::follow_via(&leader.with_extension("replica"), &["--once"], &[], &leader);
+    let followed = follow.args(["--shard", "0"]).output().unwrap();
     assert_exit(&followed, 0);
     assert!(!stderr(&followed).contains("other files"), "{}", stderr(&followed));
 }
