@@ -265,3 +265,38 @@ fn a_restored_log_and_a_standby_are_private() {
         assert_eq!(["new", "standby", "prepared"].map(mode), [0o700, 0o700, 0o750]);
     }
 }
+
+#[test]
+#[cfg(unix)]
+fn a_directory_that_admits_every_user_is_closed_unless_it_is_in_use() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let it = Fixture::local();
+    let mode = |name: &str| it.path(name).metadata().unwrap().permissions().mode() & 0o777;
+    let prepare = |name: &str, mode| {
+        fs::create_dir_all(it.path(name)).unwrap();
+        fs::set_permissions(it.path(name), PermissionsExt::from_mode(mode)).unwrap();
+    };
+    let check = |name: &str, before, line: &str, after| {
+        prepare(name, before);
+        let (_, said) = it.exits(0, line);
+        assert_eq!(mode(name), after, "{line}");
+        assert_eq!(said.contains("to other users"), before != after, "{line}: {said}");
+    };
+    prepare("log", 0o700);
+    it.append("log", 1..=3);
+    check("archive", 0o755, "run log URL --once", 0o700);
+    check("archive", 0o755, "run log URL --once", 0o755);
+    check("archive-group", 0o775, "run log URL-group --once --name group", 0o770);
+    check("new", 0o755, "restore URL new", 0o700);
+    check("shared", 0o750, "restore URL shared", 0o750);
+    check("replaced", 0o755, "restore URL replaced --replace", 0o700);
+    let state_mode = mode("replaced/state");
+    check("replaced", 0o755, "restore URL replaced --replace", 0o755);
+    assert_eq!(mode("replaced/state"), state_mode);
+
+    prepare("archive-home", 0o755);
+    fs::write(it.path("archive-home/notes"), "mine").unwrap();
+    it.exits(2, "run log URL-home --once --name home");
+    assert_eq!(mode("archive-home"), 0o755);
+}

@@ -99,17 +99,17 @@ fn idle_shards_are_restored_to_a_time_as_the_manual_says() {
 }
 
 #[test]
-fn only_run_without_the_option_names_the_other_shards() {
+fn run_and_status_need_the_option_in_a_directory_with_several_shards() {
     let it = Fixture::local();
     append(&it.path("log"), &[0, 1, 2, 3], "order");
-    let notes = |code, line: &str, shards: &str| {
-        it.exits(code, line).1.matches(&format!("left out: shard {shards}")).count()
-    };
-    assert_eq!(notes(0, "run log URL --once", "1, 2, 3; "), 1);
-    assert_eq!(notes(0, "run log URL --once --shard 0", ""), 0);
-    assert_eq!(notes(0, "run log URL-2 --once --shard 2", ""), 0);
+    it.refuses(2, "run log URL --once", "has shard 0, 1, 2, 3, and");
+    it.exits(0, "run log URL --once --shard 0");
+    it.exits(0, "run log URL-2 --once --shard 2");
+    it.refuses(2, "status URL --log log", "with --shard N");
+    it.refuses(2, "status URL --log log --shard 2", "of shard 0, not of shard 2");
     // No archiver runs, so this check fails.
-    assert_eq!(notes(1, "status URL-2 --log log", ""), 0);
+    assert_eq!(it.json_of(1, "status URL-2 --log log --shard 2")["lag_records"], 0);
+    it.exits(0, "status URL-2");
 
     Running::start(&mut it.command("restore URL standby --follow")).wait_for("caught up");
     let mut follow = it.command("restore URL-2 standby --follow");

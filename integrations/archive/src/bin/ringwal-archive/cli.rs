@@ -96,7 +96,7 @@ pub(crate) struct RunArgs {
     /// The consumer that keeps records in the log until they are archived.
     #[arg(long, default_value = DEFAULT_NAME)]
     pub(crate) name: String,
-    /// The shard, if the directory holds several logs [default: 0].
+    /// The shard. It must be given if the directory holds several logs [default: 0].
     #[arg(long, value_name = "N")]
     pub(crate) shard: Option<u16>,
     /// The most bytes that the log keeps for the archiver [default: as stored; at first, none].
@@ -131,6 +131,9 @@ pub(crate) struct StatusArgs {
     /// The archiver's consumer.
     #[arg(long, default_value = DEFAULT_NAME, requires = "log")]
     pub(crate) name: String,
+    /// The archive's shard. It must be given if the directory of --log holds several logs.
+    #[arg(long, value_name = "N", requires = "log")]
+    pub(crate) shard: Option<u16>,
     /// How long a record may wait for its upload [default with --log: 60s]. Without --log, the
     /// greatest age of the newest entry.
     #[arg(long, value_name = "DURATION", value_parser = parse_age)]

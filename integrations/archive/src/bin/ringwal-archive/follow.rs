@@ -7,6 +7,7 @@ use std::time::Duration;
 use ringwal::ReplicationError::{Diverged, Gap, LateStart, NotReplica, Superseded};
 use ringwal::cli_support::Replacement;
 use ringwal::cli_support::pauses::Pauses;
+use ringwal::cli_support::private::ModeBefore;
 use ringwal::replication::LogIdentity;
 use ringwal::{Builder, Kind, Log};
 use ringwal_archive::{Archive, Error};
@@ -53,6 +54,7 @@ pub(crate) async fn follow(
     }
     let mut standby = None;
     let mut shown = None;
+    let mode = ModeBefore::of(&options.dir);
     let mut pauses = PAUSES;
     let mut retries = 0;
     // Only at the start: a later divergence is news to the operator.
@@ -72,6 +74,11 @@ pub(crate) async fn follow(
                     (pause, pauses) = (POLL, PAUSES);
                     retries = 0;
                     may_start_anew = false;
+                    if shown.is_none()
+                        && let Some(note) = mode.note()
+                    {
+                        output::say(&note);
+                    }
                     if shown.replace(seq) != Some(seq) {
                         let json = json!({ "event": "caught_up", "last_seq": seq.get() });
                         output::report(args.json, json, &format!("caught up to record {seq}"))?;

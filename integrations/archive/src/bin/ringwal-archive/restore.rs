@@ -6,6 +6,7 @@ use std::time::{Duration, SystemTime};
 
 use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
+use ringwal::cli_support::private::ModeBefore;
 use ringwal::cli_support::replaced::{AFTER_RESTORE, describe, old_dir};
 use ringwal::cli_support::{Replacement, absolute_word, argument_word, is_harmless, time};
 use ringwal::{Replaced, Seq};
@@ -55,10 +56,14 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     if !options.dry_run {
         let progress = Progress::of("entries");
         let progress = |done, total| progress.set(done, total);
+        let mode = ModeBefore::of(&options.dir);
         if options.replace {
             replaced = Some(plan.replace(&options.dir, progress).await?);
         } else {
             plan.run(&options.dir, progress).await.map_err(suggest_replace)?;
+        }
+        if let Some(note) = mode.note() {
+            output::say(&note);
         }
     } else if !options.replace {
         require_empty(&options.dir)?;

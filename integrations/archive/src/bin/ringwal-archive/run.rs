@@ -131,9 +131,7 @@ fn gave_up(why: impl std::fmt::Display) -> Failure {
 async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<Seq>), Failure> {
     let location = Location::parse(&run.url)?;
     let log = store::log_dir(&run.dir)?;
-    if run.shard.is_none() {
-        store::name_other_shards(&log, run.shard());
-    }
+    store::require_shard(&run.dir, run.shard)?;
     let consumers = store::consumers(&run.dir, run.shard())?;
     // Check the path, but keep the metrics of an archiver that may be running.
     if let Some(path) = run.metrics_file.as_ref().filter(|path| !path.is_file()) {
@@ -145,6 +143,7 @@ async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<
     let limits = run.idle_max.as_ref().map_or(limits, |it| limits.idle_max(it.0));
     let interval = if run.once { Duration::ZERO } else { run.interval };
     let archive = location.open(args)?;
+    location.keep_private(&archive, &log).await?;
     let builder = archive.archiver(consumers).name(&run.name).interval(interval);
     let archiver = builder.limits(limits).take_over(run.take_over).start().await;
     if let (Err(_), Some(dir)) = (&archiver, created) {

@@ -50,7 +50,15 @@ async fn inspect(
     let archive = store::open(&options.url, args)?;
     let status = archive.status().await?;
     let Some(dir) = &options.log else { return Ok((status, None, false)) };
-    let log = store::consumers(dir, status.identity.shard)?;
+    store::require_shard(dir, options.shard)?;
+    let shard = status.identity.shard;
+    if let Some(given) = options.shard.filter(|given| *given != shard.get()) {
+        return Err(Failure::request(format!(
+            "this is the archive of shard {shard}, not of shard {given}; each shard needs its own \
+             URL"
+        )));
+    }
+    let log = store::consumers(dir, shard)?;
     let mut lag = status.lag_of(&log, &options.name)?;
     if lag.problem.is_none() && log.is_replica()? {
         lag.problem = archive.divergence_of(&log).await?;

@@ -6,8 +6,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ringwal::cli_support::ShardSet;
-use ringwal::cli_support::left_out::other_shards_note;
+use ringwal::cli_support::left_out::require_one_shard;
+use ringwal::cli_support::private::{ModeBefore, close_for_copy_of};
 use ringwal::replication::ShardId;
 use ringwal::{Consumers, Log};
 use ringwal_archive::Archive;
@@ -98,6 +98,21 @@ impl Location {
             ))),
             Err(error) => Err(Failure::of_path("create", dir, &error)),
         }
+    }
+
+    /// Closes a directory to other users before it gets the first records of `log`, if that is
+    /// private. One that has an archive keeps its mode, and one with other files is refused.
+    pub(crate) async fn keep_private(&self, archive: &Archive, log: &Path) -> Result<(), Failure> {
+        let Location::Directory(dir) = self else { return Ok(()) };
+        if !archive.is_empty().await? {
+            return Ok(());
+        }
+        let before = ModeBefore::of(dir);
+        close_for_copy_of(log, dir)?;
+        if let Some(note) = before.note() {
+            output::say(&note);
+        }
+        Ok(())
     }
 
     pub(crate) fn open(&self, args: &Args) -> Result<Archive, Failure> {
@@ -196,14 +211,12 @@ pub(crate) fn consumers(dir: &Path, shard: ShardId) -> Result<Consumers, Failure
     Ok(consumers)
 }
 
-/// Names the shards of the directory `log` that a command without `--shard` leaves out.
-pub(crate) fn name_other_shards(log: &Path, shard: ShardId) {
-    let next_step = "each needs an archive of its own (run --shard)";
-    if let Ok(shards) = ShardSet::of(log)
-        && let Some(note) = other_shards_note(&shards, shard, next_step)
-    {
-        output::say(&note);
+/// Refuses a command without `--shard` if `dir` has several shards.
+pub(crate) fn require_shard(dir: &Path, shard: Option<u16>) -> Result<(), Failure> {
+    if shard.is_none() {
+        require_one_shard(&log_dir(dir)?).map_err(Failure::request)?;
     }
+    Ok(())
 }
 
 #[cfg(test)]
