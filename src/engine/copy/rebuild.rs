@@ -269,16 +269,16 @@ impl Rebuild {
     }
 
     /// Makes the new log no more accessible than `source`, the file or directory that its records
-    /// come from. Any other source, such as a pipe, makes the log private unless its directory
-    /// already exists. This has no effect outside Unix.
+    /// come from. Any other source, such as a pipe, makes the log
+    /// [private](Self::make_private). This has no effect outside Unix.
     pub fn permissions_from(&mut self, source: impl AsRef<Path>) {
         if let Some(dir) = &mut self.dir {
             dir.source = Some(source.as_ref().to_path_buf());
         }
     }
 
-    /// Gives the new log's directory mode 0700 unless it already exists, for records that have no
-    /// source with permissions. This has no effect outside Unix.
+    /// Gives a new directory mode 0700, and closes an existing one that admits every user, for
+    /// records that have no source with permissions. This has no effect outside Unix.
     pub fn make_private(&mut self) {
         // No file has this path, so it counts as a pipe does.
         self.permissions_from("");

@@ -195,13 +195,15 @@ fn every_copy_names_the_shards_and_files_that_it_leaves_out() {
     fs::write(dir.join("wal/notes.txt"), "").unwrap();
     let [backup, saved] = ["backup", "saved"].map(|name| parent.path().join(name));
     let backup = ["backup", backup.to_str().unwrap()];
-    for args in [&backup[..], &["salvage", "--to", saved.to_str().unwrap()], &["export"]] {
+    let export = ["export", "--shard", "0"];
+    for args in [&backup[..], &["salvage", "--to", saved.to_str().unwrap()], &export] {
         let done = run(args, &dir);
         assert_exit(&done, 0);
         let said = stderr(&done);
         // A backup copies the shard, and reports that.
         let shard = if args == backup { "shard:    7" } else { "left out: shard 7" };
-        let is_named = [shard, "snapshot.bin", "notes.txt"].iter().all(|it| said.contains(it));
+        assert_eq!(said.contains(shard), args != export, "{args:?}: {said}");
+        let is_named = ["snapshot.bin", "notes.txt"].iter().all(|it| said.contains(it));
         assert!(is_named && !said.contains("lock"), "{args:?}: {said}");
     }
 }

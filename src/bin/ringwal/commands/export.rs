@@ -65,12 +65,13 @@ pub(crate) struct ExportArgs {
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// The shard, if the directory holds several logs.
+    /// The shard. It must be given if the directory holds several logs.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
 
 pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
+    args.range.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let view = View::open(&dir, shard, args.range.is_part())?;

@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use clap::ValueEnum;
 use ringwal::cli_support::parse::parse_bytes;
+use ringwal::cli_support::private::ModeBefore;
 use ringwal::datawal::{import, import_up_to_damage};
 
 use crate::output::exit::Failure;
@@ -44,8 +45,8 @@ to the current time. Such a log takes the kind of the first program that opens i
 An imported datawal directory opens with ringwal::datawal. It also opens with ringwal::kv unless it
 has records that a key-value log cannot hold. The report counts those, and lists what was left out.
 
-The new log is no more accessible than SOURCE. A log imported from a pipe is private to its owner,
-unless NEWDIR exists: then it keeps that directory's owner and mode.")]
+The new log is no more accessible than SOURCE. A log imported from a pipe is private to its owner.
+To share it, create NEWDIR first, with a mode such as 0750.")]
 pub(crate) struct ImportArgs {
     /// The format of SOURCE.
     #[arg(long, value_enum)]
@@ -71,6 +72,7 @@ pub(crate) struct ImportArgs {
 pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
     if args.from == Source::Jsonl {
         new_dir::begin(&args.new_dir)?;
+        let mode = ModeBefore::of(&args.new_dir);
         let file = Some(args.dir.as_path()).filter(|file| *file != Path::new("-"));
         say(jsonl::import(&jsonl::Options {
             file,
@@ -79,6 +81,9 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
             line_bytes_max: args.line_bytes_max,
             accepts_incomplete: args.up_to_damage,
         })?)?;
+        if let Some(note) = mode.note() {
+            say(format_args!("mode:     {note}"))?;
+        }
         report_encryption(file.unwrap_or(Path::new("/dev/stdin")), &args.new_dir)?;
         return Ok(ExitCode::SUCCESS);
     }
