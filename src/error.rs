@@ -266,7 +266,7 @@ pub enum Error {
     RecordTooLarge {
         /// Its length.
         bytes: u64,
-        /// The option `record_bytes_max`,
+        /// The option `record_bytes_max`, the most that a [spool](crate::manual::spools) can hold,
         /// [`PAYLOAD_BYTES_MAX`](crate::Checkpoint::PAYLOAD_BYTES_MAX) or
         /// [`VOTE_BYTES_MAX`](crate::Log::VOTE_BYTES_MAX).
         limit: u64,

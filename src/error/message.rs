@@ -18,7 +18,7 @@ fn if_too_large(limit: u64) -> &'static str {
             "if they are a vote, whose limit is fixed, store only a term and a node's id; \
              otherwise split them"
         }
-        _ => "split them, or if they are a record, raise record_bytes_max",
+        _ => "split them, or if they are a record, raise record_bytes_max or a spool's limit",
     }
 }
 
