@@ -78,14 +78,13 @@ pub enum Error {
         limit: u64,
     },
     /// The log no longer has the record of a [`Position`](crate::Position), because the log was
-    /// rewound or restored from a backup.
+    /// rewound or restored, or a replica took its place. It has every record after `last_common`.
     Diverged {
-        /// The consumer that has the position, if any.
+        /// The consumer whose cursor has the position; `None` if the caller has given it.
         consumer: Option<String>,
         /// The sequence number of the position.
         seq: Seq,
-        /// The last record that both histories share. If the histories differ before the first
-        /// retained record, this may be the record before that one.
+        /// The last record that both histories share.
         last_common: Seq,
     },
     /// The file to import is damaged. Nothing was imported.
@@ -327,6 +326,16 @@ pub enum Error {
         version: u8,
         /// The format version that this crate reads.
         newest: u8,
+    },
+    /// The log cannot tell which of its records a reader has processed. It lacks the record of the
+    /// reader's [`Position`](crate::Position) and shares no epoch with it, or a salvage has lost
+    /// that record or saved several that are identical. See
+    /// [the next step](crate::manual::consumers#errors).
+    Unmatched {
+        /// The consumer whose cursor has the position; `None` if the caller has given it.
+        consumer: Option<String>,
+        /// The sequence number of the position.
+        seq: Seq,
     },
     /// The backend that was asked for cannot run here.
     BackendRefused {

@@ -14,12 +14,13 @@ pub(crate) const CONSUMER_NAME_BYTES_MAX: usize = 64;
 #[non_exhaustive]
 pub enum ConsumerError {
     /// Records were freed before the consumer committed them. The consumer must be
-    /// [reset](crate::Consumers::reset).
+    /// [reset](crate::Consumers::reset), or its sink must store a
+    /// [later bookmark](crate::Consumers::bookmark_past).
     Lost {
         /// The consumer.
         name: String,
-        /// The first missed record. If the log was also rewound and no longer knows how far, this
-        /// is the first record that it ever had.
+        /// The first missed record. If the log was also rewound, this is the first record in which
+        /// the histories differ, or if the log no longer knows that, the first that it ever had.
         first_seq: Seq,
         /// The last missed record.
         last_seq: Seq,
@@ -53,6 +54,11 @@ pub enum ConsumerError {
     InvalidName {
         /// The name that was given, shortened if it is long.
         name: String,
+    },
+    /// The bytes are not those of a [`Bookmark`](crate::Bookmark) that this version reads.
+    InvalidBookmark {
+        /// The cause and the next step.
+        reason: String,
     },
     /// The log already has the maximum number of consumers.
     TooMany {
@@ -99,7 +105,8 @@ impl fmt::Display for ConsumerError {
             ConsumerError::Lost { name, first_seq, last_seq } => write!(
                 f,
                 "consumer {name} missed records {first_seq} to {last_seq}, which are no longer in \
-                 the log; reset the consumer to continue without them"
+                 the log; reset the consumer to continue without them, or if its sink stores a \
+                 bookmark, replace that"
             ),
             ConsumerError::InUse { name, pid: Some(pid) } => {
                 f.write_str(&ConsumerError::in_use_by(name, *pid))?;
@@ -135,6 +142,9 @@ impl fmt::Display for ConsumerError {
                 "{name:?} is not a consumer name; use 1 to {CONSUMER_NAME_BYTES_MAX} of the \
                  characters a-z, 0-9, '-', '_' and '.', starting with a letter or a digit"
             ),
+            ConsumerError::InvalidBookmark { reason } => {
+                write!(f, "the bookmark cannot be read: {reason}")
+            }
             ConsumerError::TooMany { limit } => write!(
                 f,
                 "the log has {limit} consumers, which is the limit; find one that nothing uses any \

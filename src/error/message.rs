@@ -55,6 +55,16 @@ impl fmt::Display for Error {
                     .map_or("resume at".into(), |it| format!("reset consumer {it} to")),
                 next = last_common.next(),
             ),
+            Error::Unmatched { consumer, seq } => write!(
+                f,
+                "the log was restored, salvaged or replaced after record {seq} was read, and \
+                 cannot tell which of its records were processed; find the first one that was not \
+                 by its content (`ringwal dump`), then {}",
+                match consumer {
+                    Some(name) => format!("reset consumer {name} to it"),
+                    None => "resume there (a sink stores `Consumers::bookmark_before`)".into(),
+                }
+            ),
             Error::Io { op, path, source } => {
                 let advice = calls::advice(op, source);
                 let path = path.display();

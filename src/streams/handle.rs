@@ -6,6 +6,7 @@ use std::sync::Arc;
 #[cfg(doc)]
 use crate::Log;
 use crate::compaction::{Mode, Pressure};
+use crate::engine::consumer::bookmark::Bookmark;
 use crate::streams::compact::Compacted;
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::open::OpenStreams;
@@ -258,6 +259,19 @@ impl Streams {
     /// As [`Consumers::open`](crate::Consumers::open).
     pub fn consumer(&self, name: &str) -> Result<crate::Consumer> {
         self.open.log.consumer(name)
+    }
+
+    /// Like [`consumer`](Self::consumer), right after the last record that a sink has processed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open_after`](crate::Consumers::open_after).
+    pub fn consumer_after(
+        &self,
+        name: &str,
+        bookmark: impl Into<Bookmark>,
+    ) -> Result<crate::Consumer> {
+        self.open.log.consumer_after(name, bookmark)
     }
 
     /// The named consumers of the underlying log.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::clock::Clock;
+use crate::engine::consumer::bookmark::Bookmark;
 use crate::wal::dedup::LiveWindow;
 use crate::wal::replay::EventReplay;
 use crate::wal::ticket::DUPLICATE;
@@ -310,6 +311,19 @@ impl WalHandle {
     /// As [`Consumers::open`](crate::Consumers::open).
     pub fn consumer(&self, name: &str) -> Result<crate::Consumer> {
         self.log.consumer(name)
+    }
+
+    /// Like [`consumer`](Self::consumer), right after the last record that a sink has processed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open_after`](crate::Consumers::open_after).
+    pub fn consumer_after(
+        &self,
+        name: &str,
+        bookmark: impl Into<Bookmark>,
+    ) -> Result<crate::Consumer> {
+        self.log.consumer_after(name, bookmark)
     }
 
     /// The named consumers of the underlying log.

@@ -139,7 +139,7 @@ fn a_log_restored_from_a_backup_says_where_the_histories_differ() {
         assert!(error.to_string().contains("differ from record 4 on"), "{error}");
         // A position alone does not say which of the log's pasts it is from.
         let error = builder(&copy).tail_after(position).unwrap_err();
-        assert!(error.to_string().contains("differ from record 1 on"), "{error}");
+        assert!(matches!(error, Error::Unmatched { consumer: None, .. }), "{error}");
     }
     assert_eq!(free_all(&restored), 4, "the records that it has never seen stay");
     let error = restored.consumer("billing").unwrap_err();
@@ -185,7 +185,7 @@ fn a_cursor_that_names_no_record_does_not_resume_in_an_unrelated_history() {
     drop(logs[0].consumer("a").unwrap());
     let [from, to] = dirs.each_ref().map(|dir| dir.path().join("consumer-a.cursor"));
     fs::copy(from, to).unwrap();
-    assert!(matches!(logs[1].consumer("a"), Err(Error::Diverged { .. })));
+    assert!(matches!(logs[1].consumer("a"), Err(Error::Unmatched { .. })));
 }
 
 #[test]

@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `registry` | opens, lists, resets and removes the consumers of a log |
 //! | `handle` | an open consumer: reads and commits |
+//! | `sink` | opens a consumer after a bookmark |
+//! | `bookmark` | a cursor that a sink stores, and where its record is |
 //! | `feed` | a consumer for a copy of the log: batches and retention points |
 //! | `confirmed` | what the cursor of a copy confirms |
 //! | `directory` | what a copy must know about the directory of a log |
@@ -34,6 +36,7 @@
 //!   holds every record.
 //! - C8 A cursor that cannot be read holds every record. So does one whose file has vanished.
 
+pub(crate) mod bookmark;
 pub(crate) mod confirmed;
 mod cursor_file;
 pub(crate) mod directory;
@@ -48,7 +51,8 @@ pub(crate) mod options;
 pub(crate) mod owner;
 pub(crate) mod registry;
 mod renewal;
-mod replaced;
+pub(crate) mod replaced;
+mod sink;
 mod table;
 pub(crate) mod unlimited;
 pub(crate) mod view;

@@ -2,18 +2,38 @@
 //!
 //! The new log gets them in addition to its own, because a consumer that was created after the
 //! backup needs its records too. The replaced log may be damaged, so only its cursors are required.
+//!
+//! Of two cursors with one name, the later commit or reset wins, even if the logs are unrelated. It
+//! alone says what the application has processed, and the earlier one could skip records silently.
 
+use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
-use crate::engine::consumer::cursor_file::position_of;
+use crate::engine::consumer::cursor_file::{CursorDir, position_of};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::View;
+use crate::engine::manifest::history_file;
 use crate::engine::read::tail::TailFrom;
 use crate::error::Result;
-use crate::format::{Cursor, Lineage};
+use crate::format::last_common::bridged;
+use crate::format::{Cursor, History, Lineage};
 use crate::io::{Access, LockGuard};
 use crate::segment::name::{ConsumerFile, unlimited_name};
 use crate::seq::Seq;
+use crate::shard::ShardId;
+
+/// The position that a consumer had in a new log, before the later one of an unrelated log that it
+/// replaced took its place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub(crate) struct DisplacedCursor {
+    /// The consumer's shard.
+    pub(crate) shard: ShardId,
+    /// The consumer's name.
+    pub(crate) name: String,
+    /// The record at which it would have continued.
+    pub(crate) next_seq: Seq,
+}
 
 impl Consumers {
     /// Locks each consumer that is not in `held`, and adds it. Fails if one is open.
@@ -30,7 +50,7 @@ impl Consumers {
 
     /// Adds the consumers of `old` to this log, which is closed and is about to replace it. The
     /// caller syncs the directory.
-    pub(crate) fn keep_those_of(&self, old: &Consumers) -> Result<()> {
+    pub(crate) fn keep_those_of(&self, old: &Consumers) -> Result<Vec<DisplacedCursor>> {
         let mut kept = if self.is_replica()? {
             // The new replica has its leader's consumers already. Those of a former leader are
             // among them, as after a demotion.
@@ -43,14 +63,22 @@ impl Consumers {
             kept.spool_bytes = None;
         }
 
+        let shard = self.0.dir.shard;
         let view = self.0.view(TailFrom::First)?;
         let lineage = self.lineage()?;
         // A log without `state` is related to no other by its id.
         let old_lineage = old.lineage().unwrap_or(Lineage::new([0; 16], None));
+        let old_history = old.history_even_without_state()?;
+        for cursor in kept.cursors.values_mut().flatten() {
+            // After many restarts, a cursor has none of the epochs that the two logs share.
+            if !view.history.shares_epoch(cursor.trail.links())
+                && let Some(trail) = bridged(&cursor.trail, &old_history, &view.history)
+            {
+                cursor.trail = trail;
+            }
+        }
         let is_related = |cursor: &Cursor| {
-            let shares_epoch = |id| view.history.links().iter().any(|link| link.id == id);
-            lineage.is_related_to(old_lineage)
-                || cursor.trail.links().iter().any(|link| shares_epoch(link.id))
+            lineage.is_related_to(old_lineage) || view.history.shares_epoch(cursor.trail.links())
         };
         let own: BTreeMap<_, _> = self.0.dir.read_all()?.into_iter().collect();
         kept.cursors.retain(|name, old| match (own.get(name), old) {
@@ -59,15 +87,23 @@ impl Consumers {
             (Some(Err(_)), Some(_)) => true,
             (Some(Ok(new)), Some(old)) => replaces(old, new, is_related(old)),
         });
-        let is_excluded = lineage.excludes(old_lineage);
-        for cursor in kept.cursors.values_mut().flatten() {
-            if !cursor.is_of_copy() && !is_related(cursor) && !resumes(cursor, &view, is_excluded) {
-                *cursor = cursor.parted_after(Seq::NONE);
+        let mut displaced = Vec::new();
+        for (name, cursor) in &mut kept.cursors {
+            let Some(cursor) = cursor.as_mut().filter(|it| !it.is_of_copy() && !is_related(it))
+            else {
+                continue;
+            };
+            *cursor = adopted(cursor, &view, lineage.excludes(old_lineage));
+            if let Some(Ok(new)) = own.get(name)
+                && !new.is_of_copy()
+                && position_of(new) != position_of(cursor)
+            {
+                let next_seq = Seq::new(new.seq).next();
+                displaced.push(DisplacedCursor { shard, name: name.clone(), next_seq });
             }
         }
 
         let storage = &*self.0.dir.storage;
-        let shard = self.0.dir.shard;
         let file_of = |name: &str| ConsumerFile::Cursor.name(shard, name);
         for name in kept.names().filter(|name| own.contains_key(*name)) {
             storage.remove(&file_of(name))?;
@@ -82,7 +118,13 @@ impl Consumers {
         for name in self.0.dir.names()? {
             self.0.dir.unlocked(&name)?.mark_created()?;
         }
-        Ok(())
+        Ok(displaced)
+    }
+
+    /// The history of a log that may be damaged.
+    fn history_even_without_state(&self) -> Result<History> {
+        let CursorDir { storage, shard, .. } = &self.0.dir;
+        self.history().or_else(|_| history_file::load_newest(&**storage, *shard))
     }
 }
 
@@ -90,15 +132,32 @@ impl Consumers {
 fn replaces(old: &Cursor, new: &Cursor, is_related: bool) -> bool {
     match (old.is_of_copy(), new.is_of_copy()) {
         // A copy's cursor has no position to lose.
-        (_, true) => true,
-        (true, false) => false,
-        // The replaced log is not always the newer one: it may be that of a former leader.
-        (false, false) => is_related && old.committed_nanos >= new.committed_nanos,
+        (_, true) => return true,
+        (true, false) => return false,
+        (false, false) => {}
+    }
+    // A service that was started on an empty directory has created its consumer last.
+    if old.was_never_used() != new.was_never_used() {
+        return new.was_never_used();
+    }
+    // The replaced log is not always the newer one: it may be that of a former leader.
+    match old.committed_nanos.cmp(&new.committed_nanos) {
+        Ordering::Greater => true,
+        Ordering::Less => false,
+        // Both have the same commit. A salvage has renumbered it, or a backup has moved it back to
+        // its own end.
+        Ordering::Equal => is_related && old.seq >= new.seq,
     }
 }
 
-/// Whether the cursor of an unrelated log is known to skip nothing in the log of `view`.
-fn resumes(cursor: &Cursor, view: &View, is_excluded: bool) -> bool {
+/// The cursor of an unrelated log in the log of `view`. It gets [`Error::Unmatched`] unless it is
+/// known to skip nothing there.
+///
+/// [`Error::Unmatched`]: crate::Error::Unmatched
+fn adopted(cursor: &Cursor, view: &View, is_excluded: bool) -> Cursor {
     // Across a salvage, a common record does not prove that the earlier ones are common.
-    cursor.seq == 0 || !is_excluded && view.contains(position_of(cursor)).unwrap_or(false)
+    if cursor.seq == 0 || !is_excluded && view.contains(position_of(cursor)).unwrap_or(false) {
+        return *cursor;
+    }
+    cursor.parted_after(Seq::NONE)
 }

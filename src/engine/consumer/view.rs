@@ -1,5 +1,6 @@
 //! Compares a cursor with the log, which is open in this process or read through its files.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use crate::clock::nanos;
@@ -13,7 +14,8 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Comparison, Cursor, EpochLink, History, State, Trail};
+use crate::format::last_common::{self, LogFacts, RecordAtCursor};
+use crate::format::{Comparison, Cursor, EpochLink, History, Lineage, State, Trail};
 use crate::kind::Kind;
 use crate::segment::end::Measure;
 use crate::seq::Seq;
@@ -81,15 +83,10 @@ pub(super) struct View {
     history_generation: u64,
 }
 
-/// The last record up to the cursor's that the log's cuts since its commit have kept. It is
-/// [`Seq::NONE`] if `state` may have forgotten a cut. A restore turns the count of cuts back, so
-/// this decides nothing that the history can decide.
+/// The last record up to the cursor's that the log's cuts since its commit have kept; see
+/// [`last_common::kept_seq`].
 pub(super) fn kept_seq(cursor: &Cursor, state: &State) -> Seq {
-    // A truncation that stopped directly after the position has compared its record (C5), so the
-    // cuts that it made `state` forget were not lower.
-    let is_at_start = cursor.seq.saturating_add(1) == state.first_seq;
-    let cut = state.cuts.lowest_since(cursor.cuts, state.first_seq - u64::from(is_at_start));
-    Seq::new(cut.map_or(cursor.seq, |cut| cut.min(cursor.seq)))
+    last_common::kept_seq(Seq::new(cursor.seq), cursor.cuts, &state.cuts, state.first_seq)
 }
 
 /// The bytes of the log after record `seq`. Inside a segment, this assumes records of equal size.
@@ -130,7 +127,7 @@ impl View {
     pub(super) fn has_record_of(&self, cursor: &Cursor) -> bool {
         match self.contains(position_of(cursor)) {
             // Damage hides the record for good, so the histories must prove it.
-            Err(Error::Corrupt(_)) => self.common(cursor).is_ok_and(|seq| seq.get() == cursor.seq),
+            Err(Error::Corrupt(_)) => self.common(cursor).ok() == Some(Some(Seq::new(cursor.seq))),
             found => found.unwrap_or(false),
         }
     }
@@ -153,6 +150,11 @@ impl View {
         Ok(())
     }
 
+    /// The log's id, if that has the mark of a salvage.
+    pub(super) fn marked_id(&self) -> Option<[u8; 16]> {
+        Lineage::new(self.state.log_id, self.history.origin()).marked_id()
+    }
+
     pub(super) fn trail(&self) -> Trail {
         Trail::of(&self.history.links())
     }
@@ -173,53 +175,58 @@ impl View {
         links: &[EpochLink],
         cuts: Option<u64>,
     ) -> Result<Comparison> {
+        let compare = |log: LogFacts<'_>, record| log.compare(position.seq, links, cuts, record);
+        self.decide(position, compare, Comparison::Unknown)
+    }
+
+    /// The last record that `cursor` has in common with the log; `None` if nothing tells.
+    pub(super) fn common(&self, cursor: &Cursor) -> Result<Option<Seq>> {
+        self.decide(position_of(cursor), |log, record| log.last_common(cursor, record), None)
+    }
+
+    /// Reads what `compare` needs to know about `position`. `unknown` is its answer if it cannot
+    /// tell.
+    fn decide<T: PartialEq>(
+        &self,
+        position: Position,
+        compare: impl Fn(LogFacts<'_>, RecordAtCursor) -> T,
+        unknown: T,
+    ) -> Result<T> {
         let seq = position.seq;
         let last_seq = self.tail.written_seq();
         let found = if position.is_identified() { self.tail.record_at(seq) } else { Ok(None) };
-        let record = found.as_ref().ok().and_then(Option::as_ref);
-        let is_same = record.map(|it| it.position() == position);
         // Read after the record, so that the history explains a cut that has just removed it.
         let mut state = self.current_state()?;
-        let compare = |history: &History| history.compare_links(last_seq, links, seq, is_same);
-        let comparison = if self.is_current(&state) {
-            compare(&self.history)
-        } else {
-            let history;
-            (state, history) = with_history(&*self.dir.storage, || self.current_state())?;
-            compare(&history)
+        let mut history = Cow::Borrowed(&self.history);
+        if !self.is_current(&state) {
+            let current = with_history(&*self.dir.storage, || self.current_state())?;
+            (state, history) = (current.0, Cow::Owned(current.1));
+        }
+        let record = match &found {
+            Ok(Some(record)) if record.position() == position => RecordAtCursor::Same,
+            Ok(Some(_)) => RecordAtCursor::Other,
+            Ok(None) if seq.get() < state.first_seq || !position.is_identified() => {
+                RecordAtCursor::Gone
+            }
+            _ => RecordAtCursor::Unread,
         };
-        // Without a shared epoch and without the record, only its consumer's cut count is left.
-        let is_gone = seq <= last_seq && (seq.get() < state.first_seq || !position.is_identified());
-        let cursor = cuts.map(|cuts| Cursor { seq: seq.get(), cuts, ..Cursor::default() });
-        // That excuses a history that began after the record. One that lists the record's writer
-        // and shares no epoch with the copy belongs to other records.
-        let began_later = self.history.epochs().first().is_none_or(|first| first.after >= seq);
-        let was_kept = is_gone
-            && (began_later || links.is_empty())
-            && cursor.is_some_and(|cursor| kept_seq(&cursor, &state) == seq);
-        match (comparison, found) {
-            (Comparison::Unknown, Ok(None)) if was_kept => Ok(Comparison::Prefix),
-            (_, Ok(_)) => Ok(comparison),
+        let first_seq = state.first_seq;
+        let answer =
+            compare(LogFacts { history: &history, cuts: &state.cuts, first_seq, last_seq }, record);
+        match found {
             // Damage to the copy's last record costs nothing if the histories decide.
-            (Comparison::Unknown, Err(error)) => Err(error),
-            (_, Err(Error::Corrupt(_))) => Ok(comparison),
-            (_, Err(error)) => Err(error),
+            Err(Error::Corrupt(_)) if answer != unknown => Ok(answer),
+            found => found.map(|_| answer),
         }
     }
 
-    /// The last record that `cursor` is known to have in common with the log.
-    fn common(&self, cursor: &Cursor) -> Result<Seq> {
-        Ok(match self.compare(position_of(cursor), cursor.trail.links(), Some(cursor.cuts))? {
-            Comparison::Prefix => Seq::new(cursor.seq),
-            Comparison::Cut(seq) | Comparison::Diverged(seq) => seq,
-            Comparison::Unknown => Seq::NONE,
-        })
-    }
-
-    /// The last record that `cursor` has in common with the log; an estimate if the log cannot be
-    /// read there.
+    /// The last record that `cursor` is known to have in common with the log; an estimate if the
+    /// log cannot be read there.
     pub(super) fn last_common(&self, cursor: &Cursor) -> Seq {
-        self.common(cursor).unwrap_or_else(|_| kept_seq(cursor, &self.state))
+        match self.common(cursor) {
+            Ok(common) => common.unwrap_or(Seq::NONE),
+            Err(_) => kept_seq(cursor, &self.state),
+        }
     }
 
     /// [`last_common`](Self::last_common) for a truncation, which asks again for each segment.
@@ -291,8 +298,13 @@ impl View {
             let min = Seq::new(self.state.first_seq);
             return Err(Error::OutOfRange { op: "start", seq, min, max });
         }
-        let unidentified = Position::unidentified(seq.prev());
-        match self.tail.record_at(seq.prev()) {
+        self.position_at(seq.prev())
+    }
+
+    /// The position of the record `seq`. It is only a number if that record is freed or damaged.
+    pub(super) fn position_at(&self, seq: Seq) -> Result<Position> {
+        let unidentified = Position::unidentified(seq);
+        match self.tail.record_at(seq) {
             // A consumer may be reset in order to skip damage.
             Err(Error::Corrupt(_)) => Ok(unidentified),
             found => Ok(found?.map_or(unidentified, |record| record.position())),
@@ -306,7 +318,7 @@ impl View {
         let common = self.common(cursor)?;
         // Read after the record, which a truncation may have freed meanwhile.
         let first_seq = Seq::new(self.current_state()?.first_seq);
-        if common != seq || seq.next() < first_seq {
+        if common != Some(seq) || seq.next() < first_seq {
             return Err(cannot_resume(name, seq, common, first_seq));
         }
         Ok(())
@@ -326,24 +338,36 @@ impl View {
         let seq = Seq::new(cursor.seq);
         let state = self.current_state()?;
         let common = match self.compare(Position::unidentified(seq), cursor.trail.links(), None)? {
-            Comparison::Cut(common) | Comparison::Diverged(common) => common,
+            Comparison::Cut(common) | Comparison::Diverged(common) => Some(common),
             // A tail does not outlive a restore, so the count of cuts is reliable here.
-            Comparison::Prefix | Comparison::Unknown => kept_seq(cursor, &state),
+            Comparison::Prefix | Comparison::Unknown => match kept_seq(cursor, &state) {
+                // `state` may have forgotten a cut among the freed records.
+                Seq::NONE if state.first_seq > 1 => None,
+                kept => Some(kept),
+            },
         };
         Ok(cannot_resume(Some(name), seq, common, Seq::new(state.first_seq)))
     }
 }
 
 /// The error for a reader that is at `seq`, and agrees with the log up to `last_common`.
-fn cannot_resume(name: Option<&str>, seq: Seq, last_common: Seq, first_seq: Seq) -> Error {
-    match name.map(str::to_owned) {
-        consumer if seq.next() >= first_seq => Error::Diverged { consumer, seq, last_common },
-        None => Error::Truncated { seq: seq.next(), first_seq },
-        Some(name) => {
-            let last_seq = first_seq.prev();
-            let first_seq = last_common.next();
-            ConsumerError::Lost { name, first_seq, last_seq }.into()
+fn cannot_resume(name: Option<&str>, seq: Seq, last_common: Option<Seq>, first_seq: Seq) -> Error {
+    let consumer = name.map(str::to_owned);
+    // An undo cannot be taken back, so it is advised only from a known record, and only if the log
+    // can deliver all that follow it.
+    let first_missed = match last_common {
+        Some(last_common) if last_common.next() >= first_seq => {
+            return Error::Diverged { consumer, seq, last_common };
         }
+        Some(last_common) => last_common.next(),
+        None if seq.next() >= first_seq => return Error::Unmatched { consumer, seq },
+        None => Seq::FIRST,
+    };
+    match consumer {
+        Some(name) => {
+            ConsumerError::Lost { name, first_seq: first_missed, last_seq: first_seq.prev() }.into()
+        }
+        None => Error::Truncated { seq: last_common.unwrap_or(seq).next(), first_seq },
     }
 }
 

@@ -11,7 +11,8 @@ use crate::seq::Seq;
 /// accidents, not forgery.
 ///
 /// [`Consumer::commit`](crate::Consumer::commit) stores a position next to the log. To store it in
-/// your own transaction instead, use [`to_bytes`](Self::to_bytes), and resume with
+/// your own transaction instead, make a [`Bookmark`](crate::Bookmark) of it. A reader that is not a
+/// consumer stores [`to_bytes`](Self::to_bytes), and resumes with
 /// [`Log::tail_after`](crate::Log::tail_after).
 ///
 /// ```

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::engine::consumer::bookmark::Bookmark;
 use crate::kv::compact::Compacted;
 use crate::kv::copy::CopyStats;
 use crate::kv::damaged::DamagedRecord;
@@ -144,6 +145,19 @@ impl DataWal {
     /// As [`Consumers::open`](crate::Consumers::open).
     pub fn consumer(&self, name: &str) -> Result<crate::Consumer> {
         self.store.log.consumer(name)
+    }
+
+    /// Like [`consumer`](Self::consumer), right after the last record that a sink has processed.
+    ///
+    /// # Errors
+    ///
+    /// As [`Consumers::open_after`](crate::Consumers::open_after).
+    pub fn consumer_after(
+        &self,
+        name: &str,
+        bookmark: impl Into<Bookmark>,
+    ) -> Result<crate::Consumer> {
+        self.store.log.consumer_after(name, bookmark)
     }
 
     /// The named consumers of the underlying log.

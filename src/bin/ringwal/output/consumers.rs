@@ -15,7 +15,7 @@ pub(crate) fn status(info: &ConsumerInfo) -> &'static str {
         None if info.limit_used > NEAR_LIMIT => "near_limit",
         None => "ok",
         Some(Error::Consumer(ConsumerError::Lost { .. })) => "lost",
-        Some(Error::Diverged { .. }) => "diverged",
+        Some(Error::Diverged { .. } | Error::Unmatched { .. }) => "diverged",
         Some(Error::Consumer(ConsumerError::Damaged { .. })) => "damaged",
         Some(Error::Consumer(ConsumerError::Refused { .. })) => "refused",
         Some(Error::Corrupt(_)) => "corrupt",

@@ -172,7 +172,8 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     match error {
         Error::Option { name, .. } => write!(f, "{error} ({})", flag(name)),
         Error::Consumer(ConsumerError::Lost { name, .. } | ConsumerError::Damaged { name, .. })
-        | Error::Diverged { consumer: Some(name), .. } => {
+        | Error::Diverged { consumer: Some(name), .. }
+        | Error::Unmatched { consumer: Some(name), .. } => {
             let shard = shard_option();
             write!(f, "{error} (ringwal consumers DIR{shard} --reset {name} --from SEQ|first)")
         }

@@ -1,13 +1,14 @@
 //! Moves the consumers of a damaged log to the numbers that their records have in the new one.
 //!
-//! The new log shares no history with the old one, so this is the last chance to compare a cursor
-//! with that history. A consumer that is lost, has diverged or is past the end keeps an error.
+//! The new log may share no history with the old one, so this is the last chance to compare a
+//! cursor with that history. A consumer that is lost, has diverged or is past the end keeps an error.
 
 use std::collections::BTreeMap;
 
 use crate::engine::copy::salvage::Salvage;
 use crate::format::consumer_table::ConsumerTable;
-use crate::format::{Comparison, Cursor, History, RecordHead, Trail};
+use crate::format::last_common::{LogFacts, RecordAtCursor};
+use crate::format::{Cursor, History, RecordHead, Trail};
 use crate::seq::Seq;
 
 /// The saved records at which consumers stand, by their old numbers.
@@ -52,24 +53,23 @@ impl Salvage {
 
     fn renumbered(&self, cursor: &Cursor, history: &History, saved: Option<SavedRecord>) -> Cursor {
         let seq = Seq::new(cursor.seq);
-        let last_seq = self.next_seq.prev();
         let saved = saved.filter(|_| cursor.time_nanos != 0);
-        let is_same = saved.map(|it| (it.time_nanos, it.crc) == (cursor.time_nanos, cursor.crc));
-        // A history that lists the record's writer would share an epoch with a trail of this log.
-        let is_of_other_log = !cursor.trail.links().is_empty()
-            && history.epochs().first().is_some_and(|first| first.after < seq);
-        let common = match history.compare_links(last_seq, cursor.trail.links(), seq, is_same) {
-            Comparison::Prefix => seq,
-            Comparison::Cut(common) | Comparison::Diverged(common) => common,
-            Comparison::Unknown if is_same.is_some() || is_of_other_log => Seq::NONE,
-            // Neither the record nor the history is left, so only `state` and the cursor can tell.
-            Comparison::Unknown => {
-                let cut = self.cuts.lowest_since(cursor.cuts, self.old_first_seq());
-                cut.map_or(seq, Seq::new).min(cursor.parting().unwrap_or(seq)).min(last_seq)
+        let record = match saved {
+            Some(it) if (it.time_nanos, it.crc) == (cursor.time_nanos, cursor.crc) => {
+                RecordAtCursor::Same
             }
+            Some(_) => RecordAtCursor::Other,
+            None => RecordAtCursor::Gone,
         };
-        if common < seq {
-            return cursor.parted_after(self.new_seq(common));
+        let first_seq = self.old_first_seq();
+        let old = LogFacts { history, cuts: &self.cuts, first_seq, last_seq: self.next_seq.prev() };
+        // A range without a gap leaves out intact records too, and no consumer may pass those. It
+        // keeps its numbers, so one that stands before it is lost.
+        let new_seq = |seq| if self.is_unbroken { seq } else { self.new_seq(seq) };
+        match old.last_common(cursor, record) {
+            None => return cursor.parted_after(Seq::NONE),
+            Some(common) if common < seq => return cursor.parted_after(new_seq(common)),
+            Some(_) => {}
         }
         let (time_nanos, crc) = match saved {
             Some(saved) if !saved.is_replaced => (saved.time_nanos, saved.crc),
@@ -77,9 +77,9 @@ impl Salvage {
         };
         let placed_seq = match cursor.placed_seq {
             0 => 0,
-            placed => self.new_seq(Seq::new(placed).prev()).next().get(),
+            placed => new_seq(Seq::new(placed).prev()).next().get(),
         };
-        let seq = self.new_seq(seq).get();
+        let seq = new_seq(seq).get();
         Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail: Trail::in_new_log(), ..*cursor }
     }
 

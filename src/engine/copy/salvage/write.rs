@@ -22,6 +22,13 @@ use crate::seq::Seq;
 /// Returns the replacement of a record, if it has one.
 type Replace<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
 
+/// What follows the saved records in the new log.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rest {
+    Nothing,
+    NewRecords,
+}
+
 impl Salvage {
     /// The number of records that can be saved.
     pub fn records(&self) -> u64 {
@@ -82,12 +89,12 @@ impl Salvage {
     /// [`Error::NotEmpty`], [`Error::NoSpace`], [`Error::Io`]; [`Error::Corrupt`] if a record has
     /// been damaged since the log was searched. The unfinished log is deleted.
     pub fn write_to(&self, target: impl AsRef<Path>) -> Result<BackupReport> {
-        self.write_unfinished(target.as_ref())?.finish()
+        self.fill(self.rebuild_in(target.as_ref())?, &|_| None, Rest::Nothing)?.finish()
     }
 
     /// [`write_to`](Self::write_to) without its last step, so that the caller can add records.
     pub(crate) fn write_unfinished(&self, target: &Path) -> Result<Rebuild> {
-        self.fill(self.rebuild_in(target)?, &|_| None)
+        self.fill(self.rebuild_in(target)?, &|_| None, Rest::NewRecords)
     }
 
     /// [`write_to`](Self::write_to), with each record for which `replace` returns another one
@@ -95,7 +102,7 @@ impl Salvage {
     #[cfg(feature = "internals")]
     #[doc(hidden)]
     pub fn write_replacing_to(&self, target: &Path, replace: &Replace<'_>) -> Result<BackupReport> {
-        self.fill(self.rebuild_in(target)?, replace)?.finish()
+        self.fill(self.rebuild_in(target)?, replace, Rest::Nothing)?.finish()
     }
 
     fn rebuild_in(&self, target: &Path) -> Result<Rebuild> {
@@ -107,8 +114,8 @@ impl Salvage {
     /// Like [`write_to`](Self::write_to), for any storage.
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn write_on(&self, storage: Box<dyn Storage>) -> Result<BackupReport> {
-        self.fill(Rebuild::new(storage, &self.new_options(), self.first_seq())?, &|_| None)?
-            .finish()
+        let new = Rebuild::new(storage, &self.new_options(), self.first_seq())?;
+        self.fill(new, &|_| None, Rest::Nothing)?.finish()
     }
 
     fn new_options(&self) -> LogOptions {
@@ -127,20 +134,24 @@ impl Salvage {
         if Lineage::new(state.log_id, origin).has_mark() {
             return Ok(false);
         }
-        // The records of two writers can alternate without a gap.
-        let mixes_writers = self.displaced.iter().any(|it| *it.start() < self.next_seq.get());
-        let is_renumbered = self.islands.iter().any(|it| it.new_first_seq != it.first_seq);
-        Ok(self.first_seq().get() == state.first_seq && !is_renumbered && !mixes_writers)
+        Ok(self.first_seq().get() == state.first_seq && self.keeps_numbers())
     }
 
-    fn fill(&self, mut new: Rebuild, replace: &Replace<'_>) -> Result<Rebuild> {
-        let mut is_prefix = self.is_prefix()?;
+    /// Whether each saved record has the number that it had in the old log's history.
+    fn keeps_numbers(&self) -> bool {
+        // The records of two writers can alternate without a gap.
+        let mixes_writers = self.displaced.iter().any(|it| *it.start() < self.next_seq.get());
+        !mixes_writers && self.islands.iter().all(|it| it.new_first_seq == it.first_seq)
+    }
+
+    fn fill(&self, mut new: Rebuild, replace: &Replace<'_>, rest: Rest) -> Result<Rebuild> {
+        let mut is_unchanged = true;
         let mut committed = Committed::of(&self.consumers);
         for run in &self.runs {
             self.scan(run, &mut |header, records| {
                 let records = records.map(|record| {
                     let replacement = replace(record.bytes);
-                    is_prefix &= replacement.is_none();
+                    is_unchanged &= replacement.is_none();
                     committed.note(
                         record.seq,
                         header.time_nanos,
@@ -152,7 +163,7 @@ impl Salvage {
                 new.push(header.time_nanos, records).map(drop)
             })?;
         }
-        if !is_prefix {
+        if !is_unchanged || !self.is_prefix()? {
             new.mark_salvaged();
         }
         let history = match &self.state {
@@ -165,6 +176,11 @@ impl Salvage {
             new.save_vote(&state.vote)?;
         }
         new.keep_consumers(self.renumbered_consumers(&history, &committed));
+        // With the old epochs, a sink that is past the new end learns what to undo. Without `state`,
+        // nothing proves that they are those of these records.
+        if is_unchanged && self.keeps_numbers() && self.state.is_some() && rest == Rest::Nothing {
+            new.keep_epochs(history);
+        }
         Ok(new)
     }
 }

@@ -1,6 +1,7 @@
 //! What consumers need from a tail besides its next record: batches, records by number, and the
 //! sizes of the segments.
 
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 use crate::engine::read::tail::Tail;
@@ -85,16 +86,26 @@ impl Tail {
     /// Reads a record that is written, even if it is not known to be durable. `None` if the log
     /// does not have it. The tail does not move.
     pub(crate) fn record_at(&self, seq: Seq) -> Result<Option<Record>> {
-        if seq < self.source.first_seq() || seq > self.written_seq() {
-            return Ok(None);
-        }
-        let mut reader = self.source.reader(seq);
-        reader.extend(None, seq);
-        reader.seek(seq);
-        match reader.next() {
+        match self.records(seq..=seq).next() {
             Some(Err(Error::Truncated { .. })) => Ok(None),
             read => read.transpose(),
         }
+    }
+
+    /// Like [`record_at`](Self::record_at), for those of `seqs` that the log has.
+    pub(crate) fn records(
+        &self,
+        seqs: RangeInclusive<Seq>,
+    ) -> impl Iterator<Item = Result<Record>> {
+        let first = self.source.first_seq().max(*seqs.start());
+        let last = self.written_seq().min(*seqs.end());
+        let reader = (first <= last).then(|| {
+            let mut reader = self.source.reader(first);
+            reader.extend(None, last);
+            reader.seek(first);
+            (first.get()..=last.get()).zip(reader).map(|(_, record)| record)
+        });
+        reader.into_iter().flatten()
     }
 
     /// The live segments that have records after `seq`, oldest first.

@@ -1,0 +1,116 @@
+//! Compares a cursor with a log, of which the caller has read the facts. No I/O.
+//!
+//! An open log, a log's files and a salvage all decide here. The decision table of
+//! [`History::compare`] comes first. The count of cuts serves only where that cannot tell.
+
+use super::cursor::{Cursor, Trail};
+use super::cuts::CutHistory;
+use super::history::{Comparison, EpochLink, History};
+use crate::seq::Seq;
+
+/// What a comparison needs to know about a log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogFacts<'a> {
+    pub(crate) history: &'a History,
+    pub(crate) cuts: &'a CutHistory,
+    pub(crate) first_seq: u64,
+    pub(crate) last_seq: Seq,
+}
+
+/// The log's record with the number of a cursor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecordAtCursor {
+    /// It is the cursor's.
+    Same,
+    /// It is another one.
+    Other,
+    /// It was freed or lost, or the cursor knows only a number.
+    Gone,
+    /// The log has none yet, or it could not be read this time.
+    Unread,
+}
+
+impl RecordAtCursor {
+    pub(crate) fn is_same(self) -> Option<bool> {
+        match self {
+            RecordAtCursor::Same => Some(true),
+            RecordAtCursor::Other => Some(false),
+            RecordAtCursor::Gone | RecordAtCursor::Unread => None,
+        }
+    }
+}
+
+impl LogFacts<'_> {
+    /// Compares a reader that stands at `seq` with the log. `links` are the reader's newest epochs.
+    /// `cuts` is the log's cut count at a time when it is known to have contained that record.
+    pub(crate) fn compare(
+        &self,
+        seq: Seq,
+        links: &[EpochLink],
+        cuts: Option<u64>,
+        record: RecordAtCursor,
+    ) -> Comparison {
+        let comparison = self.history.compare_links(self.last_seq, links, seq, record.is_same());
+        // Without a shared epoch and without the record, only the count of cuts is left. That
+        // excuses a history that began after the record. One that lists the record's writer and
+        // shares no epoch with the reader belongs to other records.
+        let began_later = self.history.epochs().first().is_none_or(|first| first.after >= seq);
+        let was_kept = (record == RecordAtCursor::Gone && seq <= self.last_seq)
+            && (began_later || links.is_empty())
+            && cuts.is_some_and(|cuts| kept_seq(seq, cuts, self.cuts, self.first_seq) == seq);
+        if comparison == Comparison::Unknown && was_kept { Comparison::Prefix } else { comparison }
+    }
+
+    /// The last record that `cursor` has in common with the log; `None` if nothing tells.
+    pub(crate) fn last_common(&self, cursor: &Cursor, record: RecordAtCursor) -> Option<Seq> {
+        let seq = Seq::new(cursor.seq);
+        let links = cursor.trail.links();
+        match (self.compare(seq, links, Some(cursor.cuts), record), cursor.parting()) {
+            // This is how a copy records that the cursor could not be compared with it.
+            (_, Some(Seq::NONE)) => None,
+            (Comparison::Cut(common) | Comparison::Diverged(common), _) => Some(common),
+            (Comparison::Prefix, None) => Some(seq),
+            // The log has lost the epoch in which the parting was recorded.
+            (_, Some(parting)) if self.history.epochs().is_empty() => {
+                Some(kept_seq(parting, cursor.cuts, self.cuts, self.first_seq).min(self.last_seq))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// The last record up to `seq` that the cuts after the first `count` have kept. It is [`Seq::NONE`]
+/// if a cut may be forgotten. A restore turns the count of cuts back, so this decides nothing that
+/// the history can decide.
+pub(crate) fn kept_seq(seq: Seq, count: u64, cuts: &CutHistory, first_seq: u64) -> Seq {
+    // A truncation that stopped directly after the position has compared its record (C5), so the
+    // cuts that it made `state` forget were not lower.
+    let is_at_start = seq.get().saturating_add(1) == first_seq;
+    let cut = cuts.lowest_since(count, first_seq - u64::from(is_at_start));
+    cut.map_or(seq, |cut| Seq::new(cut).min(seq))
+}
+
+/// Returns `trail`, which shares no epoch with the history `new`, with the place at which it left
+/// that history, if `old` is a history that knows both.
+pub(crate) fn bridged(trail: &Trail, old: &History, new: &History) -> Option<Trail> {
+    /// An open that wrote nothing is dropped from a history, so one shared epoch is not enough.
+    const SHARED_MAX: usize = 2;
+
+    let old = old.links();
+    let place = |link: &EpochLink| old.iter().rposition(|it| it.id == link.id);
+    let own = trail.links();
+    let (in_own, in_old) =
+        own.iter().enumerate().rev().find_map(|(at, link)| Some((at, place(link)?)))?;
+    let whole = [&old[..in_old], &own[in_own..]].concat();
+    let (shared, later) = whole.split_at(whole.iter().rposition(|it| new.has_epoch(it.id))? + 1);
+    let shared = &shared[shared.len().saturating_sub(SHARED_MAX)..];
+    let room = Trail::of(&whole).links().len() - shared.len();
+    let (dropped, kept) = later.split_at(later.len().saturating_sub(room));
+    let mut links = [shared, kept].concat();
+    // A comparison needs only the lowest start among the epochs that the log lacks.
+    if let Some(lowest) = dropped.iter().map(|link| link.after).min() {
+        let first = &mut links[shared.len()];
+        first.after = first.after.min(lowest);
+    }
+    Some(Trail::of(&links))
+}
