@@ -95,6 +95,7 @@ pub use engine::append::batch::Batch;
 pub use engine::append::permit::Permit;
 pub use engine::append::records::{Pieces, Records};
 pub use engine::append::ticket::Commit;
+pub use engine::consumer::bookmark::Bookmark;
 pub use engine::consumer::handle::Consumer;
 pub use engine::consumer::options::ConsumerOptions;
 pub use engine::consumer::registry::{ConsumerInfo, Consumers};
