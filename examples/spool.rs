@@ -10,14 +10,14 @@
 //! The forwarder gathers lines and sends them to the sink. Either process may be killed at any
 //! time: every stored line arrives exactly once.
 //!
-//! The forwarder can also be a thread of the producer, with `log.consumer` and `log.tail_after`. It
-//! then gets each line from memory, as soon as it is durable.
+//! The forwarder can also be a thread of the producer, with `log.consumer_after`. It then gets
+//! each line from memory, as soon as it is durable.
 
 use std::io::{self, BufRead, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringwal::{Consumer, Error, Log, Record, Retention};
+use ringwal::{Bookmark, Consumer, Error, Log, Record, Retention, TailFrom};
 use tokio::task::JoinSet;
 
 use crate::sink::Sink;
@@ -81,23 +81,42 @@ async fn answer(log: Log, line: Vec<u8>) -> Outcome {
 }
 
 fn forward(dir: &Path, target: &Path) -> Outcome {
-    let mut consumer = Log::builder(dir).consumer(CONSUMER)?;
     let sink = Sink::new(target);
-    if let Some(position) = retry(|| sink.position()) {
-        // This fails if the spool was restored, so that its numbers belong to other records.
-        // After a salvage, or a reset that skips records, clear the sink's position.
-        Log::builder(dir).tail_after(position)?;
-    }
+    let mut consumer = resume(dir, &sink)?;
     while let Some(records) = gather(&mut consumer)? {
-        retry(|| {
-            // After a crash or a lost reply, the sink is ahead of the consumer.
-            let stored_seq = sink.position()?.map(|position| position.seq());
-            let stored = records.partition_point(|record| Some(record.seq()) <= stored_seq);
-            sink.store(&records[stored..])
-        });
-        consumer.commit(records[records.len() - 1].position())?;
+        let last = records[records.len() - 1].position();
+        let bookmark = consumer.bookmark(last);
+        transact(&sink, &bookmark, || sink.store(&records, &bookmark));
+        // This only lets the spool free the records.
+        consumer.commit(last)?;
     }
     Ok(())
+}
+
+/// Opens the consumer after the sink's last line.
+fn resume(dir: &Path, sink: &Sink) -> Outcome<Consumer> {
+    let consumers = Log::builder(dir).consumers();
+    loop {
+        let bookmark = match retry(|| sink.bookmark()) {
+            Some(bytes) => Bookmark::from_bytes(&bytes)?,
+            None => consumers.bookmark_before(TailFrom::First)?,
+        };
+        match Log::builder(dir).consumer_after(CONSUMER, &bookmark) {
+            // The spool was restored, and has lost the sink's last lines.
+            Err(error @ Error::Diverged { seq, last_common, .. }) => {
+                let earlier = consumers.bookmark_past(&bookmark, &error)?;
+                let lines = seq.get() - last_common.get();
+                transact(sink, &earlier, || sink.undo(lines, &earlier));
+            }
+            opened => return Ok(opened?),
+        }
+    }
+}
+
+/// Repeats a transaction that stores `bookmark` until the sink has it. One that reports an error
+/// may have succeeded.
+fn transact(sink: &Sink, bookmark: &Bookmark, transaction: impl Fn() -> io::Result<()>) {
+    retry(|| if sink.bookmark()? == Some(bookmark.to_bytes()) { Ok(()) } else { transaction() });
 }
 
 /// Waits for records, and then briefly for more, so that one transaction and one commit cover many.

@@ -7,7 +7,7 @@ use std::io::{BufRead, BufReader, Lines, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
 
-use ringwal::{ConsumerOptions, Error, Log, Seq, TailFrom};
+use ringwal::{Log, TailFrom};
 use support::rng::Rng;
 
 const TEST: &str = "tests::every_stored_line_arrives_exactly_once_although_both_sides_are_killed";
@@ -147,24 +147,6 @@ fn no_line_stops_the_producer() {
     producer.finish();
 }
 
-#[test]
-fn the_forwarder_skips_what_the_sink_has_unless_the_spool_has_other_records() {
-    let dir = tempfile::tempdir().unwrap();
-    let (spool, target) = paths(dir.path());
-    let lines = ["one", "two"];
-    for count in 1..=2 {
-        Log::open(&spool).unwrap().append(lines[count - 1]).unwrap();
-        assert_eq!(Side::start("forward", dir.path()).delivered(dir.path()), lines[..count]);
-        // As if the forwarder had been killed before its commit.
-        Log::builder(&spool).consumers().reset(super::CONSUMER, TailFrom::First).unwrap();
-    }
-    let log = Log::open(&spool).unwrap();
-    log.truncate_after(Seq::FIRST).and_then(|()| log.append("other")).unwrap();
-    log.close().unwrap();
-    let error = super::forward(&spool, &target).unwrap_err();
-    assert!(matches!(error.downcast_ref(), Some(Error::Diverged { .. })), "{error}");
-}
-
 /// Appends each line in a segment of its own.
 fn append(spool: &Path, lines: &[&str]) {
     for line in lines {
@@ -172,45 +154,50 @@ fn append(spool: &Path, lines: &[&str]) {
     }
 }
 
-/// Clears the sink's position, and returns the lines that it gets from then on.
-fn delivered_after_clearing(dir: &Path) -> Vec<String> {
-    for name in ["delivered", "delivered.commit"] {
-        std::fs::rename(dir.join(name), dir.join(format!("old-{name}"))).unwrap();
-    }
+fn forwarded(dir: &Path) -> Vec<String> {
     Side::start("forward", dir).delivered(dir)
 }
 
 #[test]
-fn the_steps_after_a_salvage_deliver_each_saved_line_once() {
+fn the_sink_decides_where_the_forwarder_continues() {
     let dir = tempfile::tempdir().unwrap();
     let (spool, target) = paths(dir.path());
+    append(&spool, &["one"]);
+    assert_eq!(forwarded(dir.path()), ["one"]);
+    let earlier = std::fs::read(target.with_extension("commit")).unwrap();
+    // As if the forwarder had been killed before its commit.
+    Log::builder(&spool).consumers().reset(super::CONSUMER, TailFrom::First).unwrap();
+    append(&spool, &["two"]);
+    assert_eq!(forwarded(dir.path()), ["one", "two"]);
+    // The sink is restored from its own backup.
+    std::fs::write(target.with_extension("commit"), earlier).unwrap();
+    append(&spool, &["three"]);
+    assert_eq!(forwarded(dir.path()), ["one", "two", "three"]);
+}
+
+#[test]
+fn the_sink_drops_the_lines_that_a_restore_has_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let (spool, backup) = (paths(dir.path()).0, dir.path().join("backup"));
+    append(&spool, &["one"]);
+    Log::builder(&spool).backup_to(&backup).unwrap();
+    append(&spool, &["lost", "lost too"]);
+    assert_eq!(forwarded(dir.path()), ["one", "lost", "lost too"]);
+    Log::restore(&backup, &spool).unwrap();
+    append(&spool, &["two"]);
+    assert_eq!(forwarded(dir.path()), ["one", "two"]);
+}
+
+#[test]
+fn after_a_salvage_each_saved_line_arrives_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let spool = paths(dir.path()).0;
     append(&spool, &["one", "two"]);
-    assert_eq!(Side::start("forward", dir.path()).delivered(dir.path()), ["one", "two"]);
+    assert_eq!(forwarded(dir.path()), ["one", "two"]);
     append(&spool, &["three", "lost", "five"]);
     let damaged = dir.path().join("damaged");
     std::fs::rename(&spool, &damaged).unwrap();
     std::fs::remove_file(&support::segments(&damaged)[3]).unwrap();
-    let salvage = Log::builder(&damaged).salvage().unwrap();
-    salvage.write_to(&spool).unwrap();
-    let stored = super::Sink::new(&target).position().unwrap().unwrap();
-    let start = ConsumerOptions::new().start(salvage.new_seq(stored.seq().next()));
-    Log::builder(&spool).consumers().open_with(super::CONSUMER, start).unwrap();
-    let error = super::forward(&spool, &target).unwrap_err();
-    assert!(matches!(error.downcast_ref(), Some(Error::Diverged { .. })), "{error}");
-    assert_eq!(delivered_after_clearing(dir.path()), ["three", "five"]);
-}
-
-#[test]
-fn the_steps_after_a_reset_deliver_the_lines_from_the_new_start() {
-    let dir = tempfile::tempdir().unwrap();
-    let (spool, target) = paths(dir.path());
-    append(&spool, &["one"]);
-    assert_eq!(Side::start("forward", dir.path()).delivered(dir.path()), ["one"]);
-    append(&spool, &["skipped"]);
-    Log::builder(&spool).consumers().reset(super::CONSUMER, TailFrom::END).unwrap();
-    append(&spool, &["three"]);
-    Log::open(&spool).unwrap().truncate_before(Seq::new(3)).unwrap();
-    let error = super::forward(&spool, &target).unwrap_err();
-    assert!(matches!(error.downcast_ref(), Some(Error::Truncated { .. })), "{error}");
-    assert_eq!(delivered_after_clearing(dir.path()), ["three"]);
+    Log::builder(&damaged).salvage().unwrap().write_to(&spool).unwrap();
+    assert_eq!(forwarded(dir.path()), ["one", "two", "three", "five"]);
 }

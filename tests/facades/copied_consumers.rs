@@ -1,6 +1,7 @@
 //! The consumers of backups, salvages and replaced logs.
 
 mod backups;
+mod bookmarks;
 #[cfg(feature = "machine")]
 mod kinds;
 mod replaced;
@@ -12,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use ringwal::replication::{Follower, WalShipper};
-use ringwal::{BackendKind, Builder, Consumers, Error, Log, Record, Result};
+use ringwal::{BackendKind, Builder, Consumer, Consumers, Error, Log, Record, Result};
 use tempfile::TempDir;
 
 /// A temporary directory, and paths in it that do not exist yet.
@@ -69,6 +70,14 @@ fn last_common(dir: &Path, name: &str) -> u64 {
         Err(Error::Diverged { last_common, .. }) => last_common.get(),
         other => panic!("{other:?}"),
     }
+}
+
+/// Asserts that the log cannot tell where a consumer stands, and advises no undo.
+#[track_caller]
+fn assert_unmatched(opened: Result<Consumer>) {
+    let error = opened.unwrap_err();
+    assert!(matches!(error, Error::Unmatched { .. }), "{error}");
+    assert!(!error.to_string().contains("undo"), "{error}");
 }
 
 fn names(dir: &Path) -> Vec<String> {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+mod bookmark;
 mod cursor;
 #[cfg(all(feature = "machine", feature = "sim"))]
 #[allow(unreachable_pub, reason = "it is also the library of the package in fuzz/")]

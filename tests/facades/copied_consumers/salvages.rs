@@ -129,5 +129,29 @@ fn a_salvage_does_not_accept_the_cursor_of_another_log() {
     log.close().unwrap();
     fs::copy(other.join("consumer-stray.cursor"), dir.join("consumer-stray.cursor")).unwrap();
     builder(&dir).salvage().unwrap().write_to(&copy).unwrap();
-    assert_eq!(last_common(&copy, "stray"), 0);
+    super::assert_unmatched(consumers(&copy).open("stray"));
+}
+
+#[test]
+fn a_salvage_up_to_the_damage_moves_no_consumer_past_intact_records() {
+    // The checkpoint covers the damage, or no record precedes it. The new log begins at `first`.
+    for (damaged, checkpoint, first) in [(4, 5, 5), (1, 0, 7)] {
+        let (_root, [dir, copy]) = paths(["log", "copy"]);
+        consumed_log(&dir);
+        if checkpoint > 0 {
+            builder(&dir).open().unwrap().checkpoint(Seq::new(checkpoint), "").unwrap();
+        }
+        damage(&dir, label(damaged));
+        builder(&dir).salvage().unwrap().up_to_first_loss().write_to(&copy).unwrap();
+        for at in 0..=LAST {
+            let name = format!("at-{at}");
+            if at + 1 >= first {
+                assert_eq!(backlog(&copy, &name), Vec::from_iter(at + 1..=LAST));
+                continue;
+            }
+            let Err(Error::Consumer(error)) = consumers(&copy).open(&name) else { panic!("{at}") };
+            let (first_seq, last_seq) = (Seq::new(at + 1), Seq::new(first - 1));
+            assert_eq!(error, ConsumerError::Lost { name, first_seq, last_seq });
+        }
+    }
 }

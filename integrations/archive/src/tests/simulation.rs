@@ -26,6 +26,8 @@
 //!     lacks, and always if no cut has removed those of either.
 //! 13. A backup, a salvage, a restore and a standby have their log's consumers, and a log that is
 //!     replaced in its directory keeps its own. None of them misses a record that the copy has.
+//! 14. A sink that stores a bookmark has the effect of each record of the surviving path exactly
+//!     once, unless an error says that the record is missed, or that the log cannot tell.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
 //! prints its steps.
@@ -37,6 +39,7 @@
 // clocks     time, wrong wall clocks and the age limit
 // following  followers, confirmations, promotion and demotion
 // consuming  consumers, and a tail that stores its own position
+// sinking    a sink that stores a bookmark
 // archiving  archivers, with a concurrent pruner and packer
 // standby    the replica that follows the archive
 // restoring  restores, and what the archive promises about them
@@ -61,6 +64,7 @@ mod machine;
 mod replacing;
 mod restoring;
 mod salvaging;
+mod sinking;
 mod snapshots;
 mod standby;
 mod switching;
@@ -79,6 +83,7 @@ use archiving::Archiving;
 use clocks::Time;
 use consuming::Applications;
 use machine::Machine;
+use sinking::Sink;
 use tree::Tree;
 use writing::Image;
 
@@ -88,7 +93,7 @@ const STEPS: u64 = 60;
 const STANDBY: usize = 3;
 
 /// What must happen in a default run, so that no invariant holds only because nothing tests it.
-const EXPECTED: [Event; 25] = [
+const EXPECTED: [Event; 29] = [
     Event::Confirmed,
     Event::ConfirmedLater,
     Event::Promoted,
@@ -114,6 +119,10 @@ const EXPECTED: [Event; 25] = [
     Event::ReplacedFromArchive,
     Event::ReplacedReplica,
     Event::ResumedInCopy,
+    Event::SinkPutBack,
+    Event::SinkUndone,
+    Event::SinkLost,
+    Event::SinkRenumbered,
 ];
 
 /// An outcome that a run counts and prints.
@@ -168,6 +177,14 @@ enum Event {
     ReplacedReplica,
     /// A consumer that had read records continued in a backup, a salvage or a restore.
     ResumedInCopy,
+    /// The sink was restored from its own backup.
+    SinkPutBack,
+    /// The sink followed the advice of `Diverged`.
+    SinkUndone,
+    /// The sink went on without freed records.
+    SinkLost,
+    /// The sink continued after a record that a salvage had renumbered.
+    SinkRenumbered,
 }
 
 type Counts = BTreeMap<Event, u64>;
@@ -224,6 +241,7 @@ struct World {
     /// Backups and file copies.
     images: Vec<Image>,
     applications: Applications,
+    sink: Sink,
     archiving: Archiving,
     time: Time,
     counts: Counts,
@@ -259,6 +277,7 @@ impl World {
             leader: 0,
             images: Vec::new(),
             applications: Applications::default(),
+            sink: Sink::default(),
             archiving: Archiving::random(&mut rng),
             time: Time::default(),
             counts: Counts::new(),
@@ -327,6 +346,9 @@ impl World {
             109.. if faults.losses && faults.salvages => self.salvage(other),
             _ => self.write(writer),
         }
+        if self.rng.percent(12) {
+            self.run_sink();
+        }
         if self.rng.percent(20) {
             self.compare_with_archive(other);
         }
@@ -343,6 +365,7 @@ impl World {
         }
         self.assert_archive_is_honest();
         self.assert_consumers_catch_up();
+        self.assert_sink_catches_up();
         let follower = self.some_other();
         self.assert_follower_catches_up(follower);
         (0..=STANDBY).for_each(|at| self.assert_one_path(at));

@@ -53,7 +53,11 @@ impl World {
         let consumers = self.consumers(at);
         let outcome = self.run(at, |_| {
             let mut consumer = match consumers.open_with(NAMES[who], options) {
-                Err(Error::Diverged { .. } | Error::Consumer(ConsumerError::Lost { .. })) => {
+                Err(
+                    Error::Diverged { .. }
+                    | Error::Unmatched { .. }
+                    | Error::Consumer(ConsumerError::Lost { .. }),
+                ) => {
                     return consumers.reset(NAMES[who], start).map(drop);
                 }
                 opened => opened?,
@@ -174,6 +178,10 @@ impl World {
                 }
                 last_common.next()
             }
+            Error::Unmatched { .. } => {
+                assert!(faults.forgets, "3: a consumer's last_common is unknown");
+                Seq::FIRST
+            }
             error => panic!("a consumer: {error}"),
         };
         match consumers.reset(name, to) {
@@ -209,6 +217,9 @@ impl World {
             Err(Error::Diverged { last_common, .. }) => {
                 assert!(common < last, "8: a tail stops although the log has its record");
                 assert!(last_common.get() <= common, "3: a tail's last_common is too high");
+            }
+            Err(Error::Unmatched { .. }) => {
+                assert!(common < last, "8: a tail stops although the log has its record");
             }
             Err(Error::Truncated { .. }) if common + 1 < first => {}
             Err(error) => panic!("a tail: {error}"),

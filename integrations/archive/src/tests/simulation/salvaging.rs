@@ -214,6 +214,7 @@ impl World {
             tip = tree.child(tip, position.copied(), (content, old.written));
         }
         self.applications = self.applications_in(&tree, tip, old_tip);
+        self.sink.note_salvage();
         self.tree = tree;
         self.images.clear();
         self.archiving = Archiving::random(&mut self.rng);
