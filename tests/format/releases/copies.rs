@@ -176,16 +176,18 @@ fn every_consumer_resumes_after_its_commit() {
 
 #[test]
 fn a_consumer_of_removed_records_is_told_where_to_continue() {
-    // The log was cut after record 12. Without a history, the answer may be lower, which only
-    // repeats records.
+    // The log was cut after record 12. Without a history, that is not known.
     for release in [3].into_iter().chain(sample(&WITH_HISTORY)) {
-        let answers = if WITH_HISTORY.contains(&release) { 12..=12 } else { 0..=12 };
         let root = copies(release, &["cut"]);
         for number in [14, 15] {
             let error = builder(root.path(), "cut").consumer("removed").unwrap_err();
-            let Error::Diverged { seq, last_common, .. } = error else { panic!("{error}") };
+            let (seq, last_common) = match error {
+                Error::Diverged { seq, last_common, .. } => (seq, Some(last_common.get())),
+                Error::Unmatched { seq, .. } => (seq, None),
+                _ => panic!("{error}"),
+            };
             assert_eq!(seq.get(), 14);
-            assert!(answers.contains(&last_common.get()), "{last_common}");
+            assert_eq!(last_common, WITH_HISTORY.contains(&release).then_some(12));
             append(root.path(), "cut", number);
         }
     }
