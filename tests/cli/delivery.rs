@@ -3,7 +3,7 @@
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
+use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::{Child, ExitStatus};
@@ -42,6 +42,7 @@ struct Tail {
     stream: Stream,
     child: Child,
     reader: Option<File>,
+    shared_writer: OwnedFd,
 }
 
 impl Tail {
@@ -57,9 +58,18 @@ impl Tail {
             Stream::Pipe => std::io::pipe().map(|(a, b)| (a.into(), b.into())).unwrap(),
             Stream::Socket => UnixStream::pair().map(|(a, b)| (a.into(), b.into())).unwrap(),
         };
+        let shared_writer = writer.try_clone().unwrap();
         let mut command = ringwal(&["tail", "--consumer", "sink"], &dir);
         let child = command.args(follows.then_some("--follow")).stdout(writer).spawn().unwrap();
-        Tail { _parent: parent, dir, records, stream, child, reader: Some(reader.into()) }
+        Tail {
+            _parent: parent,
+            dir,
+            records,
+            stream,
+            child,
+            reader: Some(reader.into()),
+            shared_writer,
+        }
     }
 
     fn read(&mut self, bytes: usize) {
@@ -111,6 +121,34 @@ fn a_reader_that_closes_gets_again_what_it_has_not_read_whole() {
 }
 
 #[test]
+fn a_socket_whose_pending_error_another_process_takes_loses_no_record() {
+    let mut tail = Tail::start(FEW, (Stream::Socket, false));
+    tail.read(1);
+    // The tail must not see the error before it is taken.
+    signal(tail.child.id(), "-STOP");
+    let stat = format!("/proc/{}/stat", tail.child.id());
+    poll_until(|| std::fs::read_to_string(&stat).unwrap().contains(") T "));
+    tail.reader = None;
+    let shared = UnixStream::from(tail.shared_writer.try_clone().unwrap());
+    // Another test's child may hold the reader's descriptor until it executes its program.
+    poll_until(|| shared.take_error().unwrap().is_some());
+    signal(tail.child.id(), "-CONT");
+    assert!(tail.wait().success());
+    tail.assert_continues_after(0);
+}
+
+#[test]
+fn a_datagram_socket_is_refused_before_the_consumer_is_created() {
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    Log::open(&dir).unwrap().append("one").unwrap();
+    let (_reader, writer) = UnixDatagram::pair().unwrap();
+    let mut command = ringwal(&["tail", "--consumer", "sink"], &dir);
+    assert_exit(&command.stdout(OwnedFd::from(writer)).output().unwrap(), 2);
+    assert!(Log::builder(&dir).consumers().list().unwrap().is_empty());
+}
+
+#[test]
 fn a_tail_of_an_idle_log_ends_when_its_reader_has_gone() {
     for stream in [Stream::Pipe, Stream::Socket] {
         let mut tail = Tail::start(FEW, (stream, true));
@@ -142,8 +180,10 @@ fn tail_waits_for_a_slow_reader_and_then_commits_every_record() {
         poll_until(|| stream == Stream::Socket || tail.committed() == 3);
         assert!(tail.child.try_wait().unwrap().is_none(), "{case:?}");
         tail.read((FEW - 3) * LINE_BYTES);
-        // A close after the last byte discards nothing.
-        tail.reader = None;
+        // A pipe shows that a close after the last byte has discarded nothing.
+        if stream == Stream::Pipe {
+            tail.reader = None;
+        }
         poll_until(|| tail.committed() == FEW);
         assert!(follows || tail.wait().success(), "{case:?}");
     }

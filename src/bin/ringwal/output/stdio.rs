@@ -13,7 +13,6 @@
 
 use std::fmt;
 use std::io::{self, Read, StderrLock, StdinLock, StdoutLock, Write};
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
@@ -32,8 +31,6 @@ pub(crate) const LAST_LINES_WAIT: Duration = Duration::from_secs(2);
 
 /// Prints the messages of a long-running command.
 static MESSAGES: OnceLock<Arc<Printer<Failure>>> = OnceLock::new();
-
-static HAS_FAILED_WRITE: AtomicBool = AtomicBool::new(false);
 
 #[derive(Debug)]
 pub(crate) struct Stdout(StdoutLock<'static>);
@@ -82,11 +79,6 @@ pub(crate) enum Sink {
     File,
 }
 
-/// Whether a write to standard output or error has failed, on Unix. They can be one socket.
-pub(crate) fn has_failed_write() -> bool {
-    HAS_FAILED_WRITE.load(SeqCst)
-}
-
 pub(crate) fn stdout_sink() -> Sink {
     #[cfg(unix)]
     if let Ok(found) = stdout_file().and_then(|file| file.metadata()) {
@@ -100,6 +92,19 @@ pub(crate) fn stdout_sink() -> Sink {
         }
     }
     if stdout_is_terminal() { Sink::Terminal } else { Sink::File }
+}
+
+/// Whether standard output is known to be a datagram socket.
+pub(crate) fn stdout_sends_datagrams() -> bool {
+    #[cfg(unix)]
+    {
+        use nix::sys::socket::{SockType, getsockopt, sockopt};
+        // A seccomp filter need allow that call only where the output is a socket.
+        stdout_sink() == Sink::Socket
+            && getsockopt(&io::stdout(), sockopt::SockType) == Ok(SockType::Datagram)
+    }
+    #[cfg(not(unix))]
+    false
 }
 
 #[cfg(unix)]
@@ -218,7 +223,6 @@ fn when_writable(
                 system::wait_until(fd, Ready::ToWrite)?;
             }
             Err(error) if error.kind() != io::ErrorKind::Interrupted => {
-                HAS_FAILED_WRITE.store(true, SeqCst);
                 // That is how a blocked write learns that its reader has closed a Unix socket.
                 let is_closed = error.kind() == io::ErrorKind::ConnectionReset && is_unix(fd);
                 return Err(if is_closed { io::ErrorKind::BrokenPipe.into() } else { error });

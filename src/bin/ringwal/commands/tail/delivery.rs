@@ -6,8 +6,9 @@
 //!
 //! 1. Every doubt errs towards printing a record again. The kernel's count includes the bytes of
 //!    other writers, and for a Unix socket its own overhead and all of a partly read write.
-//! 2. A pipe keeps its count when its reader closes it. A socket's count falls to zero, and only a
-//!    pending error shows that bytes were discarded. A write that fails can consume that error.
+//! 2. A pipe keeps its count when its reader closes it. A socket's count falls to zero. A pending
+//!    error shows that bytes were discarded, but any process that shares the socket can consume
+//!    it. So a socket's count is believed only if its peer is still open afterwards.
 //! 3. Signals are delayed while a record is not committed, so that a stop repeats none that was
 //!    read.
 
@@ -15,12 +16,23 @@ use std::collections::VecDeque;
 
 use ringwal::{Position, Record};
 
-use crate::output::stdio::{Sink, has_failed_write};
+use crate::output::exit::Failure;
+use crate::output::stdio::{Sink, stdout_sends_datagrams};
 use crate::output::whole_records::{delay_signals, is_signalled, sink, written_bytes};
 use crate::util::system::{Peer, stdout_backlog};
 
 /// The output between two looks at the reader, which bounds the list of unread records.
 const LOOK_BYTES: u64 = 64 << 10;
+
+/// Refuses a datagram socket, whose count falls to zero without any sign if its peer closes it.
+pub(super) fn require_stream() -> Result<(), Failure> {
+    if stdout_sends_datagrams() {
+        let told = "standard output is a datagram socket, which does not show whether a record \
+                    was read; give --consumer a pipe, a file or a stream socket";
+        return Err(Failure::Request(told.to_owned()));
+    }
+    Ok(())
+}
 
 /// Whether the reader has closed the pipe or the socket. An idle log causes no write that would
 /// show it.
@@ -100,14 +112,15 @@ impl Delivery {
 
     /// At least the bytes that the reader has not taken; `None` if it may have discarded any.
     fn unread_bytes(&mut self) -> Option<u64> {
-        let mut backlog = backlog();
-        if backlog.is_some_and(|(_, peer)| peer != Peer::Open) {
-            self.is_over = true;
-            // The reader may have taken more between the count and its close.
-            backlog = Some(stdout_backlog()?);
+        let Some((bytes, peer)) = backlog() else { return Some(0) };
+        if peer == Peer::Open {
+            return Some(bytes);
         }
-        let Some((bytes, peer)) = backlog else { return Some(0) };
-        let may_be_reset = peer == Peer::Broken || peer == Peer::Closed && has_failed_write();
-        (sink() != Sink::Socket || !may_be_reset).then_some(bytes)
+        self.is_over = true;
+        if sink() == Sink::Socket {
+            return None;
+        }
+        // The reader may have taken more between the count and its close.
+        stdout_backlog().map(|(bytes, _)| bytes)
     }
 }

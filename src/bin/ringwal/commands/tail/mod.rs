@@ -18,10 +18,10 @@ use ringwal::cli_support::parse::parse_time;
 use ringwal::replication::ShardId;
 use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
-use crate::commands::tail::delivery::{Delivery, has_reader_gone};
+use crate::commands::tail::delivery::{Delivery, has_reader_gone, require_stream};
 use crate::commands::tail::since::Since;
 use crate::commands::tail::source::{Printed, Source};
-use crate::options::format::StyleArgs;
+use crate::options::format::{Format, StyleArgs};
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::advice::log_arguments;
@@ -69,7 +69,10 @@ threads or descriptors only delays the records.
 With --consumer, a record is committed once it is synced to a file, or has been read from a pipe or
 a Unix socket. Before it exits, tail waits until all are read, the reader closes its end, or a
 signal arrives. What a program such as `head` reads and discards is committed too. Outside Linux, so
-is all that was written to a pipe or a socket. After a crash, some records may be printed again.
+is all that was written to a pipe or a socket. After a crash, or if the reader of a socket closes
+first, some records may be printed again. A datagram socket is refused.
+
+A consumer stops at a record that contains a newline, unless you pass --format or --framing.
 
 SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
 for 2 seconds or a second signal arrives over 50 ms later. A kill or a crash can tear the last
@@ -141,6 +144,9 @@ impl Bounds<'_> {
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     args.style.check().map_err(Failure::Request)?;
+    if args.consumer.is_some() {
+        require_stream()?;
+    }
     end_between_records(|| print_log(args))
 }
 
@@ -284,6 +290,14 @@ fn overtaken(error: &Error, dir: &Path) -> Failure {
     Failure::overtaken(error, &advice)
 }
 
+/// The failure for a record that its reader would take for several, and that is then committed.
+fn would_split(seq: Seq) -> Failure {
+    Failure::Advised(format!(
+        "record {seq} contains a newline, so its reader would get several records; pass --framing \
+         len32 or --format jsonl, or --framing lines to print it as it is"
+    ))
+}
+
 /// Prints records until the first failure. Explains on standard error why records are withheld, or
 /// why there are none.
 fn print_source(
@@ -298,6 +312,10 @@ fn print_source(
     let show = |out: &mut RecordWriter, record: &Record| {
         if bounds.since.is_some_and(|since| !since.includes(record)) {
             return Ok(Ok(()));
+        }
+        if args.consumer.is_some() && style.format == Format::Text && record.data().contains(&b'\n')
+        {
+            return Err(would_split(record.seq()));
         }
         write_formatted(out, record, dir, style)
     };
