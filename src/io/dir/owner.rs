@@ -1,22 +1,29 @@
-//! Gives the files that root creates in a log to the log's owner, who must be able to open them.
+//! Lets the log's owner open the files that others create in the log: root, and its consumers.
 
 use std::fs::{self, File, Metadata};
 use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 
 use crate::io::dir::Dir;
-use crate::io::dir::rights::Rights;
+use crate::io::dir::rights::{READ, Rights};
 
 /// If root has just created `file` under `name`, gives it the owner and the rights of the log's
-/// `state` file, or else the owner of the directory.
+/// `state` file, or else the owner of the directory. A consumer's file gets those rights whoever
+/// has created it.
 ///
 /// Failures are ignored, because root in a container may lack the right to change owners.
 pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
-    let is_new = |found: &Metadata| found.uid() == 0 && found.len() == 0 && found.nlink() == 1;
+    let is_new = |found: &Metadata| found.len() == 0 && found.nlink() == 1;
     let Some(new) = file.metadata().ok().filter(is_new) else { return };
     // The names of shard 7 start with `s00007-`.
     let prefix = name.get(..7).filter(|it| it.starts_with('s') && it.ends_with('-')).unwrap_or("");
     let state_name = format!("{prefix}state");
+    if name[prefix.len()..].starts_with("consumer-") || name[prefix.len()..] == *"leader.tmp" {
+        let _ = share_like(&state_name, file, name, dir);
+    }
+    if new.uid() != 0 {
+        return;
+    }
     let owner = match dir.entry(&state_name) {
         Ok(state) if state.is_file && state.uid != 0 => {
             let _ = copy_rights(&state_name, file, name, dir);
@@ -31,6 +38,28 @@ pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
     if let Some(owner) = owner {
         let _ = fchown(file, Some(owner.uid), Some(owner.gid));
     }
+}
+
+/// Gives a consumer's `file` the group and the rights of the file `state`.
+///
+/// A cursor that the writer cannot read holds every record, so the consumer's umask must not decide
+/// that.
+fn share_like(state: &str, file: &File, name: &str, dir: &Dir) -> io::Result<()> {
+    let dir = dir.real_path();
+    let (state, path) = (dir.join(state), dir.join(name));
+    let model = fs::metadata(&state)?;
+    let creator = file.metadata()?.uid();
+    try_set_owner(file, creator, model.gid());
+    let rights = Rights::of(&state, &model)?.for_group(file.metadata()?.gid());
+    // The writer reads `state` as its owner, and may be in no group that can read this file. Root
+    // needs no entry as the writer, and gives the file away as its creator.
+    if ![creator, 0].contains(&model.uid()) && creator != 0 && rights.of_everybody() & READ == 0 {
+        rights.with_reader(model.uid()).apply(file, &path, 0o600)?;
+        if Rights::of(&path, &file.metadata()?)?.has_list() {
+            return Ok(());
+        }
+    }
+    rights.apply(file, &path, 0o600).map(drop)
 }
 
 /// Gives `file` this user and this group, as far as the process may. It calls `fchown` only for an

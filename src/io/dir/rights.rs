@@ -128,6 +128,13 @@ impl Rights {
         Rights { gid, group, others, ..own }.with_fitting_mask()
     }
 
+    /// These rights, and an entry with which `user` can read, and do what the group can.
+    pub(crate) fn with_reader(&self, user: u32) -> Rights {
+        let mut new = self.map(|granted| granted);
+        new.users.insert(user, new.most_of_unnamed() | READ);
+        new.with_fitting_mask()
+    }
+
     /// What both grant. If `limit` takes nothing away, the result is exactly `self`.
     pub(crate) fn within(&self, limit: &Rights) -> Rights {
         let own = self.map(|granted| granted);
