@@ -70,6 +70,8 @@ const LINKS_MAX: usize = 24;
 const NO_EPOCH: u64 = 0;
 const EXTENSION_DIGEST_AT: usize = TRAIL_AT + 16 * LINKS_MAX;
 const ARCHIVE_AT: usize = EXTENSION_DIGEST_AT - 16;
+const OLD_LAG_BYTES: u64 = 1 << 30;
+const OLD_IDLE_NANOS: u64 = 7 * 24 * 3600 * 1_000_000_000;
 
 /// The version of the cursor format, which is independent of the log's.
 pub(crate) const CURSOR_VERSION: u8 = 1;
@@ -227,6 +229,19 @@ impl Cursor {
         self.resets.saturating_add(u16::from(!self.was_never_used()))
     }
 
+    /// This cursor without the limits that releases up to 0.1.16 gave to every consumer. Nobody
+    /// asked for them, and they lose records.
+    pub(crate) fn without_old_defaults(self) -> Cursor {
+        let has_them = self.lag_bytes_max == OLD_LAG_BYTES
+            && self.idle_nanos_max == OLD_IDLE_NANOS
+            && !self.is_lag_chosen
+            && !self.is_idle_chosen;
+        if !has_them {
+            return self;
+        }
+        Cursor { lag_bytes_max: u64::MAX, idle_nanos_max: u64::MAX, ..self }
+    }
+
     /// The part of the cursor that means something in a copy of the log.
     pub(crate) fn for_copy(&self) -> Cursor {
         let copied = Cursor { is_copied: true, ..*self };
@@ -352,7 +367,7 @@ impl Cursor {
             0 => Cursor::default(),
             _ => Cursor::decode_extension(bytes).ok_or(CursorError::Damaged)?,
         };
-        Ok(Cursor {
+        let cursor = Cursor {
             generation: u64_at(&slot, 8),
             seq: u64_at(&slot, 16),
             time_nanos: u64_at(&slot, 24),
@@ -362,7 +377,11 @@ impl Cursor {
             lag_bytes_max: u64_at(&slot, 56),
             idle_nanos_max: u64_at(&slot, 64),
             ..extension
-        })
+        };
+        // A copy of unknown kind may be a follower, which still has these limits by default.
+        let had_defaults =
+            cursor.role == CursorRole::Consumer || cursor.copier == Some(Copier::Archiver);
+        Ok(if had_defaults { cursor.without_old_defaults() } else { cursor })
     }
 
     fn decode_extension(bytes: &[u8]) -> Option<Cursor> {
@@ -483,10 +502,11 @@ mod tests {
         let archiver = Cursor { trail: Trail::of(&epochs), ..archiver };
         let role = CursorRole::Consumer;
         let consumer = Cursor { role, copier: None, start_seq: 0, placed_seq: 41, ..follower };
+        let unlimited = Cursor { lag_bytes_max: u64::MAX, idle_nanos_max: u64::MAX, ..consumer };
         [
             ("archiver", Cursor { archive: Some(0x1112_1314_1516_1718), ..archiver }, archiver),
             ("follower", Cursor { has_consumers: true, is_lag_chosen: true, ..follower }, follower),
-            ("consumer", Cursor { resets: 0x0102, is_idle_chosen: true, ..consumer }, consumer),
+            ("consumer", Cursor { resets: 0x0102, is_idle_chosen: true, ..consumer }, unlimited),
         ]
         .map(|(name, cursor, earlier)| (read(&format!("v1.2-{name}")), cursor, earlier))
     }

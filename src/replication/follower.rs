@@ -10,6 +10,7 @@
 
 mod cursors;
 mod link;
+mod own_consumers;
 mod phase;
 mod reconcile;
 mod replacing;
@@ -31,6 +32,7 @@ use crate::error::ConsumerError;
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::{History, Lineage};
 use crate::replication::follower::link::Link;
+use crate::replication::follower::own_consumers::Telling;
 use crate::replication::follower::phase::{Event, Next, Phase};
 use crate::replication::follower::retention::Retention;
 use crate::replication::patience::ended;
@@ -87,6 +89,8 @@ impl Progress {
 #[derive(Clone, Copy, Debug)]
 struct Predecessor {
     has_used_name: bool,
+    /// Whether it has consumers that the new replica will keep.
+    has_consumers: bool,
 }
 
 type OnProgress<'a> = &'a mut dyn FnMut(Progress) -> ControlFlow<()>;
@@ -215,7 +219,7 @@ impl Follower {
         let is_inherited = self.replaces.is_some_and(|old| old.has_used_name);
         let hello = Request::Hello { name: self.name.clone(), is_known: is_known || is_inherited };
         let welcome = link.call(&hello)?;
-        let Reply::Welcome { identity: leader, is_private, origin } = welcome else {
+        let Reply::Welcome { identity: leader, is_private, origin, is_revised } = welcome else {
             return Err(unexpected());
         };
         link.offer_stream();
@@ -245,6 +249,7 @@ impl Follower {
             latest: Latest::default(),
             goal: Seq::new(u64::MAX),
             retention: Retention::default(),
+            telling: Telling::new(is_revised, self.replaces.is_some_and(|old| old.has_consumers)),
         };
         let result = if is_other_log {
             Err(ReplicationError::OtherLog.into())
@@ -297,6 +302,7 @@ struct Session<'a> {
     /// The record at which `catch_up` ends: the lowest end that the leader has reported.
     goal: Seq,
     retention: Retention,
+    telling: Telling,
 }
 
 /// What the last update said about the leader.
@@ -310,6 +316,7 @@ struct Latest {
 impl Session<'_> {
     /// Takes the step of each [`Phase`]. Without `on_progress`, it ends once it has caught up.
     fn run(&mut self, mut on_progress: Option<OnProgress<'_>>) -> Result<Progress> {
+        self.look_for_consumers()?;
         self.resume()?;
         let mut phase = Phase::Confirmed;
         loop {
@@ -363,6 +370,7 @@ impl Session<'_> {
         let Update { end_seq, written_seq, .. } = update;
         self.latest = Latest { end_seq, written_seq, is_idle: update.batches.is_none() };
         self.goal = self.goal.min(end_seq);
+        self.look_for_consumers_again();
         let event = self.classify(&update, last, waiting_since);
         // The request goes first, so that the leader reads while the replica writes. The update is
         // written even if the request fails, so that each connection makes progress.

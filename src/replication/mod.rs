@@ -52,6 +52,8 @@ mod stream;
 mod transport;
 
 pub use crate::engine::consumer::feed::{Feed, Update};
+#[doc(hidden)]
+pub use crate::engine::consumer::owner::ArchiveId;
 pub use crate::engine::copy::replica::Replica;
 pub use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 pub use crate::engine::read::batches::Batches;

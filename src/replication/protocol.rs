@@ -17,6 +17,9 @@
 //!    other message. The leader sends one only in reply to the follower's, or once every update is
 //!    acknowledged, so neither end leaves while a message is on its way to it.
 //! 6. After the greeting, a message that cannot be read ends only the connection; see [`Stage`].
+//! 7. A follower offers *revision 2* with the id 3 for its greeting, which a leader up to 0.2.0 does
+//!    not notice. A later one accepts with a 2 in place of the welcome's 1. The follower then adds
+//!    64 to the type of each request while its replica has consumers of its own.
 
 use std::time::Duration;
 
@@ -41,6 +44,8 @@ const CLOSE: u8 = 4;
 const ABORT: u8 = 5;
 const ACKNOWLEDGE: u8 = 6;
 const LAST_ACKNOWLEDGE: u8 = 7;
+/// Added to the type of a request: invariant 7.
+const HAS_CONSUMERS: u8 = 64;
 
 // The types of replies.
 const WELCOME: u8 = 129;
@@ -57,8 +62,9 @@ const STREAMED_UPDATE: u8 = 139;
 const CRC_BYTES: usize = 4;
 const TEXT_BYTES_MAX: usize = 2048;
 
-/// The id of the greeting.
-pub(super) const HELLO_ID: u64 = 2;
+/// The lowest id of a greeting, and that of one which offers revision 2.
+pub(super) const HELLO_ID_MIN: u64 = 2;
+pub(super) const HELLO_ID: u64 = 3;
 /// The lowest id of a fetch that asks for a stream.
 pub(super) const STREAM_ID: u64 = 1 << 32;
 pub(super) const REQUEST_BYTES_MAX: usize = 16 << 10;
@@ -138,6 +144,8 @@ pub(super) enum Reply {
         is_private: bool,
         /// The origin of the leader's history, if it has one.
         origin: Option<[u8; 16]>,
+        /// Whether the session has revision 2.
+        is_revised: bool,
     },
     /// `start` is the first record of the batches, or the next record if there are none.
     Update {
@@ -223,11 +231,19 @@ pub(crate) fn check_name(name: &str) -> Result<()> {
 
 /// Whether the sender of a message is sure to send another, because a stream is running.
 pub(super) fn is_followed(message: &[u8]) -> bool {
-    matches!(message, [VERSION, ACKNOWLEDGE | STREAMED_UPDATE, ..])
+    let [VERSION, kind, ..] = *message else { return false };
+    kind & !HAS_CONSUMERS == ACKNOWLEDGE || kind == STREAMED_UPDATE
+}
+
+/// Whether a valid request says that the replica has consumers of its own: invariant 7.
+pub(super) fn tells_of_consumers(request: &[u8]) -> bool {
+    matches!(request, [_, kind, ..] if kind & HAS_CONSUMERS != 0)
 }
 
 impl Request {
-    pub(super) fn encode(&self, id: u64) -> Vec<u8> {
+    pub(super) fn encode(&self, id: u64, has_consumers: bool) -> Vec<u8> {
+        let flag = if has_consumers { HAS_CONSUMERS } else { 0 };
+        let seal = |kind: u8, id, fields: &[&[u8]]| seal(kind | flag, id, fields);
         match self {
             Request::Hello { name, is_known } => {
                 seal(HELLO, id, &[&[u8::from(*is_known)], name.as_bytes()])
@@ -250,7 +266,7 @@ impl Request {
 
     pub(super) fn decode(message: &[u8], stage: Stage) -> Result<(u64, Request)> {
         let (kind, id, mut fields) = unseal(message, REQUEST_BYTES_MAX, stage)?;
-        let request = match kind {
+        let request = match kind & !HAS_CONSUMERS {
             HELLO => Request::Hello { is_known: fields.array()? == [1], name: fields.text() },
             FETCH => {
                 let wait = Duration::from_millis(u16::from_le_bytes(fields.array()?).into());
@@ -270,7 +286,7 @@ impl Request {
                 durable: fields.position()?,
                 is_complete: fields.array()? == [1],
                 bytes: u64::from_le_bytes(fields.array()?),
-                is_last: kind == LAST_ACKNOWLEDGE,
+                is_last: kind & !HAS_CONSUMERS == LAST_ACKNOWLEDGE,
             },
             _ => return Err(violation(format!("a message of type {kind} is not a request"))),
         };
@@ -283,8 +299,8 @@ impl Reply {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         let number = |seq: &Seq| seq.get().to_le_bytes();
         match self {
-            Reply::Welcome { identity, is_private, origin } => {
-                let flags = [1, u8::from(*is_private)];
+            Reply::Welcome { identity, is_private, origin, is_revised } => {
+                let flags = [if *is_revised { 2 } else { 1 }, u8::from(*is_private)];
                 seal(WELCOME, id, &[&identity.to_bytes(), &flags, origin.as_slice().as_flattened()])
             }
             Reply::Update { start, update, news, is_streamed } => {
@@ -315,11 +331,16 @@ impl Reply {
         let reply = match kind {
             WELCOME => {
                 let identity = LogIdentity::from_bytes(fields.array()?);
-                let Some([1, private]) = fields.more(Fields::array)? else {
+                let Some([revision @ (1 | 2), private]) = fields.more(Fields::array)? else {
                     return Err(too_old("leader"));
                 };
                 let origin = fields.more(Fields::array)?;
-                Reply::Welcome { identity, is_private: private == 1, origin }
+                Reply::Welcome {
+                    identity,
+                    is_private: private == 1,
+                    origin,
+                    is_revised: revision == 2,
+                }
             }
             UPDATE | STREAMED_UPDATE => {
                 return Ok((id, decode_update(message, kind)?));

@@ -2,6 +2,7 @@
 
 #[cfg(unix)]
 mod copies;
+mod owners;
 
 use std::io::{BufRead, Read};
 use std::path::Path;

@@ -154,7 +154,7 @@ fn follow_fails_once_it_has_stored_records() {
         log.rotate().unwrap();
         log.append("two").unwrap();
         assert_fails(follow, &replica);
-        support::poll_until(|| log.consumers().open("standby").is_ok());
+        support::poll_until(|| !log.consumers().is_open("standby").unwrap());
     }
 }
 

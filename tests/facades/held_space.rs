@@ -314,14 +314,15 @@ fn a_cursor_records_whether_it_is_an_archivers_or_a_followers() {
     let disk = new_disk();
     let log = Open::new("raw", &disk);
     let consumers = log.consumers();
-    let flags = |disk: &SimDisk, file: &str| disk.content(&format!("consumer-{file}")).unwrap()[83];
+    let flags =
+        |disk: &SimDisk, file: &str| disk.content(&format!("consumer-{file}")).unwrap()[83] & 15;
     log.write().unwrap();
     consumers.open("billing").unwrap();
     consumers.feed("archive", ConsumerOptions::new(), None).unwrap();
     let replica = new_disk();
     catch_up(&mut follower(&replica), &WalShipper::new(log.consumers())).unwrap();
     for name in ["archive", "standby"] {
-        consumers.open_with(name, ConsumerOptions::new().lag_bytes_max(Some(9))).unwrap();
+        consumers.set(name, ConsumerOptions::new().lag_bytes_max(Some(9))).unwrap();
         consumers.reset(name, TailFrom::First).unwrap();
     }
     let files = ["billing.cursor", "archive.cursor", "standby.cursor"];

@@ -1,6 +1,7 @@
 //! Log shipping on real files: every kind of log, bad peers, and the shard router.
 
 mod links;
+mod owners;
 #[cfg(feature = "sim")]
 mod resources;
 mod streaming;

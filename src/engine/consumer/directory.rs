@@ -1,14 +1,19 @@
-//! What a copy of a log must know about the log's directory.
+//! What a copy of a log must know about the log and its directory.
 
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::manifest::summary::LogIdentity;
+use crate::engine::read::position::Position;
+use crate::engine::read::tail::TailFrom;
 use crate::error::{Error, Result};
+use crate::format::{Comparison, History, Lineage, State};
 use crate::io::Access;
 use crate::kind::Kind;
 use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, is_harmless, replica_name};
+use crate::seq::Seq;
 
 impl Consumers {
     /// A handle for periodic work, whose cost must not grow with the files of other shards. It may
@@ -19,14 +24,69 @@ impl Consumers {
         recent
     }
 
-    /// Like [`exist`](Self::exist), for periodic work. It may overlook a new consumer, but never
-    /// counts a removed one.
-    pub(crate) fn are_known_to_exist(&self) -> Result<bool> {
-        if self.0.last_holder().is_some() {
-            return Ok(true);
+    /// The log's history. It is empty if the log has none, or if its file is missing or damaged.
+    ///
+    /// # Errors
+    ///
+    /// As [`state`](Self::state).
+    pub fn history(&self) -> Result<History> {
+        self.0.history()
+    }
+
+    /// Compares the log with a copy that has the history `copy` and ends at `end`. This is
+    /// [`History::compare`], with the log's own last record and its record at that position.
+    ///
+    /// # Errors
+    ///
+    /// As [`position`](Self::position).
+    pub fn compare(&self, copy: &History, end: Position) -> Result<Comparison> {
+        self.0.view(TailFrom::First)?.compare(end, &copy.links(), None)
+    }
+
+    /// The log's `state` file: its identity, first record, checkpoint and tail truncations.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotALog`], [`Error::Io`].
+    pub fn state(&self) -> Result<State> {
+        self.0.state()
+    }
+
+    /// The log's identity.
+    ///
+    /// # Errors
+    ///
+    /// As [`state`](Self::state).
+    pub fn identity(&self) -> Result<LogIdentity> {
+        Ok(LogIdentity::of(&self.state()?))
+    }
+
+    /// The log's id and origin. Only for the commands and the archive.
+    #[doc(hidden)]
+    pub fn lineage(&self) -> Result<Lineage> {
+        Ok(Lineage::new(self.state()?.log_id, self.history()?.origin()))
+    }
+
+    /// The log's history and its last written record, with no cut between the two reads. Only for
+    /// the archive.
+    #[doc(hidden)]
+    pub fn history_and_end(&self) -> Result<(History, Seq)> {
+        loop {
+            let view = self.0.view(TailFrom::First)?;
+            if view.is_current(&view.current_state()?) {
+                return Ok((view.history, view.tail.written_seq()));
+            }
         }
-        let Some(name) = self.recent().0.dir.names()?.pop() else { return Ok(false) };
-        Ok(matches!(self.0.dir.cursor(&name), Ok(Some(_))) || self.exist()?)
+    }
+
+    /// The position of record `seq`; `None` if the log does not have it.
+    ///
+    /// # Errors
+    ///
+    /// As [`list`](Self::list), and [`Error::Corrupt`].
+    pub fn position(&self, seq: Seq) -> Result<Option<Position>> {
+        let record = self.0.view(TailFrom::First)?.tail.record_at(seq)?;
+        Ok(record.map(|record| record.position()))
     }
 
     /// Whether the log is a [replica](crate::replication::Replica) now, complete or not.

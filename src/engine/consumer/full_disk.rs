@@ -5,6 +5,7 @@
 //! lock. It names no consumer that may be over a limit, and so may hold nothing, because following
 //! the advice discards records.
 
+use std::ops::RangeInclusive;
 use std::sync::{Arc, Weak};
 
 use crate::clock::Clock;
@@ -61,6 +62,23 @@ impl ExplainFullDisk for HolderSearch {
 }
 
 impl Consumers {
+    /// The consumer that a full disk would name, and the bytes that it holds, in a log whose
+    /// segments have these records and sizes. For `ringwal stat`; not stable.
+    #[doc(hidden)]
+    pub fn holder_of(
+        &self,
+        segments: impl Iterator<Item = (RangeInclusive<Seq>, u64)>,
+    ) -> Result<Option<(String, u64)>> {
+        let span = |(records, bytes): (RangeInclusive<Seq>, u64)| Span {
+            first_seq: *records.start(),
+            last_seq: *records.end(),
+            bytes,
+        };
+        let spans: Vec<_> = segments.map(span).collect();
+        let found = holder(&self.0.dir, self.0.dir.names()?, &spans, false)?;
+        Ok(found.map(|holder| (holder.name, holder.bytes)))
+    }
+
     /// Adds to the `error` of a replica's full disk the consumer that needs the first of `oldest`.
     /// If `leader_holds`, that may be one of the leader's.
     pub(crate) fn explain_full_disk(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::clock::nanos;
 use crate::engine::read::tail::TailFrom;
 use crate::format::Cursor;
 
@@ -12,9 +13,9 @@ pub(super) const UNLIMITED: u64 = u64::MAX;
 ///
 /// The limits are stored with the consumer, and a limit that is not set here keeps its stored
 /// value. A new consumer or archiver has none, so the log keeps its records until the disk is full.
-/// A new follower has [`LAG_BYTES_DEFAULT`](Self::LAG_BYTES_DEFAULT) and
-/// [`IDLE_DEFAULT`](Self::IDLE_DEFAULT). A consumer that exceeds either of its limits does not keep
-/// records from being freed.
+/// A follower has [`LAG_BYTES_DEFAULT`](Self::LAG_BYTES_DEFAULT) and
+/// [`IDLE_DEFAULT`](Self::IDLE_DEFAULT), unless its replica has consumers of its own. A consumer
+/// that exceeds either of its limits does not keep records from being freed.
 ///
 /// ```
 /// use ringwal::{ConsumerOptions, Log, TailFrom};
@@ -35,9 +36,9 @@ pub struct ConsumerOptions {
 }
 
 impl ConsumerOptions {
-    /// The lag limit of a new follower: 1 GiB.
+    /// The default lag limit of a follower: 1 GiB.
     pub const LAG_BYTES_DEFAULT: u64 = 1 << 30;
-    /// The idle limit of a new follower: seven days.
+    /// The default idle limit of a follower: seven days.
     pub const IDLE_DEFAULT: Duration = Duration::from_hours(7 * 24);
 
     /// The default options.
@@ -79,16 +80,6 @@ impl ConsumerOptions {
         ConsumerOptions { idle_nanos_max: Some(nanos.unwrap_or(UNLIMITED)), ..self }
     }
 
-    /// These options, with a follower's default for each limit that is not set.
-    pub(super) fn of_new_follower(self) -> ConsumerOptions {
-        let idle_nanos = ConsumerOptions::IDLE_DEFAULT.as_nanos() as u64;
-        ConsumerOptions {
-            lag_bytes_max: self.lag_bytes_max.or(Some(ConsumerOptions::LAG_BYTES_DEFAULT)),
-            idle_nanos_max: self.idle_nanos_max.or(Some(idle_nanos)),
-            ..self
-        }
-    }
-
     /// Returns `stored`, or a cursor without limits, with the limits that are set.
     pub(super) fn applied_to(&self, stored: Option<Cursor>) -> Cursor {
         let cursor = stored.unwrap_or(Cursor {
@@ -99,7 +90,36 @@ impl ConsumerOptions {
         Cursor {
             lag_bytes_max: self.lag_bytes_max.unwrap_or(cursor.lag_bytes_max),
             idle_nanos_max: self.idle_nanos_max.unwrap_or(cursor.idle_nanos_max),
+            is_lag_chosen: cursor.is_lag_chosen || self.lag_bytes_max.is_some(),
+            is_idle_chosen: cursor.is_idle_chosen || self.idle_nanos_max.is_some(),
             ..cursor
         }
+    }
+}
+
+/// Gives a follower's `cursor` the defaults for each limit that nobody has chosen.
+///
+/// A replica can be copied again, so its limits lose nothing, unless it has consumers: those would
+/// miss the records in between. The limits themselves change, and not only the flag, so that a
+/// writer of an earlier release keeps the records too.
+pub(super) fn with_follower_defaults(cursor: Cursor, has_consumers: bool) -> Cursor {
+    let defaults = |has_consumers: bool| {
+        if has_consumers {
+            return [UNLIMITED; 2];
+        }
+        [ConsumerOptions::LAG_BYTES_DEFAULT, nanos(ConsumerOptions::IDLE_DEFAULT)]
+    };
+    // Earlier releases did not record a choice, but any other value than the default is one.
+    let [old_lag, old_idle] = defaults(cursor.has_consumers);
+    let is_lag_chosen = cursor.is_lag_chosen || cursor.lag_bytes_max != old_lag;
+    let is_idle_chosen = cursor.is_idle_chosen || cursor.idle_nanos_max != old_idle;
+    let [lag, idle] = defaults(has_consumers);
+    Cursor {
+        lag_bytes_max: if is_lag_chosen { cursor.lag_bytes_max } else { lag },
+        idle_nanos_max: if is_idle_chosen { cursor.idle_nanos_max } else { idle },
+        is_lag_chosen,
+        is_idle_chosen,
+        has_consumers,
+        ..cursor
     }
 }

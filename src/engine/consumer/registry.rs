@@ -10,6 +10,7 @@ use crate::engine::consumer::cursor_file::{
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
+use crate::engine::consumer::owner::Claimant;
 use crate::engine::consumer::view::{ConsumedLog, View, bytes_after, disk_share};
 use crate::engine::options::Builder;
 use crate::engine::read::position::Position;
@@ -108,9 +109,9 @@ impl Consumers {
     ///
     /// # Errors
     ///
-    /// [`Error::Consumer`] if the name is invalid, if the consumer is in use or lost, or if its
-    /// cursor file is damaged or has vanished. Also if the log is a replica, and only its leader
-    /// has a consumer of this name.
+    /// [`Error::Consumer`] if the name is invalid or is a follower's or an archiver's, if the
+    /// consumer is in use or lost, or if its cursor file is damaged or has vanished. Also if the
+    /// log is a replica, and only its leader has a consumer of this name.
     /// [`Error::Diverged`] if the log was rewound or restored to before the committed position.
     /// [`Error::UnsupportedVersion`] for the cursor file of a newer version. [`Error::NoSpace`],
     /// and the errors of [`Log::tail`] and [`Builder::tail`].
@@ -125,6 +126,27 @@ impl Consumers {
     /// As [`open`](Self::open). [`Error::Truncated`] or [`Error::OutOfRange`] if a new consumer
     /// would start before the first record, or more than one after the last.
     pub fn open_with(&self, name: &str, options: ConsumerOptions) -> Result<Consumer> {
+        let mut file = self.lock_or_create(name, options)?;
+        let stored = file.current();
+        Claimant::Application.require_own(name, &stored)?;
+        let view = self.store_limits(name, &mut file, options, stored.without_old_defaults())?;
+        Ok(Consumer::new(name, view, file))
+    }
+
+    /// Stores the limits of a consumer that is not open, or creates it as
+    /// [`open_with`](Self::open_with) does. It may also be a follower's or an archiver's.
+    ///
+    /// # Errors
+    ///
+    /// As [`open_with`](Self::open_with).
+    pub fn set(&self, name: &str, options: ConsumerOptions) -> Result<()> {
+        let mut file = self.lock_or_create(name, options)?;
+        let stored = file.current();
+        self.store_limits(name, &mut file, options, stored).map(drop)
+    }
+
+    /// Locks and loads a consumer, and creates it if it is new.
+    fn lock_or_create(&self, name: &str, options: ConsumerOptions) -> Result<CursorFile> {
         may_block()?;
         // First, so that no lock file is created in a directory that is not a log.
         self.require_log()?;
@@ -139,15 +161,25 @@ impl Consumers {
                 return Err(error);
             }
         }
-        let stored = file.current();
+        Ok(file)
+    }
+
+    /// Checks that `stored` can resume, and stores it with the limits in `options`.
+    fn store_limits(
+        &self,
+        name: &str,
+        file: &mut CursorFile,
+        options: ConsumerOptions,
+        stored: Cursor,
+    ) -> Result<View> {
         let view = self.resume(Some(name), &stored)?;
         let cuts = view.state.cuts.count();
         let trail = view.trail();
         let cursor = Cursor { cuts, trail, ..options.applied_to(Some(stored)) };
-        if cursor != stored {
+        if cursor != file.current() {
             file.write(cursor)?;
         }
-        Ok(Consumer::new(name, view, file))
+        Ok(view)
     }
 
     /// Where the new consumer `name` starts. The caller has locked the name, so no promotion or
@@ -214,6 +246,16 @@ impl Consumers {
     /// As [`Log::tail`] and [`Builder::tail`].
     pub fn list(&self) -> Result<Vec<ConsumerInfo>> {
         self.list_checking(View::check)
+    }
+
+    /// Like [`list`](Self::list), but also reads each consumer's next batch, and reports damage to
+    /// it as that consumer's error. For `ringwal consumers`; not stable.
+    #[doc(hidden)]
+    pub fn list_verified(&self) -> Result<Vec<ConsumerInfo>> {
+        self.list_checking(|view, name, cursor| {
+            view.check(name, cursor)?;
+            view.tail.record_at(Seq::new(cursor.seq).next()).map(drop)
+        })
     }
 
     /// Like [`list`](Self::list), with the caller's check of each cursor.

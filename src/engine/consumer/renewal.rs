@@ -5,6 +5,8 @@
 //! would move a consumer back to records that the replica has freed, and would drop the followers
 //! and the newest consumers.
 
+use std::cmp::Ordering;
+
 use crate::engine::consumer::handover::Cursors;
 use crate::engine::consumer::registry::Consumers;
 use crate::error::Result;
@@ -28,10 +30,22 @@ impl Consumers {
     }
 }
 
-/// Whether `stored` is the consumer `new`, further on, and with no reset between the two.
+/// Whether `stored` is a later state of the consumer `new`.
 fn is_ahead(stored: &Cursor, new: &Cursor) -> bool {
-    !stored.is_of_copy()
-        && !new.is_of_copy()
-        && stored.placed_seq == new.placed_seq
-        && stored.seq > new.seq
+    if stored.is_of_copy() || new.is_of_copy() {
+        return false;
+    }
+    let is_later = stored.committed_nanos >= new.committed_nanos;
+    match stored.resets.cmp(&new.resets) {
+        Ordering::Less => false,
+        // The table is from before a reset, unless the consumer was removed and created again.
+        Ordering::Greater => is_later,
+        // The time decides only for a consumer that is back at its start, because an earlier
+        // release counts no resets. Any other may just have been moved back to the archive's end.
+        Ordering::Equal => {
+            stored.placed_seq == new.placed_seq
+                && stored.seq > new.seq
+                && (is_later || !new.is_unused())
+        }
+    }
 }

@@ -132,13 +132,13 @@ impl Log {
         let retention = self.options().retention;
         self.check()?;
         let checkpoint = Seq::new(file.current().checkpoint.as_ref().map_or(0, |last| last.seq));
-        let has_consumer = || {
+        let has_sink = || {
             let consumers = self.consumers();
-            if *is_routine { consumers.are_known_to_exist() } else { consumers.exist() }
+            if *is_routine { consumers.recent().have_sink() } else { consumers.have_sink() }
         };
-        // A spool's producer may start before its consumer has been created.
+        // A spool's producer may start before its sink has been created, and so may its standby.
         let passes_checkpoint =
-            retention.beyond_checkpoint && (!retention.refuse_when_full || has_consumer()?);
+            retention.beyond_checkpoint && (!retention.refuse_when_full || has_sink()?);
         let max = if passes_checkpoint { Seq::new(u64::MAX) } else { checkpoint.next() };
         let cuts = file.current().cuts.count();
         if cuts != ages.cuts {
@@ -203,7 +203,10 @@ impl Log {
             return self.why_held();
         }
         match self.options().retention.beyond_checkpoint {
-            true => "it has no consumer; create one, and retry when it has committed records",
+            true => {
+                "it has no consumer, and a follower counts only if its replica has one; create \
+                 one, and retry when it has committed records"
+            }
             false => {
                 "no checkpoint covers the oldest records; set a later one, or if only consumers \
                  need them, use beyond_checkpoint"

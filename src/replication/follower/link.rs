@@ -33,6 +33,8 @@ pub(super) struct Link<'a> {
     streamed_bytes: u64,
     /// The messages that had arrived with the first update of the group, and are still unread.
     left_in_group: usize,
+    /// Whether each request says that the replica has consumers.
+    pub(super) has_consumers: bool,
 }
 
 impl<'a> Link<'a> {
@@ -46,6 +48,7 @@ impl<'a> Link<'a> {
             expected: Expected::Nothing,
             streamed_bytes: 0,
             left_in_group: 0,
+            has_consumers: false,
         }
     }
 
@@ -62,7 +65,7 @@ impl<'a> Link<'a> {
             Expected::Nothing | Expected::Reply => Expected::Reply,
             Expected::Stream | Expected::EndOfStream => Expected::EndOfStream,
         };
-        self.transport.send(request.encode(self.id), self.timeout)
+        self.transport.send(request.encode(self.id, self.has_consumers), self.timeout)
     }
 
     /// The reply to the last request, or the next update of a stream. A refusal is an error.
@@ -92,7 +95,8 @@ impl<'a> Link<'a> {
                     self.count_streamed(id, bytes)?;
                     return Ok(reply);
                 }
-                (id, _) if id != self.id => patience.spend()?,
+                // The greeting is the first request, so any reply is to that one.
+                (id, _) if id != self.id && self.stage == Stage::Greeted => patience.spend()?,
                 (_, reply) => {
                     self.stage = Stage::Greeted;
                     self.expected = Expected::Nothing;
@@ -175,7 +179,7 @@ impl<'a> Link<'a> {
         is_complete: bool,
     ) -> Result<()> {
         let request = Request::Acknowledge { durable, is_complete, bytes, is_last: false };
-        let request = request.encode(self.id + 1);
+        let request = request.encode(self.id + 1, self.has_consumers);
         let unread = (self.id - self.read_id) * request.len() as u64;
         self.id += 1;
         send_after(self.transport, unread, request, self.timeout)

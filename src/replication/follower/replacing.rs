@@ -5,7 +5,9 @@
 //! confirmed.
 
 use std::path::Path;
+use std::sync::Arc;
 
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::replica::has_followed_as;
 use crate::error::{ReplicationError, Result};
 use crate::io::StdStorage;
@@ -19,7 +21,13 @@ impl Follower {
     pub fn replacing(self, old: &Path) -> Result<Follower> {
         let old = StdStorage::new(old);
         let has_used_name = has_followed_as(&old, self.replica.shard(), &self.name)?;
-        Ok(Follower { replaces: Some(Predecessor { has_used_name }), ..self })
+        let consumers = Consumers::of_files(Arc::new(old), self.replica.shard());
+        // The consumers of a former leader move on at the new one.
+        let has_consumers = match consumers.is_replica() {
+            Err(error) if error.is_missing() => false,
+            is_replica => is_replica? && consumers.have_sink()?,
+        };
+        Ok(Follower { replaces: Some(Predecessor { has_used_name, has_consumers }), ..self })
     }
 }
 

@@ -2,8 +2,8 @@
 
 use crate::engine::consumer::feed::Feed;
 use crate::engine::read::position::Position;
-use crate::error::{Error, ReplicationError, Result};
-use crate::format::{CursorRole, State};
+use crate::error::{ConsumerError, Error, ReplicationError, Result};
+use crate::format::{Copier, CursorRole};
 use crate::replication::protocol::{Reply, Standing, violation};
 use crate::replication::session::{Open, Session};
 use crate::seq::Seq;
@@ -32,6 +32,11 @@ impl Session {
         let valid_at = self.consumers.now()?;
         let feed = match self.open_feed(name, after, replica) {
             Ok(feed) => feed,
+            // The cursor is not that of a follower, so this one casts no doubt on it.
+            Err(Error::Consumer(taken @ ConsumerError::Taken { .. })) => {
+                let reason = format!("{taken} ({})", self.removal_of(name)?);
+                return Err(ReplicationError::Refused { reason }.into());
+            }
             Err(error) => {
                 // The replica may replace a lost one, whose cursor must stop confirming records.
                 self.consumers.doubt(name, after, &error)?;
@@ -56,7 +61,13 @@ impl Session {
     ) -> Result<Feed> {
         self.require_unused(name, after, self.is_name_known)?;
         let history = replica.map(|it| it.history.clone()).unwrap_or_default();
-        let mut feed = self.consumers.feed_for_follower(name, self.options, after, &history)?;
+        let mut feed = self.consumers.feed_for_follower(
+            name,
+            self.options,
+            after,
+            &history,
+            self.has_consumers,
+        )?;
         if let Some(replica) = replica {
             feed.copy_begins_at(replica.first_seq, replica.is_complete);
         }
@@ -73,11 +84,13 @@ impl Session {
         };
         let Some(cursor) = cursor else { return Ok(()) };
         let next_seq = cursor.seq.saturating_add(1);
-        let State { first_seq, shard, .. } = self.consumers.state()?;
+        let first_seq = self.consumers.state()?.first_seq;
         let is_free = match cursor.role {
             // A name can be a follower's on one machine and a consumer's on the other, and a
             // promotion brings the two together. `consumers --set` alone makes an unused cursor.
-            CursorRole::Consumer => is_own && cursor.is_unused(),
+            CursorRole::Consumer => is_own && cursor.was_never_used(),
+            // The feed refuses it, unless it is unused.
+            _ if cursor.copier == Some(Copier::Archiver) => true,
             _ if is_own => true,
             _ if after.is_some_and(|after| after.seq.get() == cursor.seq) => true,
             // An earlier release did not record whose the cursor is. A lost one is nobody's.
@@ -99,14 +112,21 @@ impl Session {
              had the name, keep the name:"
         };
         let here = if is_own { " on this leader" } else { "" };
-        let shard = if shard == 0 { String::new() } else { format!(" --shard {shard}") };
+        let removal = self.removal_of(name)?;
         let reason = format!(
             "this replica has not used the name {name}{here}, and another consumer has it, at \
              record {}; {advice} remove the consumer on the leader, which can keep running \
-             (ringwal consumers LEADER{shard} --remove {name}), and follow again",
+             ({removal}), and follow again",
             cursor.seq
         );
         Err(ReplicationError::Refused { reason }.into())
+    }
+
+    /// The command that removes the consumer `name`.
+    fn removal_of(&self, name: &str) -> Result<String> {
+        let shard = self.consumers.state()?.shard;
+        let shard = if shard == 0 { String::new() } else { format!(" --shard {shard}") };
+        Ok(format!("ringwal consumers LEADER{shard} --remove {name}"))
     }
 
     /// The reply for an error of the feed that the follower can act on.

@@ -36,7 +36,8 @@ Examples:
   ringwal consumers /srv/log --remove billing
 
 The log may be in use, but a consumer that is to be changed may not. After a change, the command \
-prints that consumer. Without one, the exit code is 1 if any consumer cannot resume.
+prints that consumer. Without one, the exit code is 1 if any consumer cannot resume, or its next \
+batch is damaged.
 
 A replica also lists its leader's consumers, which do not affect the exit code.")]
 pub(crate) struct ConsumersArgs {
@@ -87,14 +88,15 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
         };
         let options = ConsumerOptions::new().start(start);
         let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
-        consumers.open_with(name, args.idle_max.map_or(options, |it| options.idle_max(it.0)))?;
+        consumers.set(name, args.idle_max.map_or(options, |it| options.idle_max(it.0)))?;
     } else if let (Some(name), Some(from)) = (&args.reset, args.from) {
         consumers.reset(name, from)?;
     } else if let Some(name) = &args.remove {
         consumers.remove(name)?;
     }
     let changed = args.set.as_ref().or(args.reset.as_ref()).or(args.remove.as_ref());
-    let mut listed = consumers.list()?;
+    let mut listed =
+        if changed.is_some() { consumers.list()? } else { consumers.list_verified()? };
     listed.retain(|info| changed.is_none_or(|name| *name == info.name));
     let lists_leader = changed.is_none() && consumers.is_replica()?;
     let of_leader = if lists_leader { consumers.list_of_leader()? } else { Vec::new() };

@@ -11,7 +11,7 @@ use std::time::Duration;
 use ringwal::cli_support::parse::{SECOND, parse_duration};
 use ringwal::replication::ShardId;
 use ringwal::streams::StreamsStats;
-use ringwal::{Error, Kind, Log};
+use ringwal::{Error, Kind, Log, LogStats};
 
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::output::exit::Failure;
@@ -88,13 +88,21 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
     }
     let mut stats = Log::builder(&dir).shard(shard).stats()?;
     let writer = || writer_of(&dir, shard);
+    let holder = |stats: &LogStats| {
+        let segments = stats.segments.iter().filter(|it| it.records > 0);
+        let segments = segments.map(|it| (it.first_seq..=it.last_seq, it.bytes));
+        Log::builder(&dir).shard(shard).consumers().holder_of(segments)
+    };
     // A damaged log and an incomplete replica still have their other statistics.
     let is_machine = stats.kind == Some(Kind::Machine);
     let machine = || is_machine.then(|| MachineStats::of(&dir, shard));
     match (args.json, args.watch) {
-        (true, None) => print(show::to_json(&stats, writer(), machine().and_then(Result::ok)))?,
+        (true, None) => {
+            let machine = machine().and_then(Result::ok);
+            print(show::to_json(&stats, writer(), machine, holder(&stats)?))?;
+        }
         (true, Some(every)) => {
-            watch::each(&mut stats, every, |stats, _| show::to_json(stats, writer(), None))?;
+            watch::each(&mut stats, every, |stats, _| show::to_json(stats, writer(), None, None))?;
         }
         (false, watch) => {
             let writer = writer();
@@ -102,6 +110,7 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
             print(show::Page {
                 stats: &stats,
                 machine,
+                holder: holder(&stats)?,
                 writer,
                 dir: &args.dir,
                 all: args.segments,

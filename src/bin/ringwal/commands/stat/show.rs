@@ -22,6 +22,8 @@ pub(super) struct Page<'a> {
     pub(super) stats: &'a LogStats,
     pub(super) machine: Option<ringwal::Result<MachineStats>>,
     pub(super) writer: Option<u32>,
+    /// The consumer that needs the oldest segment, and the bytes that it holds.
+    pub(super) holder: Option<(String, u64)>,
     /// The directory as the user named it.
     pub(super) dir: &'a Path,
     /// Whether every segment is listed.
@@ -130,6 +132,10 @@ impl Page<'_> {
         for loss in &stats.losses {
             writeln!(f, "lost:       loss not acknowledged: {loss}")?;
         }
+        if let Some((name, bytes)) = &self.holder {
+            let bytes = BinaryBytes(*bytes);
+            writeln!(f, "held:       {bytes} for consumer {name}; see: ringwal consumers {dir}")?;
+        }
         if stats.is_replica {
             return writeln!(f, "to free:    nothing; a replica frees what its leader frees");
         }
@@ -205,6 +211,7 @@ pub(super) fn to_json(
     stats: &LogStats,
     writer: Option<u32>,
     machine: Option<MachineStats>,
+    holder: Option<(String, u64)>,
 ) -> String {
     let checkpoint = stats.checkpoint.as_ref();
     let (first_nanos, last_nanos) = times(stats);
@@ -223,6 +230,7 @@ pub(super) fn to_json(
             json!({ "seq": last.seq.get(), "time_nanos": last.time_nanos })
         }),
         "machine": machine.map(|machine| machine.to_json()),
+        "held_by": holder.map(|(name, _)| name),
         "closed": stats.is_closed,
         "replica": stats.is_replica,
         "incomplete": stats.is_incomplete,
