@@ -172,7 +172,7 @@ impl Archive {
 
 impl ArchiverBuilder {
     /// The consumer that holds records until they are archived; [`DEFAULT_NAME`] by default. Each
-    /// archive of a log needs its own.
+    /// archive of a log needs its own: a name that is in use is [refused](ConsumerError::Taken).
     pub fn name(mut self, name: &str) -> ArchiverBuilder {
         name.clone_into(&mut self.source.name);
         self
@@ -415,7 +415,7 @@ impl Uploads<'_> {
             let now = Instant::now();
             if now >= consumers_due || is_closing || read.is_err() {
                 consumers_due = now + CONSUMERS_POLL;
-                self.writer.check_consumers();
+                self.writer.check_consumers(is_closing || read.is_err());
             }
             let is_blocked = self.writer.is_blocked();
             let is_wanted = self.publish(|_| ()).is_some_and(|seq| seq <= self.writer.read_seq());
@@ -560,9 +560,9 @@ impl Archiver {
         self.shared.progress.borrow().status.stopped.clone().unwrap_or(Error::Stopped)
     }
 
-    /// Uploads every record that is durable now, and stops. The call waits for as long as the
-    /// store is unavailable; dropping its future stops the archiver at once. The returned status
-    /// counts the records that are left.
+    /// Uploads every record that is durable now and the consumers' positions, and stops. The call
+    /// waits for as long as the store is unavailable; dropping its future stops the archiver at
+    /// once. The returned status counts the records that are left.
     ///
     /// # Errors
     ///

@@ -27,7 +27,7 @@ use std::time::SystemTime;
 
 use bytes::Bytes;
 use ringwal::cli_support::Lineage;
-use ringwal::replication::{Comparison, EpochReason, Feed, History, RetentionPoint};
+use ringwal::replication::{ArchiveId, Comparison, EpochReason, Feed, History, RetentionPoint};
 use ringwal::{ConsumerInfo, ConsumerOptions, Consumers, Position, ReplicationError, Seq};
 
 use crate::download::DOWNLOADS_MAX;
@@ -125,9 +125,19 @@ pub(crate) fn successor(head: &Header, reason: Option<Reason>) -> Header {
     }
 }
 
+/// The id of the archive whose first entry is `first`.
+pub(crate) fn id_of(first: &Header) -> u64 {
+    u64::from_le_bytes(std::array::from_fn(|at| first.digest[at]))
+}
+
 impl Source {
-    fn feed(&self, after: Option<Position>, history: &History) -> ringwal::Result<Feed> {
-        self.consumers.feed_with_history(&self.name, self.limits, after, history)
+    fn feed(
+        &self,
+        id: ArchiveId,
+        after: Option<Position>,
+        history: &History,
+    ) -> ringwal::Result<Feed> {
+        self.consumers.feed_for_archive(id, &self.name, self.limits, after, history)
     }
 
     /// The archiver's own consumer, if it exists. This reads the log's last segment.
@@ -142,11 +152,12 @@ impl Source {
         head: Option<&Header>,
         take_over: bool,
     ) -> Result<(Feed, Header)> {
+        let id = archive.id(head.map_or(0, |head| head.number)).await?;
         let mut attempts = 1..ATTEMPTS_MAX;
         loop {
             let begun = match head {
-                Some(head) => self.begin_after(archive, head, take_over).await,
-                None => self.begin_empty(None, Reason::First, None),
+                Some(head) => self.begin_after(archive, id, head, take_over).await,
+                None => self.begin_empty(id, None, Reason::First, None),
             };
             match begun {
                 // The log was truncated again while the archive was read.
@@ -160,6 +171,7 @@ impl Source {
     async fn begin_after(
         &self,
         archive: &Archive,
+        id: ArchiveId,
         head: &Header,
         take_over: bool,
     ) -> Result<(Feed, Header)> {
@@ -196,7 +208,7 @@ impl Source {
             }
         }
         let can_extend = can_extend(head, &self.consumers)?;
-        let comparison = match self.feed(Some(head.last), &archived) {
+        let comparison = match self.feed(id, Some(head.last), &archived) {
             // The log continues the archive (A5).
             Ok(feed) if can_extend => {
                 let reason = if is_owner { Reason::Resume } else { Reason::TakeOver };
@@ -225,7 +237,7 @@ impl Source {
         let may_have_other_writer =
             may_be_superseded || lists_writer(&own) && lists_writer(&archived);
         let found = Found { own, comparison, is_owner, is_related, may_have_other_writer };
-        self.begin_timeline(archive, head, found, take_over).await
+        self.begin_timeline(archive, id, head, found, take_over).await
     }
 
     /// Begins a timeline for a log that does not simply continue the archive, or refuses the log
@@ -233,6 +245,7 @@ impl Source {
     async fn begin_timeline(
         &self,
         archive: &Archive,
+        id: ArchiveId,
         head: &Header,
         found: Found,
         take_over: bool,
@@ -278,25 +291,26 @@ impl Source {
             && let Some(common) = entries.position(seq).await?
         {
             // The new timeline continues after the last common record (A8).
-            let feed = self.feed(Some(common), &found.own)?;
+            let feed = self.feed(id, Some(common), &found.own)?;
             let header = new_timeline(successor(head, Some(reason)), &feed);
             return Ok((feed, Header { identity: self.consumers.identity()?, ..header }));
         }
         // Nothing can be inherited, so the timeline starts empty and records the gap (A7).
         let missing_from = last_common.unwrap_or(last_seq).next().max(head.start_seq);
-        self.begin_empty(Some(head), reason, Some(missing_from))
+        self.begin_empty(id, Some(head), reason, Some(missing_from))
     }
 
     /// Begins a timeline that inherits nothing, at the log's first record. The records from
     /// `missing_from` up to that one, if there are any, are a gap.
     fn begin_empty(
         &self,
+        id: ArchiveId,
         head: Option<&Header>,
         reason: Reason,
         missing_from: Option<Seq>,
     ) -> Result<(Feed, Header)> {
         let identity = self.consumers.identity()?;
-        let feed = self.feed(None, &History::default())?;
+        let feed = self.feed(id, None, &History::default())?;
         let last = feed.position();
         let start_seq = feed.position().seq().next();
         let nothing = Header {
@@ -351,6 +365,17 @@ pub(crate) fn is_break(error: &ringwal::Error) -> bool {
 }
 
 impl Archive {
+    /// The id of this archive, which ends with entry `last`. A URL would not do: two can lead to
+    /// one archive, and one to an empty directory in place of a disk. The first entry is a begin
+    /// entry, so it has a random number, and is never deleted.
+    pub(crate) async fn id(&self, last: u64) -> Result<ArchiveId> {
+        if last == 0 {
+            return Ok(ArchiveId::Empty);
+        }
+        let first = self.readable(1).await?;
+        Ok(first.map_or(ArchiveId::Unknown, |first| ArchiveId::Known(id_of(&first.header))))
+    }
+
     /// The log's history as of `entry`. It is empty if the begin entry has none or is damaged.
     pub(crate) async fn log_history(&self, entry: &Header) -> Result<History> {
         Ok(self.begun(entry).await?.history)

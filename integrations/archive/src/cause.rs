@@ -79,7 +79,12 @@ const KINDS: [(bool, &str, &[&str]); 12] = [
             "File too large",
         ],
     ),
-    (false, "mount its disk again, or archive the log to a new prefix", &[GONE]),
+    (
+        false,
+        "mount its disk again, or run `ringwal consumers DIR --remove NAME` and archive the log to \
+         a new prefix",
+        &[GONE],
+    ),
     (false, "free space on the archive's disk", &["No space left", "quota exceeded"]),
 ];
 const UNKNOWN: &str = "check that the store is reachable and has space";

@@ -4,10 +4,10 @@
 //!    that the log could serve is before that point.
 //! 2. A consumer that is only ahead of the entry is moved back to its end. It then repeats records
 //!    after a restore, where it would otherwise get `Diverged` whenever the archive lags.
-//! 3. A table causes an entry only after a begin entry, or if an older table would be wrong. A
-//!    consumer that merely advances causes none, so an idle log causes no requests.
-//! 4. A copy takes the newest table of its timeline, wherever it ends. A consumer's sink does not
-//!    go back with the log, so it must learn which records to undo.
+//! 3. A table causes an entry only after a begin entry, before a stop, or if an older table would
+//!    be wrong. A consumer that merely advances causes none, so an idle log causes no requests.
+//! 4. A copy takes the archive's newest table, whatever its timeline and its end. A consumer's sink
+//!    does not go back with the log, so it must learn which records to undo, or to process again.
 
 use ringwal::Position;
 use ringwal::replication::{ConsumerTable, History};
@@ -43,6 +43,31 @@ impl Source {
 }
 
 impl Archive {
+    /// The consumers for a restore that reads the records up to the entry `end`, of an archive that
+    /// ends with entry `last`: invariant 4.
+    pub(crate) async fn consumers_to_restore(
+        &self,
+        end: &Header,
+        floor: u64,
+        last: u64,
+    ) -> Result<Option<ConsumerTable>> {
+        let later = async {
+            let Some(newest) = self.last_readable(end.number + 1..=last).await? else {
+                return Ok(None);
+            };
+            self.require_chained(&newest).await?;
+            self.newest_consumers(&newest, floor).await
+        };
+        let found = match later.await {
+            // The restore leaves out the later entries because something is wrong with them.
+            Ok(None) | Err(Error::Damaged { .. } | Error::Version { .. }) => {
+                self.newest_consumers(end, floor).await?
+            }
+            found => found?,
+        };
+        Ok(found.map(|(_, table)| table))
+    }
+
     /// The consumers as of the entry `end`, and the number of the entry that has them: invariant 4.
     /// `None` if an earlier release wrote the newest data entry.
     pub(crate) async fn newest_consumers(

@@ -14,6 +14,9 @@ const RAISE_THREADS: &str = "raise the limit on processes and threads, as with `
 /// A rewind would download less, but a replica refuses one to before its checkpoint or snapshot.
 const NEW_REPLICA: &str = "run `restore --follow` once with --start-anew, which makes a new \
     replica and keeps the old files";
+/// The consumer stays with the archive that it has served, so any advice of a new prefix has this.
+const REMOVE_FIRST: &str =
+    "(if the log was archived before, first run `ringwal consumers DIR --remove NAME`)";
 
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -95,7 +98,9 @@ impl Error {
                     Log::NotALog { .. }
                         | Log::NotEmpty { .. }
                         | Log::UnsupportedVersion { .. }
-                        | Log::Consumer(ConsumerError::InvalidName { .. })
+                        | Log::Consumer(
+                            ConsumerError::InvalidName { .. } | ConsumerError::Taken { .. }
+                        )
                         | Log::Replication(ReplicationError::NotReplica { .. })
                 )
         )
@@ -139,24 +144,29 @@ impl fmt::Display for Error {
                  upgrade ringwal-archive"
             ),
             Error::Damaged { entry, problem } => describe_damage(f, *entry, problem),
-            Error::OtherLog { is_related: true } => f.write_str(
-                "the archive belongs to another log; choose another prefix, or start once with \
-                 --take-over if this log was restored from the archive",
+            Error::OtherLog { is_related: true } => write!(
+                f,
+                "the archive belongs to another log; choose another prefix for this log \
+                 {REMOVE_FIRST}, or start once with --take-over if this log was restored from the \
+                 archive",
             ),
-            Error::OtherLog { is_related: false } => f.write_str(
+            Error::OtherLog { is_related: false } => write!(
+                f,
                 "the archive and the directory have different logs; check the URL and the \
                  directory; a salvaged log counts as another, even if it has records in common \
-                 with the old one; to archive the log, use a new prefix; to follow the archive, \
-                 run `restore --follow` once with --start-anew; keep the old archive or the old \
-                 replica's files, which may have the lost records",
+                 with the old one; to archive the log, use a new prefix {REMOVE_FIRST}; to follow \
+                 the archive, run `restore --follow` once with --start-anew; keep the old archive \
+                 or the old replica's files, which may have the lost records",
             ),
             Error::Fenced => f.write_str(
                 "the archive was fenced or taken over, so this log is no longer archived; stop \
                  its service, or start once with --take-over if it is the right log",
             ),
-            Error::Copy => f.write_str(
+            Error::Copy => write!(
+                f,
                 "this log is a backup or a restore of the one that the archive follows; choose \
-                 another prefix, or start once with --take-over if it replaces the original",
+                 another prefix {REMOVE_FIRST}, or start once with --take-over if it replaces the \
+                 original",
             ),
             Error::Superseded => f.write_str(
                 "the archive follows a replica that was promoted in this log's place; stop this \
@@ -237,6 +247,12 @@ fn describe_log(f: &mut fmt::Formatter<'_>, error: &ringwal::Error) -> fmt::Resu
             "the replica cannot become complete: it begins at record {start_seq}, and the archive \
              at record {first_seq}; {NEW_REPLICA}"
         ),
+        ringwal::Error::Consumer(ringwal::ConsumerError::Taken { name, owner }) => write!(
+            f,
+            "consumer {name} belongs to {owner}, whose records this archiver would release; check \
+             the URL, and give each archive its own --name; or, if that owner is retired, first \
+             run `ringwal consumers DIR --remove {name}`, with this log's --shard if it has one"
+        ),
         ringwal::Error::OutOfRange { op: "rewind", seq, .. } => write!(
             f,
             "the archive was truncated after record {seq}, and the replica's checkpoint, snapshot \
@@ -261,7 +277,10 @@ fn describe_damage(f: &mut fmt::Formatter<'_>, entry: u64, problem: &str) -> fmt
     let before = entry.saturating_sub(1);
     write!(f, "entry {entry} (object log/{entry:020}, or once packed ")?;
     write!(f, "pack/{pack:020} or in large/) {problem}; ")?;
-    f.write_str("put the object back from a copy, or archive the log to a new prefix")?;
+    write!(
+        f,
+        "put the object back from a copy, or archive the log to a new prefix {REMOVE_FIRST}"
+    )?;
     // Most restores need only some entries, and would lose records with this option.
     if before > 0 {
         write!(f, "; if a restore fails on this entry, --last-entry {before} selects ")?;

@@ -139,14 +139,13 @@ impl Standby {
         let oldest = Seq::new(self.replica.consumers().state()?.first_seq).prev();
         let history = self.archive.history(end.clone(), floor, oldest).await?;
         if !self.align(&history, position).await? {
-            return Ok(());
+            // The archive lags in records, but may know of a reset that the follower has missed.
+            return self.take_consumers(&end, floor).await;
         }
         let next = self.replica.sync()?.seq().next();
         let runs = history.runs(next, end.last.seq()).await?;
         // Before any point frees records. The newest table is ahead of all of them.
-        if let Some((_, consumers)) = self.archive.newest_consumers(&end, floor).await? {
-            self.replica.take_consumers(&consumers)?;
-        }
+        self.take_consumers(&end, floor).await?;
         let replica = &mut self.replica;
         let mut reached = next.prev();
         let each = |entry: &Header, batches: Vec<Batches>| {
@@ -156,6 +155,13 @@ impl Standby {
         self.archive.read(&runs, next, each).await?;
         apply(&mut self.replica, &end, &[], end.last.seq())?;
         self.head = Some((end, Instant::now()));
+        Ok(())
+    }
+
+    async fn take_consumers(&mut self, end: &Header, floor: u64) -> Result<()> {
+        if let Some((_, consumers)) = self.archive.newest_consumers(end, floor).await? {
+            self.replica.take_consumers(&consumers)?;
+        }
         Ok(())
     }
 

@@ -9,7 +9,7 @@
 //! 4. So nothing keeps its replica from being replaced, and it checks for that while it waits.
 
 use ringwal::cli_support::Lineage;
-use ringwal::replication::EpochReason;
+use ringwal::replication::{ArchiveId, EpochReason};
 use ringwal::{ConsumerError, Consumers};
 
 use crate::begin::Source;
@@ -88,11 +88,12 @@ impl Source {
         }
         if self.consumers.is_replica()? {
             let head = archive.within_bounds(|_, last| archive.header(last)).await?;
+            let id = archive.id(head.number).await?;
             // Two replicas that both kept their consumers would displace each other for ever.
             let is_displaced = matches!(error, Fenced) && !head.is_fence();
             // The store may have taken long, and a promoted log needs the consumer.
             if self.must_wait(archive, &head, is_displaced).await? && self.consumers.is_replica()? {
-                self.remove_consumer()?;
+                self.remove_consumer(id)?;
                 return Ok(Next::Wait(Box::new(head)));
             }
         }
@@ -102,10 +103,12 @@ impl Source {
     }
 
     /// Removes the consumer of a waiting archiver, which would hold records for nothing (invariant
-    /// 3). A consumer that is open serves another archive, and stays.
-    fn remove_consumer(&self) -> Result<()> {
+    /// 3). A consumer that is open serves another archive, and stays. One that is known to have
+    /// another owner is an error now, and not only at a failover.
+    fn remove_consumer(&self, id: ArchiveId) -> Result<()> {
         use ConsumerError::{InUse, NotFound};
-        match self.consumers.remove(&self.name) {
+        let required = self.consumers.require_own_name(&self.name, id);
+        match required.and_then(|()| self.consumers.remove(&self.name)) {
             Err(ringwal::Error::Consumer(NotFound { .. } | InUse { .. })) => Ok(()),
             removed => Ok(removed?),
         }

@@ -13,12 +13,12 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use ringwal::replication::{
-    Batches, ConsumerTable, Feed, History, RetentionPoint, Update, WalShipper,
+    ArchiveId, Batches, ConsumerTable, Feed, History, RetentionPoint, Update, WalShipper,
 };
 use ringwal::{ConsumerInfo, Position, Seq};
 use tokio::time::Instant;
 
-use crate::begin::{ATTEMPTS_MAX, Source, contended, is_break, successor};
+use crate::begin::{ATTEMPTS_MAX, Source, contended, id_of, is_break, successor};
 use crate::entry::{self, ENTRY_BYTES, Header, Reason};
 use crate::error::{Error, Result};
 use crate::memory;
@@ -32,7 +32,7 @@ const SILENCE: Duration = Duration::from_mins(10);
 const CHECK_AFTER: Duration = Duration::from_millis(500);
 /// The most that one read of ordinary records adds to the buffer.
 const READ_BYTES: usize = 4 << 20;
-/// The log frees what a consumer has committed, even if only one of two archives has it.
+/// An archive and its copy have one id, so nothing keeps them from sharing a consumer.
 const OWN_NAME: &str = "if two archives are in use, give each its own --name, or one will get gaps";
 
 /// The archive's name in the shipper that keeps its waits.
@@ -101,6 +101,10 @@ impl Writer {
         let committed = source.info()?.and_then(|info| info.committed);
         let exists = archive.exists().await?;
         let mut last = if exists { archive.bounds().await?.1 } else { 0 };
+        // Before the store is changed, or a replica waits for a promotion that would end in this
+        // error. For another archive's name, the errors that compare the log say more.
+        let id = if last == 0 { ArchiveId::Empty } else { ArchiveId::Unknown };
+        source.consumers.require_own_name(&source.name, id)?;
         archive.prepare_to_write(exists).await?;
         if !exists {
             // The reply shows whether the store is a directory.
@@ -118,7 +122,7 @@ impl Writer {
             // first (invariant 2).
             archive.sync_entry(last).await?;
             let heard = (Instant::now(), SystemTime::now());
-            let (feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
+            let (mut feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
             // A log that was demoted meanwhile may already have its new leader's history.
             if source.consumers.is_replica()? != is_replica {
                 continue;
@@ -133,9 +137,12 @@ impl Writer {
             if last == 0 {
                 // Another process may have created the folder.
                 archive.sync_entry(begin.number).await?;
+                feed.serve(id_of(&begin))?;
             }
             let mut notices: Vec<_> = notice_of(&begin).into_iter().collect();
-            notices.extend(committed.and_then(|it| notice_of_cursor(&source, it, &head, &begin)));
+            if let (Some(committed), Some(head)) = (committed, &head) {
+                notices.extend(notice_of_cursor(committed, head, &begin));
+            }
             let mut writer = Writer {
                 archive,
                 source,
@@ -184,12 +191,14 @@ impl Writer {
     }
 
     /// Notes whether a consumer was created, removed, reset or given other limits since the last
-    /// entry. This lists the log's directory.
-    pub(crate) fn check_consumers(&mut self) {
+    /// entry. Before a stop, a commit counts too. This lists the log's directory.
+    pub(crate) fn check_consumers(&mut self, is_stopping: bool) {
         let Some(stored) = self.table.as_ref().filter(|_| !self.has_work()) else { return };
         // A failure must not stop the archiver. The next check tries again.
         let table = self.source.table(self.head.last, &self.history, Some(stored));
-        self.needs_table = table.is_ok_and(|table| !table.only_advances(stored));
+        self.needs_table = table.is_ok_and(|table| {
+            if is_stopping { table != *stored } else { !table.only_advances(stored) }
+        });
     }
 
     fn is_interrupted(&self) -> bool {
@@ -366,16 +375,7 @@ fn after(newest: &RetentionPoint, mut point: RetentionPoint) -> Option<Retention
 }
 
 /// What an operator should know if the consumer was at `committed` when `begin` followed `head`.
-fn notice_of_cursor(
-    source: &Source,
-    committed: Position,
-    head: &Option<Header>,
-    begin: &Header,
-) -> Option<String> {
-    let Some(head) = head else {
-        let notice = format!("consumer {} has served another archive; {OWN_NAME}", source.name);
-        return (committed.seq() > begin.last.seq()).then_some(notice);
-    };
+fn notice_of_cursor(committed: Position, head: &Header, begin: &Header) -> Option<String> {
     let first = head.last.seq().next();
     let last = committed.seq();
     let is_same_log = head.identity.id == begin.identity.id || begin.reason == Some(Reason::Resume);

@@ -14,14 +14,14 @@ use crate::store::LOG;
 use crate::{Restore, Target};
 
 /// Lets the consumer `name` process and commit the records up to `seq`.
-fn consume(log: &Log, name: &str, seq: u64) {
+pub(super) fn consume(log: &Log, name: &str, seq: u64) {
     let mut consumer = log.consumer(name).unwrap();
     let records = std::iter::from_fn(|| consumer.next_timeout(Duration::ZERO).unwrap());
     let last = records.into_iter().find(|record| record.seq().get() == seq).unwrap();
     consumer.commit(last.position()).unwrap();
 }
 
-async fn restored(restore: Restore) -> Log {
+pub(super) async fn restored(restore: Restore) -> Log {
     let (plan, disk) = (restore.plan().await.unwrap(), SimDisk::new(2));
     let builder = || Log::builder("sim").segment_bytes(2048);
     plan.write(builder().rebuild_sim(plan.first_seq, &disk).unwrap(), |_, _| ()).await.unwrap();
@@ -46,7 +46,7 @@ fn names(listed: ringwal::Result<Vec<ConsumerInfo>>) -> Vec<String> {
 /// Returns the number of entries that an idle archiver's next check adds.
 async fn check(it: &mut Sample) -> u64 {
     let before = it.writer.head.number;
-    it.writer.check_consumers();
+    it.writer.check_consumers(false);
     upload(&mut it.writer).await.unwrap();
     it.writer.head.number - before
 }
@@ -183,7 +183,7 @@ async fn a_directory_that_is_being_deleted_removes_no_consumer_from_the_archive(
     for name in disk.names().iter().filter(|name| name.starts_with("consumer-")) {
         disk.remove(name).unwrap();
     }
-    writer.check_consumers();
+    writer.check_consumers(false);
     assert!(!writer.has_work());
 }
 
@@ -208,6 +208,99 @@ async fn a_standby_renews_its_leaders_consumers_and_frees_what_the_leader_has_fr
     assert_eq!(names(consumers.list()), ["archive", "billing"]);
     assert_eq!(consumers.open("billing").unwrap().committed().seq().get(), 8);
     assert!(info(&consumers, "archive").error.is_none());
+}
+
+/// A replica that a follower has written, and that now follows the archive.
+fn cut_off(it: &Sample) -> crate::Standby {
+    let shipper = WalShipper::new(it.log.consumers());
+    let (mut session, mut follower) =
+        (shipper.session_sim(), Follower::new(replica(), "db2").unwrap());
+    follower.catch_up(Wire::perfect(|request: &[u8]| session.reply(request))).unwrap();
+    it.store.direct().standby(follower.into_replica())
+}
+
+/// The last record that `billing` has committed, once the standby has caught up and is promoted.
+async fn promoted(mut standby: crate::Standby) -> u64 {
+    standby.catch_up().await.unwrap();
+    let consumers = standby.replica.consumers();
+    standby.into_replica().promote().unwrap();
+    consumers.open("billing").unwrap().committed().seq().get()
+}
+
+#[tokio::test]
+async fn a_standby_takes_every_reset_even_if_it_is_ahead_of_the_archive() {
+    for (next_seq, progress) in [(1, None), (1, Some(2)), (3, None), (7, None)] {
+        for is_ahead in [false, true] {
+            let mut it = with_billing().await;
+            if is_ahead {
+                it.log.append("not archived").unwrap();
+            }
+            let standby = cut_off(&it);
+            it.log.consumers().reset("billing", Seq::new(next_seq)).unwrap();
+            if let Some(seq) = progress {
+                consume(&it.log, "billing", seq);
+            }
+            it.writer.check_consumers(false);
+            assert!(it.writer.has_work());
+            it.writer.upload().await.unwrap();
+            assert_eq!(promoted(standby).await, progress.unwrap_or(next_seq - 1), "{is_ahead}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_reset_reaches_the_archive_although_the_last_table_has_the_same_position() {
+    let mut it = Sample::empty().await;
+    drop(it.log.consumer("billing").unwrap());
+    it.add(3).await;
+    consume(&it.log, "billing", 3);
+    let standby = cut_off(&it);
+    it.log.consumers().reset("billing", TailFrom::First).unwrap();
+    assert_eq!(check(&mut it).await, 1);
+    assert_eq!(promoted(standby).await, 0);
+}
+
+#[tokio::test]
+async fn a_table_from_before_a_reset_does_not_undo_it() {
+    for next_seq in [1, 3] {
+        let it = with_billing().await;
+        it.log.consumers().reset("billing", Seq::new(next_seq)).unwrap();
+        assert_eq!(promoted(cut_off(&it)).await, next_seq - 1);
+    }
+}
+
+#[tokio::test]
+async fn a_stop_uploads_positions_only_if_they_have_changed() {
+    let mut it = with_billing().await;
+    it.writer.check_consumers(true);
+    assert!(!it.writer.has_work());
+    consume(&it.log, "billing", 6);
+    it.writer.check_consumers(true);
+    upload(&mut it.writer).await.unwrap();
+    assert_eq!(committed(&restored(it.store.direct().restore()).await, "billing"), 6);
+}
+
+#[tokio::test]
+async fn a_restore_takes_the_newest_positions_whatever_its_timeline_and_its_last_entry() {
+    let mut it = with_billing().await;
+    let archive = it.store.direct();
+    let last_entry = it.writer.head.number;
+    it.log.truncate_after(Seq::new(2)).unwrap();
+    it.log.consumers().reset("billing", Seq::new(3)).unwrap();
+    it.add(3).await;
+    assert_eq!(it.writer.head.timeline, 2);
+    let earlier = || [archive.restore().timeline(1), archive.restore().last_entry(last_entry)];
+    for restore in earlier() {
+        assert_eq!(committed(&restored(restore).await, "billing"), 2);
+    }
+
+    consume(&it.log, "billing", 4);
+    it.add(1).await;
+    for restore in earlier() {
+        let error = restored(restore).await.consumer("billing").unwrap_err();
+        let ringwal::Error::Diverged { seq, last_common, .. } = error else { panic!("{error}") };
+        assert_eq!((seq.get(), last_common.get()), (4, 2));
+    }
 }
 
 #[tokio::test]

@@ -92,7 +92,7 @@ async fn write_the_golden_consumers() {
     upload(&mut writer).await.unwrap();
     let options = ConsumerOptions::new().start(Seq::new(2)).lag_bytes_max(Some(1 << 30));
     drop(log.consumers().open_with("billing", options).unwrap());
-    writer.check_consumers();
+    writer.check_consumers(false);
     upload(&mut writer).await.unwrap();
     std::fs::create_dir(golden_consumers()).unwrap();
     super::packing::copy_out(&store, &golden_consumers()).await;

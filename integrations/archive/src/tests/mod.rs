@@ -9,6 +9,7 @@ mod format;
 mod long_running;
 mod losses;
 mod outages;
+mod owners;
 mod packing;
 mod released;
 mod sample;

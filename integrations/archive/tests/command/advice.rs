@@ -261,6 +261,8 @@ fn a_damaged_entry_is_avoided_put_back_or_left_behind() {
         let last = it.advises(1, "verify URL", "--last-entry");
         assert_eq!(it.restored(&format!("URL --last-entry {last}")), [1]);
         it.advises(1, RUN, "put the object back from a copy, or archive the log to a new prefix");
+        it.advises(1, RUN, "first run `ringwal consumers DIR --remove NAME`");
+        it.log("log").consumers().remove("archive").unwrap();
         it.continues("log", "URL-new", &[1, 2, 3]);
         damaged.iter().zip(copies).for_each(|(entry, copy)| fs::write(entry, copy).unwrap());
         it.json("verify URL");

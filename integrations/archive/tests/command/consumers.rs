@@ -68,3 +68,50 @@ fn an_archive_of_an_earlier_release_restores_with_a_note_until_an_archiver_conti
     assert!(!it.exits(0, "restore URL new --to-seq 5").1.contains("no consumers"));
     assert_eq!(it.next_of("new", "billing").unwrap(), 2);
 }
+
+#[test]
+fn a_second_url_is_refused_until_the_consumer_is_removed_and_a_moved_archive_is_not() {
+    let it = Fixture::archived();
+    let url = |name| format!("file://{}", it.path(name).display());
+    it.refuses(2, &format!("run log {} --once", url("other")), "--remove archive");
+    assert!(!it.path("other").exists());
+    std::fs::rename(it.path("archive"), it.path("moved")).unwrap();
+    it.json(&format!("run log {} --once", url("moved")));
+    it.log("log").consumers().remove("archive").unwrap();
+    it.json(&format!("run log {} --once", url("other")));
+}
+
+#[tokio::test]
+async fn an_archiver_that_is_closed_uploads_the_positions_that_have_changed() {
+    let it = Fixture::local();
+    let log = ringwal::Log::open(it.path("log")).unwrap();
+    let mut billing = log.consumer("billing").unwrap();
+    let store = std::sync::Arc::new(object_store::memory::InMemory::new());
+    let archive = ringwal_archive::Archive::new(store, "orders");
+    let archiver = archive.archiver(log.consumers()).start().await.unwrap();
+    archiver.wait_archived(log.append("one").unwrap()).await.unwrap();
+    let position = billing.next().unwrap().unwrap().position();
+    billing.commit(position).unwrap();
+    archiver.close().await.unwrap();
+    archive.restore().plan().await.unwrap().run(it.path("new"), |_, _| ()).await.unwrap();
+    assert_eq!(it.next_of("new", "billing").unwrap(), 2);
+}
+
+#[test]
+fn an_archiver_that_would_wait_on_a_replica_removes_no_consumer_of_another_owner() {
+    let it = Fixture::archived();
+    it.follow("log", "db2");
+    let consumers = it.log("db2").consumers();
+    let options = ringwal::ConsumerOptions::new().start(ringwal::TailFrom::First);
+    let mut consumer = consumers.open_with("archive", options).unwrap();
+    let position = consumer.next().unwrap().unwrap().position();
+    consumer.commit(position).unwrap();
+    drop(consumer);
+    it.refuses(2, "run db2 URL --once", "belongs to an application");
+    assert_eq!(it.next_of("db2", "archive").unwrap(), 2);
+
+    consumers.remove("archive").unwrap();
+    it.json("run db2 URL-second --once");
+    it.refuses(2, "run db2 URL --once", "belongs to another archive");
+    assert_eq!(consumers.list().unwrap().len(), 1);
+}

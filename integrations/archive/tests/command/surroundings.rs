@@ -50,7 +50,7 @@ fn a_restore_leaves_harmless_entries_alone_and_refuses_other_hidden_ones() {
 #[test]
 fn settings_that_would_leave_a_gap_are_reported_at_the_start() {
     let it = Fixture::archived();
-    assert!(it.exits(0, "run log URL-second --once").1.contains("its own --name"));
+    assert!(it.exits(2, "run log URL-second --once").1.contains("its own --name"));
     assert!(!it.exits(0, "run log URL-third --once --name third").1.contains("gap"));
     it.append("log", 11..=20);
     let (_, said) = it.exits(0, "run log URL --once --lag-bytes-max 1 --idle-max 0");

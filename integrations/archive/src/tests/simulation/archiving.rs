@@ -137,7 +137,7 @@ async fn upload(
         report.borrow_mut().confirmed = writer.confirmed();
         report.borrow_mut().has_archive_of_replica |= source.consumers.is_replica()?;
         pause().await;
-        writer.check_consumers();
+        writer.check_consumers(false);
         let has_more = writer.read(Duration::ZERO)? || writer.has_work();
         report.borrow_mut().idle_at = (!has_more).then(|| writer.head.last.seq());
         if writer.has_work() && rng.percent(60) {
