@@ -6,12 +6,14 @@ use crate::cli_support::left_out::list;
 /// What the copies of a log need once it has gone back to an earlier state.
 pub const AFTER_RESTORE: &str = "\
 next:     Start the service. Run its archiver once with --take-over. If a standby's follower stops,
-          run it once with --start-anew.";
+          run it once with --start-anew. A sink keeps its bookmark, and needs no reset:
+          `consumer_after` tells it which records to undo.";
 
 /// What the copies of a log need once it has been salvaged.
 pub const AFTER_SALVAGE: &str = "\
 next:     Give the archiver, your monitoring and any later restore a new prefix, and keep the old
-          archive. Run each standby's follower once with --start-anew. Then start the service.";
+          archive. Run each standby's follower once with --start-anew. Then start the service.
+          A sink keeps its bookmark, and needs no reset: `consumer_after` finds its record.";
 
 /// The lines that say where the new files and the old ones are.
 pub fn describe(done: &Replaced) -> String {

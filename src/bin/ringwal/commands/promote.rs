@@ -98,7 +98,8 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
             (Some(error), _) => {
                 let error = Failure::from(error.clone());
                 say(format_args!(
-                    "ringwal: {error}; a follower or an archiver needs no reset, so just start it"
+                    "ringwal: {error}; a sink that stores a bookmark, a follower or an archiver \
+                     needs no reset, so just start it"
                 ))?;
             }
             (None, position) => {
