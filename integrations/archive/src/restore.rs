@@ -65,9 +65,9 @@ pub struct Plan {
     pub last_time_nanos: u64,
     /// The number of entries to download.
     pub entries: u64,
-    /// The consumers that the log gets, at their newest positions on the timeline. One that is past
-    /// `last_seq` gets [`ringwal::Error::Diverged`]. `None` if the archive has no table of them,
-    /// because release 0.1.16 or earlier wrote it last.
+    /// The consumers that the log gets, at the newest positions on any timeline. One that has
+    /// processed records which the log lacks gets [`ringwal::Error::Diverged`]. `None` if the
+    /// archive has no table of them, because release 0.1.16 or earlier wrote it last.
     pub consumers: Option<ConsumerTable>,
     pub(crate) point: RetentionPoint,
     log_history: ringwal::replication::History,
@@ -117,7 +117,7 @@ impl Restore {
         Restore { timeline: Some(timeline), ..self }
     }
 
-    /// Ignores all later entries. This restores the records before a damaged entry.
+    /// Ignores the records of later entries. This restores the records before a damaged entry.
     pub fn last_entry(self, last_entry: u64) -> Restore {
         Restore { last_entry, ..self }
     }
@@ -136,9 +136,9 @@ impl Restore {
                 let expected = "an entry that is not pruned";
                 return Err(Error::Option { name: "last_entry", expected });
             }
-            Ok((floor, archive.dated(last.min(last_entry)).await?))
+            Ok((floor, last, archive.dated(last.min(last_entry)).await?))
         };
-        let (floor, Dated { header: mut end, stored_nanos }) =
+        let (floor, last, Dated { header: mut end, stored_nanos }) =
             archive.within_bounds(newest).await?;
         if let (Target::TimeNanos(_), Some(skew)) = (self.target, skew(wall_nanos(), stored_nanos))
         {
@@ -162,7 +162,7 @@ impl Restore {
             }
             let oldest = end.point.as_ref().filter(|_| self.target == Target::Latest);
             let oldest = oldest.map_or(Seq::NONE, |point| point.first_seq);
-            let history = archive.history(end, floor, oldest).await?;
+            let history = archive.history(end.clone(), floor, oldest).await?;
             let planned = plan(&history, floor, self.target).await;
             if let (Target::TimeNanos(time), Ok(_) | Err(Error::NotRestorable { .. })) =
                 (self.target, &planned)
@@ -174,7 +174,9 @@ impl Restore {
                     named => named?,
                 }
             }
-            planned
+            let planned = planned?;
+            let consumers = archive.consumers_to_restore(&end, floor, last).await?;
+            Ok(Plan { consumers, ..planned })
         };
         match plan.await {
             Err(error) => Err(archive.unless_pruned(error, timeline).await),
@@ -208,7 +210,6 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
                 let log_history = archive.log_history(&history.end).await?;
                 let by_wall = log_history.wall_time_of(last_seq, last_time_nanos);
                 let by_wall = by_wall.filter(|_| last_time_nanos != 0);
-                let consumers = archive.newest_consumers(&history.end, floor).await?;
                 return Ok(Plan {
                     identity,
                     timeline,
@@ -216,7 +217,7 @@ async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
                     last_seq,
                     last_time_nanos: by_wall.map_or(last_time_nanos, |(time, _)| time),
                     entries,
-                    consumers: consumers.map(|(_, table)| table),
+                    consumers: None,
                     point,
                     log_history,
                     runs,

@@ -159,10 +159,7 @@ pub(crate) fn enlarge_filling_stdout_socket(_bytes: i32) {}
 #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux is asked"))]
 pub(crate) enum Peer {
     Open,
-    /// It has closed the socket, and no error is pending.
     Closed,
-    /// It has closed the pipe, or has closed the socket and discarded bytes.
-    Broken,
 }
 
 /// At least the number of bytes that the reader of standard output has yet to take, and its state
@@ -176,8 +173,7 @@ pub(crate) fn stdout_backlog() -> Option<(u64, Peer)> {
                 Err(Errno::EINTR) => {}
                 Err(_) => return None,
                 Ok(events) if events.is_empty() => break Peer::Open,
-                Ok(PollFlags::POLLHUP) => break Peer::Closed,
-                Ok(_) => break Peer::Broken,
+                Ok(_) => break Peer::Closed,
             }
         };
         Some((u64::try_from(bytes).ok()?, peer))
