@@ -2,21 +2,26 @@
 
 use std::path::Path;
 
-use crate::Log;
 use crate::cli_support::log_dir;
 use crate::engine::copy::backup::GENERATION;
+use crate::engine::dir::shard_files::ShardReaders;
 use crate::format::EpochReason;
 use crate::shard::ShardId;
 use crate::shell::shell_word;
+use crate::{Consumers, Log};
 
 /// The lines that list the consumers of these shards of the new log in `dir`, and say how to remove
 /// one; `None` if it has none. Those that cannot resume get a line each.
 pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
     let (mut lines, mut warnings) = (Vec::new(), Vec::new());
+    // The copy is complete, so a failure here must not make the command fail.
+    let readers = match ShardReaders::of(&log_dir(dir), shards.iter().copied()) {
+        Ok(readers) => readers,
+        Err(error) => return Some(format!("warning:  cannot list the consumers: {error}")),
+    };
     for &shard in shards {
-        let consumers = Log::builder(log_dir(dir)).shard(shard).consumers();
+        let consumers = Consumers::of_files(readers.storage(shard), shard);
         let of_shard = if shard.get() == 0 { String::new() } else { format!(" of shard {shard}") };
-        // The copy is complete, so a failure here must not make the command fail.
         let listed = match consumers.list() {
             Ok(listed) => listed,
             Err(error) => {
@@ -40,9 +45,9 @@ pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-/// Whether `backup` is from a release whose backups leave the consumers out.
+/// Whether the log's directory `backup` is from a release whose backups leave the consumers out.
 pub fn omits_consumers(backup: &Path, shard: ShardId) -> bool {
-    let consumers = Log::builder(log_dir(backup)).shard(shard).consumers();
+    let consumers = Log::builder(backup).shard(shard).consumers();
     let (Ok(state), Ok(history)) = (consumers.state(), consumers.history()) else { return false };
     let is_backup = history.epochs().last().is_none_or(|it| it.reason == EpochReason::Backup);
     is_backup && state.generation < GENERATION

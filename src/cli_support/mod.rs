@@ -2,6 +2,8 @@
 //! alike. Not for other programs.
 
 #[cfg(feature = "cli-support")]
+pub mod anew;
+#[cfg(feature = "cli-support")]
 pub mod escape;
 #[cfg(feature = "cli-support")]
 pub mod hex;
@@ -23,9 +25,12 @@ pub mod time;
 // These need no feature: they have no dependencies, and the archive's library uses some.
 pub use crate::changes::{has_made_change, note_change};
 pub use crate::engine::consumer::directory::may_hold_state;
-pub use crate::engine::copy::replace::Replacement;
+pub use crate::engine::copy::replace::maker::{Contents, Maker};
+pub use crate::engine::copy::replace::old_logs::{OldLog, old_logs};
+pub use crate::engine::copy::replace::{MakeError, NewLog, Replacement};
 pub use crate::engine::copy::shard_set::ShardSet;
 pub use crate::engine::dir::log_dir::log_dir;
+pub use crate::engine::dir::look::{exists, is_directory};
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::datawal::errors::to_anyhow;
 use crate::datawal::lock::{self, DirLock, LOCK_FILENAME};
-use crate::datawal::presence::{STATE_NAME, has_log};
+use crate::datawal::presence::{STATE_NAME, entry, has_log};
 use crate::datawal::segment;
 use crate::kv::partial::sync_parent;
 use crate::kv::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
@@ -57,13 +57,12 @@ fn refuse_foreign(dir: &Path) -> Result<()> {
         let file = fs::symlink_metadata(path)?.is_file().then(open);
         file.map_or(Ok(false), |file| lock::is_lock(&file?))
     };
-    let is_there = |path: &Path| fs::symlink_metadata(path).is_ok();
     let state = dir.join(STATE_NAME);
     let lock = dir.join(LOCK_FILENAME);
     // Another process may have created `state` since the first check.
-    let foreign = if is_there(&state) && !has_log(dir)? {
+    let foreign = if entry(&state)?.is_some() && !has_log(dir)? {
         STATE_NAME
-    } else if is_there(&lock) && !is_lock(&lock).unwrap_or(true) {
+    } else if entry(&lock)?.is_some() && !is_lock(&lock).unwrap_or(true) {
         LOCK_FILENAME
     } else {
         return Ok(());

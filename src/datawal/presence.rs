@@ -22,6 +22,15 @@ pub(crate) fn has_log(dir: &Path) -> Result<bool> {
     }
     // A log creates it with its full length.
     let is_state = |found: fs::Metadata| found.is_file() && found.len() == STATE_BYTES as u64;
-    let has = |name: &str| fs::symlink_metadata(dir.join(name)).is_ok_and(is_state);
-    Ok(has(STATE_NAME) || has(&copy_name(STATE_NAME)))
+    let has = |name: &str| entry(&dir.join(name)).map(|found| found.is_some_and(is_state));
+    Ok(has(STATE_NAME)? || has(&copy_name(STATE_NAME))?)
+}
+
+/// The metadata of `path` itself, unless it is known to be missing. A new log's `state` is renamed
+/// over a file that counts as missing.
+pub(crate) fn entry(path: &Path) -> Result<Option<fs::Metadata>> {
+    match fs::symlink_metadata(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        found => found.map(Some).with_context(|| format!("datawal: look at {}", path.display())),
+    }
 }

@@ -144,7 +144,7 @@ impl fmt::Display for Error {
             Error::Replacing { path, command } => write!(
                 f,
                 "the log in {} is being replaced; if that was interrupted, nothing is lost, and \
-                 this command finishes it: {command}",
+                 this command finishes it, also with other paths: {command}",
                 path.display()
             ),
             Error::ReadOnly => write!(f, "the log was opened read-only"),

@@ -13,8 +13,8 @@ pub fn no_log_in(dir: &Path, reason: &str) -> Error {
     let mut reason = reason.to_owned();
     // The last ancestor of a relative path is empty.
     let mut ancestors = dir.ancestors().map(|it| if it == "" { Path::new(".") } else { it });
-    if let Some(nearest) = ancestors.find(|it| it.exists())
-        && nearest.is_dir()
+    if let Some((nearest, found)) = ancestors.find_map(|it| Some((it, it.metadata().ok()?)))
+        && found.is_dir()
         && is_encrypted(nearest) == Some(true)
     {
         let nearest = nearest.display();

@@ -28,12 +28,13 @@ const COMMAND_BYTES_MAX: usize = 32 << 10;
 pub(crate) struct Guard {
     /// The name of the subdirectory that gets the old files.
     pub(crate) aside: String,
+    /// Only advice for the operator. Its paths may mean nothing where the guard is read.
     pub(crate) command: String,
 }
 
 impl Guard {
     /// The form in which a guard holds `command`.
-    pub(crate) fn stored_command(command: &str) -> &str {
+    fn stored_command(command: &str) -> &str {
         &command[..command.floor_char_boundary(COMMAND_BYTES_MAX)]
     }
 
@@ -48,12 +49,17 @@ impl Guard {
         bytes
     }
 
+    /// Whether the bytes begin as a guard does, intact or not.
+    pub(crate) fn begins(bytes: &[u8]) -> bool {
+        bytes.starts_with(&HEAD)
+    }
+
     /// `None` unless the bytes are an intact guard.
     pub(crate) fn decode(bytes: &[u8]) -> Option<Guard> {
         let (head, rest) = bytes.split_at_checked(TEXT_AT)?;
         let text = rest.get(..usize::from(u16_at(head, HEAD.len())))?;
         let is_intact = blake3::hash(text).as_bytes().starts_with(&head[DIGEST_AT..]);
-        if !head.starts_with(&HEAD) || !is_intact {
+        if !Guard::begins(head) || !is_intact {
             return None;
         }
         let (aside, command) = str::from_utf8(text).ok()?.split_once('/')?;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::engine::Log;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::shard_set::{ShardSet, count_in, label_of};
+use crate::engine::dir::look::exists;
 use crate::engine::options::between;
 use crate::error::{Error, ReplicationError, Result};
 use crate::kind::{LABEL_BYTES, NO_LABEL};
@@ -88,11 +89,15 @@ impl ShardRouter {
             return Err(ReplicationError::ShardCount { path, found, wanted: self.count }.into());
         }
         let mut creation = None;
-        if !shard_creation::is_unfinished(dir) {
+        if !shard_creation::is_unfinished(dir)? {
             let places = places(dir);
             places.iter().try_for_each(|place| self.require_all(place))?;
+            let [base, inner] = &places;
             // A single shard is created in one step.
-            if self.count > 1 && places.iter().all(|place| self.first_missing(place).is_some()) {
+            if self.count > 1
+                && self.first_missing(base)?.is_some()
+                && self.first_missing(inner)?.is_some()
+            {
                 creation = Some(Creation::begin(dir)?);
             }
         }
@@ -113,7 +118,7 @@ impl ShardRouter {
         let wanted = label_of(self.count);
         // Shard 0 is opened alone, so that an `open` that omits the label creates no others.
         let mut shards = vec![open(ShardId::SINGLE, wanted)?];
-        if let Some(path) = first_shard(dir) {
+        if let Some(path) = first_shard(dir)? {
             let found = Log::builder(&path).consumers().identity()?.label;
             if found != wanted {
                 return Err(Error::OtherLabel { path, found, wanted });
@@ -128,7 +133,7 @@ impl ShardRouter {
     /// The number of shards that `dir` was written with, if it is known, and the directory of their
     /// files.
     fn stored_count(self, dir: &Path) -> Result<Option<(PathBuf, u16)>> {
-        let Some(path) = first_shard(dir) else {
+        let Some(path) = first_shard(dir)? else {
             for path in places(dir) {
                 // A new log has no directory yet, and an event log's base need not be readable.
                 if let Ok(shards) = ShardSet::of(&path)
@@ -164,14 +169,22 @@ impl ShardRouter {
         Ok(Some((path, 1)))
     }
 
-    fn first_missing(self, dir: &Path) -> Option<ShardId> {
-        (0..self.count).map(ShardId).find(|shard| !exists(dir, *shard))
+    fn first_missing(self, dir: &Path) -> Result<Option<ShardId>> {
+        for shard in (0..self.count).map(ShardId) {
+            if !has_state(dir, shard)? {
+                return Ok(Some(shard));
+            }
+        }
+        Ok(None)
     }
 
     /// Fails if a shard is missing from `dir`, unless the router has yet to use that directory.
     fn require_all(self, dir: &Path) -> Result<()> {
-        let Some(missing) = self.first_missing(dir) else { return Ok(()) };
-        for shard in (0..self.count).map(ShardId).filter(|shard| exists(dir, *shard)) {
+        let Some(missing) = self.first_missing(dir)? else { return Ok(()) };
+        for shard in (0..self.count).map(ShardId) {
+            if !has_state(dir, shard)? {
+                continue;
+            }
             let log = Log::builder(dir).shard(shard).consumers();
             let label = log.state()?.label;
             // A salvaged shard may have lost its label.
@@ -191,12 +204,17 @@ impl ShardRouter {
 }
 
 /// The directory with the `state` file of shard 0, if there is one.
-fn first_shard(dir: &Path) -> Option<PathBuf> {
-    places(dir).into_iter().find(|place| exists(place, ShardId::SINGLE))
+fn first_shard(dir: &Path) -> Result<Option<PathBuf>> {
+    for place in places(dir) {
+        if has_state(&place, ShardId::SINGLE)? {
+            return Ok(Some(place));
+        }
+    }
+    Ok(None)
 }
 
-fn exists(dir: &Path, shard: ShardId) -> bool {
-    dir.join(state_name(shard)).exists()
+fn has_state(dir: &Path, shard: ShardId) -> Result<bool> {
+    exists(&dir.join(state_name(shard)))
 }
 
 /// Whether a log has records, or has had some.

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::copy::shard_set::ShardSet;
 use crate::engine::dir::log_dir::create_all;
+use crate::engine::dir::look::{exists, is_directory};
 use crate::error::{Error, Result};
 use crate::io::{Access, StdStorage, Storage};
 use crate::segment::name::{EVENTS_DIR, SHARDS_INCOMPLETE};
@@ -22,18 +23,25 @@ pub(super) fn places(dir: &Path) -> [PathBuf; 2] {
     [dir.to_path_buf(), dir.join(EVENTS_DIR)]
 }
 
-fn is_marked(place: &Path) -> bool {
-    place.join(SHARDS_INCOMPLETE).exists()
+/// The places of `dir` that have the marker.
+fn marked(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut marked = Vec::new();
+    for place in places(dir) {
+        if exists(&place.join(SHARDS_INCOMPLETE))? {
+            marked.push(place);
+        }
+    }
+    Ok(marked)
 }
 
 /// Whether a creation in `dir` has begun and not finished.
-pub(super) fn is_unfinished(dir: &Path) -> bool {
-    places(dir).iter().any(|place| is_marked(place))
+pub(super) fn is_unfinished(dir: &Path) -> Result<bool> {
+    Ok(!marked(dir)?.is_empty())
 }
 
 /// Records that `dir` has all its shards.
 pub(super) fn finish(dir: &Path) -> Result<()> {
-    for place in places(dir).into_iter().filter(|place| is_marked(place)) {
+    for place in marked(dir)? {
         let storage = StdStorage::new(place);
         storage.remove(SHARDS_INCOMPLETE)?;
         storage.sync_dir()?;
@@ -50,12 +58,12 @@ pub(super) struct Creation<'a> {
 
 impl Creation<'_> {
     pub(super) fn begin(dir: &Path) -> Result<Creation<'_>> {
-        let is_missing = |at: &&Path| *at != Path::new("") && !at.exists();
+        let is_missing = |at: &&Path| *at != Path::new("") && matches!(exists(at), Ok(false));
         let made = dir.ancestors().take_while(is_missing).collect();
         create_all(dir)?;
         // An event log needs no right to write to its base if its own directory exists.
         let [base, inner] = places(dir);
-        let storage = StdStorage::new(if inner.is_dir() { inner } else { base });
+        let storage = StdStorage::new(if is_directory(&inner)? { inner } else { base });
         let marker = storage.open(SHARDS_INCOMPLETE, Access::Create);
         marker.map_err(|error| error.or_no_space(dir.to_path_buf(), 0))?.sync()?;
         storage.sync_dir()?;

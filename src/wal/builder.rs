@@ -240,7 +240,8 @@ impl WalBuilder {
     fn check_place(&self) -> Result<()> {
         let outer = || Log::builder(&self.config.dir).shard(self.engine.options.shard).consumers();
         let may_be_events = |kind| matches!(kind, None | Some(Kind::Events));
-        if self.engine.options.dir.exists()
+        // After a failed look, the open reports the cause.
+        if self.engine.options.dir.try_exists().unwrap_or(true)
             || !outer().state().is_ok_and(|it| may_be_events(it.kind))
         {
             return Ok(());

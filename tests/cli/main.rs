@@ -1,5 +1,6 @@
 //! The command `ringwal`, run as a process.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod bench;

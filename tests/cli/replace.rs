@@ -1,13 +1,19 @@
 //! The commands that replace a log: what they refuse, what they leave alone, and interruptions.
 
+mod interrupted;
+mod limits;
+mod readers;
+
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
 
 use ringwal::Log;
 use ringwal::kv::DataWal;
 
-use crate::command::{assert_exit, damage_the_middle, new_dir, run, stderr};
+use crate::command::{assert_exit, damage_the_middle, new_dir, run, signal, stderr};
 use crate::operator::procedures::paste;
 use crate::operator::raw_log;
 
@@ -142,9 +148,10 @@ fn an_interrupted_replacement_is_refused_until_its_command_is_repeated() {
         damaged_log_and_backup(&root);
         let make = match command {
             ANEW => "ringwal follow new --name db2 --once -- ringwal ship backup",
+            SALVAGE => "ringwal salvage log --to new --skip-damage",
             _ => "ringwal backup backup new",
         };
-        assert_eq!(paste(make, &root), 0);
+        assert_eq!(paste(make, &root), i32::from(command == SALVAGE));
         let stored = match command {
             ANEW => command.to_owned(),
             _ => command.replace(" backup", &format!(" {}/backup", root.display())),
@@ -168,7 +175,8 @@ fn an_interrupted_replacement_is_refused_until_its_command_is_repeated() {
             assert!(stderr(&refused).contains(&stored), "{reader:?}: {}", stderr(&refused));
         }
         assert_eq!(paste(command, &root), 0, "{command}");
-        assert_eq!((records(&dir), old_dir(&dir)), (3, dir.join("replaced-17")));
+        let left = if command == SALVAGE { 4 } else { 3 };
+        assert_eq!((records(&dir), old_dir(&dir)), (left, dir.join("replaced-17")));
     }
 }
 
@@ -177,7 +185,8 @@ fn a_restore_finishes_the_replacement_of_another_command_and_a_salvage_is_refuse
     for has_new_files in [true, false] {
         let (root, dir) = new_dir();
         damaged_log_and_backup(root.path());
-        raw_log(&root.path().join("new"), 1);
+        raw_log(&root.path().join("other"), 1);
+        assert_eq!(paste("ringwal backup other new", root.path()), 0);
         interrupt(&dir, &root.path().join("new"), "ringwal restore /new /log");
         if !has_new_files {
             fs::remove_dir_all(dir.join("replaced-17/new")).unwrap();
@@ -218,4 +227,129 @@ fn a_new_replica_takes_a_name_on_the_leader_only_from_the_one_that_it_replaces()
     assert!(contents(&dir) == before);
     assert_eq!(paste(&ANEW.replace("db2", "db3"), root.path()), 0);
     assert_eq!(records(&dir), 5);
+}
+
+#[test]
+fn a_salvage_does_not_make_a_replica_writable_and_both_ways_on_work() {
+    const LEADER_IS_GONE: &str =
+        "ringwal salvage log --to new --skip-damage; ringwal restore new log";
+    for (way_on, left, is_replica) in [(ANEW, 5, true), (LEADER_IS_GONE, 4, false)] {
+        let (root, dir) = new_dir();
+        raw_log(&root.path().join("backup"), 5);
+        assert_eq!(paste(ANEW, root.path()), 0);
+        damage_the_middle(&dir);
+        let before = contents(&dir);
+        for options in [&[][..], &["--dry-run"]] {
+            let refused =
+                run(&[&["salvage", "--replace", "--skip-damage"], options].concat(), &dir);
+            assert_exit(&refused, 2);
+            let said = stderr(&refused);
+            assert!(said.contains("--start-anew") && said.contains("--to NEWDIR"), "{said}");
+        }
+        let advice = String::from_utf8(run(&["salvage", "--dry-run"], &dir).stdout).unwrap();
+        assert!(advice.contains("--to NEWDIR") && !advice.contains("--replace"), "{advice}");
+        assert!(contents(&dir) == before);
+
+        assert_eq!(paste(way_on, root.path()), 0);
+        assert_eq!(records(&dir), left);
+        assert_eq!(Log::builder(&dir).consumers().is_replica().unwrap(), is_replica);
+    }
+}
+
+#[test]
+fn a_follower_that_has_continued_never_starts_anew() {
+    for may_continue in [true, false] {
+        let (root, dir) = new_dir();
+        raw_log(&root.path().join("backup"), 5);
+        raw_log(&root.path().join("other"), 1);
+        assert_eq!(paste(ANEW, root.path()), 0);
+        // The first session, if it reaches the leader, lasts until the test ends its shipper.
+        let script = r#"if [ -e pid ]; then exec "$0" ship other; fi
+            echo $$ > pid; [ "$1" = true ] && exec "$0" ship backup"#;
+        let command = env!("CARGO_BIN_EXE_ringwal");
+        let mut follow = Command::new(command);
+        follow.args(["follow", "log", "--name", "db2", "--start-anew", "--", "sh", "-c", script]);
+        follow.args([command, &may_continue.to_string()]).current_dir(&root);
+        let mut follower = follow.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        let mut progress = BufReader::new(follower.stdout.take().unwrap());
+        assert_ne!(progress.read_line(&mut String::new()).unwrap(), 0);
+        if may_continue {
+            let pid = fs::read_to_string(root.path().join("pid")).unwrap();
+            signal(pid.trim().parse().unwrap(), "-KILL");
+            support::poll_until(|| {
+                let is_replaced = support::files(&dir).iter().any(|it| it.starts_with("replace"));
+                is_replaced || follower.try_wait().unwrap().is_some()
+            });
+        } else {
+            support::poll_until(|| {
+                Log::builder(&dir).verify().is_ok_and(|found| found.records == 1)
+            });
+        }
+        follower.kill().unwrap();
+        let code = follower.wait().unwrap().code();
+        let expected = if may_continue { (Some(2), 5) } else { (None, 1) };
+        assert_eq!((code, records(&dir)), expected);
+    }
+}
+
+#[test]
+fn the_new_files_get_the_rights_of_their_source_and_the_old_files_whatever_the_umask() {
+    let chmod = |dir: &Path, files: u32| {
+        for path in support::tree(dir) {
+            let mode = if path.is_dir() { 0o775 } else { files };
+            fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+        }
+    };
+    for (command, old, backup, expected) in [
+        (RESTORE, Some(0o664), 0o660, 0o660),
+        (RESTORE, Some(0o640), 0o666, 0o640),
+        (SALVAGE, Some(0o660), 0o600, 0o660),
+        (ANEW, Some(0o664), 0o664, 0o664),
+        (RESTORE, None, 0o660, 0o660),
+        ("mkdir log && ringwal restore backup log", None, 0o660, 0o660),
+    ] {
+        for umask in ["077", "000"] {
+            let (root, dir) = new_dir();
+            fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
+            damaged_log_and_backup(root.path());
+            chmod(&root.path().join("backup"), backup);
+            match old {
+                Some(mode) => chmod(&dir, mode),
+                None => fs::remove_dir_all(&dir).unwrap(),
+            }
+            assert_eq!(paste(&format!("umask {umask}; {command}"), root.path()), 0);
+            // A new replica is closed to others if a directory above its leader is.
+            let shown = if command == ANEW && fs::metadata(&dir).unwrap().mode() & 0o7 == 0 {
+                0o770
+            } else {
+                0o777
+            };
+            // A lock file that was there stays as it is.
+            let is_new = |name: &&String| {
+                !name.starts_with("replaced-") && (old.is_none() || *name != "lock")
+            };
+            for name in support::files(&dir).iter().filter(is_new) {
+                let mode = fs::metadata(dir.join(name)).unwrap().mode();
+                assert_eq!(mode & shown, expected & shown, "{command}, {umask}: {name}");
+            }
+        }
+    }
+}
+
+#[test]
+fn stat_lists_each_replaced_log_with_its_size() {
+    let (root, dir) = new_dir();
+    damaged_log_and_backup(root.path());
+    assert_eq!([RESTORE; 2].map(|command| paste(command, root.path())), [0; 2]);
+    let text = String::from_utf8(run(&["stat"], &dir).stdout).unwrap();
+    let report: serde_json::Value =
+        serde_json::from_slice(&run(&["stat", "--json"], &dir).stdout).unwrap();
+    let listed = report["replaced"].as_array().unwrap();
+    assert_eq!(listed.len(), 2);
+    for old in listed {
+        let path = old["path"].as_str().unwrap();
+        let files = support::snapshot(Path::new(path));
+        assert_eq!(old["bytes"], files.iter().map(|(_, bytes)| bytes.len()).sum::<usize>());
+        assert!(text.contains(path), "{text}");
+    }
 }

@@ -7,6 +7,7 @@
 //! `RINGWAL_DAMAGE_SEED=n` changes the sample. `RINGWAL_DAMAGE_PLACES` sets the number of places
 //! per kind and shape, or `all`, as `ci/nightly.sh damage` does.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};

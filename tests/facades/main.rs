@@ -1,5 +1,6 @@
 //! The logs built on the engine: the event log, the key-value log, streams and datawal.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 #[cfg(feature = "sim")]

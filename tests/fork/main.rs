@@ -2,6 +2,7 @@
 //!
 //! This binary has a single test, so that the fork copies as little as possible.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
 #![cfg(unix)]
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 #![allow(unsafe_code, reason = "the standard library cannot fork")]

@@ -1,5 +1,6 @@
 //! The file format: golden files, logs of earlier releases, and the fuzz targets on stable Rust.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod bookmark;

@@ -1,5 +1,6 @@
 //! The public API of `Log`, on a real disk and on every backend.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
 mod api;

@@ -300,6 +300,23 @@ fn islands(source: &Source) -> Vec<String> {
     outside.map(|(_, number)| source.complaint(number, "unsafe outside of its islands")).collect()
 }
 
+/// Clippy forbids `sleep` with the same lint as `Path::exists`, which the test binaries allow.
+#[test]
+fn no_test_waits_for_time_to_pass() {
+    assert_tidy(sleeps);
+    assert_eq!(complaints(sleeps, "tests/log/a.rs", "fn f() { thread::sleep(TICK) }"), 1);
+    assert_eq!(complaints(sleeps, "tests/log/a.rs", "// thread::sleep"), 0);
+}
+
+fn sleeps(source: &Source) -> Vec<String> {
+    if !source.path.starts_with("tests/") {
+        return Vec::new();
+    }
+    let lines = source.code.lines().zip(1..);
+    let sleeping = lines.filter(|(line, _)| words(line).any(|word| word == "sleep"));
+    sleeping.map(|(_, number)| source.complaint(number, "wait for the event itself")).collect()
+}
+
 #[test]
 fn every_file_says_what_it_is() {
     assert_tidy(module_docs);

@@ -63,7 +63,7 @@ fn whole_pass<T>(dir: &Path, step: impl Fn() -> ringwal::Result<T>) -> Outcome<(
     let mut outcome = Ok(());
     support::poll_until(|| {
         outcome = step().map(drop);
-        outcome.is_err() || !newest.exists()
+        outcome.is_err() || matches!(newest.try_exists(), Ok(false))
     });
     Ok(outcome?)
 }

@@ -1,9 +1,11 @@
 //! Restores a log from the archive. A restore never writes to the archive.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ringwal::cli_support::private::close_unless_in_use;
-use ringwal::cli_support::{Replacement, absolute_word};
+use ringwal::cli_support::{
+    Contents, MakeError, Maker, NewLog, Replacement, absolute_word, is_directory,
+};
 use ringwal::replication::{Batches, ConsumerTable, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{BackupReport, Kind, Log, Rebuild, Replaced, Seq};
@@ -353,6 +355,15 @@ async fn end_in(
     Ok(End { seq, time_nanos, points })
 }
 
+impl MakeError for Error {
+    fn log_error(&mut self) -> Option<&mut ringwal::Error> {
+        match self {
+            Error::Log(error) => Some(error),
+            _ => None,
+        }
+    }
+}
+
 impl Plan {
     /// Calls `each` with the records of every entry.
     pub(crate) async fn read(
@@ -388,10 +399,10 @@ impl Plan {
         let dir = dir.as_ref();
         match self.rebuild(dir) {
             Ok(log) => self.write(log, progress).await,
-            Err(error) if !dir.is_dir() => Err(error.into()),
+            Err(error) if !is_directory(dir)? => Err(error.into()),
             Err(_) => {
                 Replacement::require_vacant(dir)?;
-                Ok(self.put_in_place(dir, progress).await?.0)
+                Ok(self.put_in_place(dir, &self.replacement(dir)?, progress).await?.0)
             }
         }
     }
@@ -409,10 +420,21 @@ impl Plan {
         progress: impl FnMut(u64, u64),
     ) -> Result<Replaced> {
         let dir = dir.as_ref();
-        match Replacement::resume(dir, &self.command(dir))? {
+        let replacement = self.replacement(dir)?;
+        match self.done_by(&replacement)? {
             Some(done) => Ok(done),
-            None => Ok(self.put_in_place(dir, progress).await?.1),
+            None => Ok(self.put_in_place(dir, &replacement, progress).await?.1),
         }
+    }
+
+    /// The result of the interrupted restore that `replacement` has finished, if that has put this
+    /// plan's log in place. For `ringwal-archive`; not stable.
+    #[doc(hidden)]
+    pub fn done_by(&self, replacement: &Replacement) -> Result<Option<Replaced>> {
+        let Plan { identity, first_seq, last_seq, last_time_nanos, .. } = *self;
+        let checkpoint = self.point.checkpoint.clone();
+        let wanted = Contents::new(identity, first_seq, last_seq, last_time_nanos, checkpoint);
+        Ok(replacement.done(&identity.into(), |_, log| Ok(Contents::of(log)? == wanted))?)
     }
 
     /// Sets the command that finishes an interrupted replacement. For `ringwal-archive`; not stable.
@@ -421,25 +443,30 @@ impl Plan {
         self.command = Some(command);
     }
 
-    fn command(&self, dir: &Path) -> String {
-        let Plan { timeline, last_seq, .. } = self;
-        let dir = absolute_word(dir);
+    fn replacement(&self, dir: &Path) -> Result<Replacement> {
+        let Plan { timeline, last_seq, identity, .. } = self;
         let options = format!("--replace --timeline {timeline} --to-seq {last_seq}");
-        self.command.clone().unwrap_or(format!("ringwal-archive restore URL {dir} {options}"))
+        let usual = format!("ringwal-archive restore URL {} {options}", absolute_word(dir));
+        let command = self.command.clone().unwrap_or(usual);
+        Ok(Replacement::new(dir, Some(identity.shard), Maker::Restore, command)?)
     }
 
     async fn put_in_place(
         &self,
         dir: &Path,
+        replacement: &Replacement,
         progress: impl FnMut(u64, u64),
     ) -> Result<(BackupReport, Replaced)> {
-        let LogIdentity { shard, kind, .. } = self.identity;
         // The new files get the permissions of the directory, so this comes first.
         close_unless_in_use(dir)?;
-        let replacement = Replacement::begin(dir, [shard].into(), kind, &self.command(dir))?;
-        replacement.require_fit(self.identity)?;
-        let report = self.write(self.rebuild(&replacement.new_dir())?, progress).await?;
-        Ok((report, replacement.finish()?))
+        let mut report = None;
+        let written = &mut report;
+        let make = |dir: PathBuf| async move {
+            *written = Some(self.write(self.rebuild(&dir)?, progress).await?);
+            Ok::<_, Error>(true)
+        };
+        let replaced = replacement.run(&NewLog::from(self.identity), make).await?;
+        Ok(report.zip(replaced).expect("the log was made"))
     }
 
     fn rebuild(&self, dir: &Path) -> ringwal::Result<Rebuild> {

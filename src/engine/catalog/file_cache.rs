@@ -20,6 +20,7 @@ use std::sync::{Arc, OnceLock};
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::{StateWatch, Truncation};
 use crate::engine::record::{Record, RecordRef};
+use crate::engine::recovery::same_log::continues;
 use crate::engine::recovery::{Recovery, SegmentInfo, sealed_damage};
 use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::format::{RECORD_HEAD_SIZE, RecordHead, State};
@@ -75,7 +76,8 @@ impl FileCache {
     /// An empty cache: it opens segments on demand, and keeps the last [`FILES_MAX`].
     pub(crate) fn new(storage: Arc<dyn Storage>, shard: ShardId, origin: Origin) -> FileCache {
         FileCache {
-            is_of_replica: storage.real_path(&replica_name(shard)).exists(),
+            // This only decides whether files are pinned.
+            is_of_replica: storage.real_path(&replica_name(shard)).try_exists().unwrap_or(false),
             storage,
             origin,
             unverified_before: Seq::NONE,
@@ -152,6 +154,20 @@ impl FileCache {
         }
     }
 
+    /// Fails if the log was closed, and another one has taken its place. A segment that was opened
+    /// before this call is then not known to be the log's own.
+    fn require_same_log(&self) -> Result<()> {
+        let Some((closed, _)) = self.closed.get() else { return Ok(()) };
+        let is_same = match StateWatch::open(&*self.storage, self.shard) {
+            Ok(Some(now)) => continues(&*self.storage, closed, &now.state()?.0)?,
+            // A replacement never leaves a log without a `state`.
+            Ok(None) => true,
+            Err(Error::Replacing { .. }) => false,
+            Err(error) => return Err(error),
+        };
+        if is_same { Ok(()) } else { Err(Error::Closed) }
+    }
+
     /// The sealed segment that should contain `seq`, if recovery skipped it.
     pub(crate) fn unverified(&self, segments: &Segments, seq: Seq) -> Option<SegmentInfo> {
         let (segment, _) = segments.find(seq).filter(|_| seq < self.unverified_before)?;
@@ -196,6 +212,7 @@ impl FileCache {
         }
         let releases = self.releases.load(Ordering::Acquire);
         let file: Arc<dyn StorageFile> = self.open(&segment.name)?.into();
+        self.require_same_log()?;
         // A slow reader can then finish a segment that the replica frees. A leader's files are not
         // pinned, because on a full disk it depends on reusing them.
         if self.is_of_replica {

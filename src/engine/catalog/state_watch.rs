@@ -13,12 +13,12 @@
 
 use std::sync::Arc;
 
-use crate::engine::manifest::state_file::refusal;
+use crate::engine::manifest::state_file::{read, refusal};
 use crate::engine::manifest::{cuts_file, history_file};
 use crate::engine::recovery::list;
 use crate::engine::recovery::live::is_successor;
 use crate::error::{Error, Result};
-use crate::format::{History, SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, newest};
+use crate::format::{History, SLOT_BYTES, SLOT_DISTANCE, State, StateError, newest};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::state_name;
 use crate::seq::Seq;
@@ -184,13 +184,6 @@ pub(crate) struct Truncation {
     pub(crate) first_seq: Seq,
     /// Whether a tail truncation removed the record.
     pub(crate) is_cut: bool,
-}
-
-fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
-    let mut bytes = vec![0; STATE_BYTES];
-    let len = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(len);
-    Ok(bytes)
 }
 
 /// Reads both slots, and returns whether one has changed. The first read includes the block after

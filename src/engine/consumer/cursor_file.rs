@@ -306,11 +306,6 @@ impl CursorFile {
         }
     }
 
-    /// Closes the cursor file, and keeps only the consumer's lock.
-    pub(super) fn into_lock(self) -> Option<Box<dyn LockGuard>> {
-        self.lock
-    }
-
     /// The cursor that was last loaded or written.
     pub(super) fn current(&self) -> Cursor {
         self.current.unwrap_or_default()

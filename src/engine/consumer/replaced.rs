@@ -10,6 +10,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use crate::engine::consumer::cursor_file::{CursorDir, position_of};
+use crate::engine::consumer::handover::Cursors;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::View;
 use crate::engine::manifest::history_file;
@@ -17,7 +18,7 @@ use crate::engine::read::tail::TailFrom;
 use crate::error::Result;
 use crate::format::last_common::bridged;
 use crate::format::{Cursor, History, Lineage};
-use crate::io::{Access, LockGuard};
+use crate::io::Access;
 use crate::segment::name::{ConsumerFile, unlimited_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -36,16 +37,11 @@ pub(crate) struct DisplacedCursor {
 }
 
 impl Consumers {
-    /// Locks each consumer that is not in `held`, and adds it. Fails if one is open.
-    pub(crate) fn lock_all(&self, held: &mut BTreeMap<String, Box<dyn LockGuard>>) -> Result<()> {
-        for name in self.0.dir.names()? {
-            if !held.contains_key(&name)
-                && let Some(lock) = self.0.dir.lock_name(&name)?.into_lock()
-            {
-                held.insert(name, lock);
-            }
-        }
-        Ok(())
+    /// The cursor of each consumer. Fails if one is open, but leaves none locked.
+    pub(crate) fn idle_cursors(&self) -> Result<Cursors> {
+        let names = self.0.dir.names()?;
+        names.iter().try_for_each(|name| self.0.dir.lock_name(name).map(drop))?;
+        Ok(self.0.dir.read_each(names)?.into_iter().map(|(name, it)| (name, it.ok())).collect())
     }
 
     /// Adds the consumers of `old` to this log, which is closed and is about to replace it. The

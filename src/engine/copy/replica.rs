@@ -39,9 +39,10 @@ use crate::engine::consumer::hold::Intent;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::replica::writer::SegmentWriter;
 use crate::engine::dir::log_dir::make_dir;
+use crate::engine::dir::look::{exists, is_directory};
 use crate::engine::housekeeping::watermark_writer::STORE_INTERVAL;
 use crate::engine::manifest::identity::{Identity, Mode};
-use crate::engine::manifest::state_file::StateFile;
+use crate::engine::manifest::state_file::{StateFile, unless_replacing};
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::metrics::trace::trace_mount;
 use crate::engine::options::{Builder, LogOptions};
@@ -161,9 +162,9 @@ impl Builder {
     /// [`ReplicationError::NotReplica`] if the directory holds another log. Otherwise as
     /// [`open`](Self::open).
     pub fn replica(self) -> Result<Replica> {
-        let builder = self.for_replica();
+        let builder = self.for_replica()?;
         let storage = Arc::new(StdStorage::new(&builder.options.dir));
-        if builder.options.dir.exists() {
+        if exists(&builder.options.dir)? {
             // This only checks for foreign files.
             make_dir(&builder.options)?;
         }
@@ -171,12 +172,13 @@ impl Builder {
     }
 
     /// Descends into the subdirectory of an event log, if there is one.
-    fn for_replica(mut self) -> Builder {
+    fn for_replica(mut self) -> Result<Builder> {
         let inner = self.options.dir.join(EVENTS_DIR);
-        if inner.is_dir() && !self.options.dir.join(state_name(self.options.shard)).exists() {
+        let state = self.options.dir.join(state_name(self.options.shard));
+        if is_directory(&inner)? && !exists(&state)? {
             self.options.dir = inner;
         }
-        self
+        Ok(self)
     }
 }
 
@@ -203,7 +205,7 @@ impl Replica {
         is_on_disk: bool,
     ) -> Result<Replica> {
         let mut replica = Replica::new(builder, storage, is_on_disk);
-        if (!is_on_disk || replica.dir().exists()) && replica.exists()? {
+        if (!is_on_disk || exists(replica.dir())?) && replica.exists()? {
             replica.guarded(|it| it.lock().and_then(|()| it.load(it.options.skip)))?;
             replica.warn_of_mount();
         }
@@ -221,7 +223,9 @@ impl Replica {
         let names = self.storage.list()?;
         recovery::refuse_orphaned_marker(self.dir(), self.options.shard, &names)?;
         match has_log(self.options.shard, &names) {
-            true if !self.is_marked(&names) => Err(self.not_replica()),
+            true if !self.is_marked(&names) => {
+                Err(unless_replacing(&*self.storage, self.options.shard, self.not_replica()))
+            }
             exists => Ok(exists),
         }
     }
@@ -356,7 +360,7 @@ impl Replica {
     fn make_dirs(&mut self, kind: Option<Kind>, is_private: bool) -> Result<()> {
         let given = self.options.dir.clone();
         let mut options = self.options.clone();
-        let is_new = !given.exists();
+        let is_new = !exists(&given)?;
         if kind == Some(Kind::Events) && !given.ends_with(EVENTS_DIR) {
             options.dir.push(EVENTS_DIR);
         }

@@ -5,17 +5,20 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::engine::Log;
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::backup::require_log;
-use crate::engine::copy::replace::{Replaced, Replacement};
+use crate::engine::copy::replace::maker::{Contents, Maker};
+use crate::engine::copy::replace::{NewLog, Replaced, Replacement};
 use crate::engine::copy::shard_set::ShardSet;
 use crate::engine::copy::shards_backup::ShardsBackup;
-use crate::engine::dir::log_dir::log_dir;
+use crate::engine::dir::log_dir::find_log_dir;
+use crate::engine::dir::look::exists;
+use crate::engine::dir::shard_files::ShardReaders;
 use crate::engine::options::Builder;
 use crate::error::{Error, Result};
-use crate::io::StdStorage;
 use crate::kind::Kind;
 use crate::segment::name::EVENTS_DIR;
 use crate::shard::ShardId;
@@ -34,7 +37,7 @@ impl Log {
     /// those of the replaced log.
     ///
     /// After a crash, `dir` has the old log or the new one, or an open fails with
-    /// [`Error::Replacing`]. Repeat the call then.
+    /// [`Error::Replacing`]. Repeat the call then; the directories may have other paths by now.
     ///
     /// ```
     /// use ringwal::Log;
@@ -61,8 +64,9 @@ impl Log {
     /// - [`Error::Corrupt`] if the backup is damaged. [`Error::NotALog`] if it is no log or lacks
     ///   one of its shards, or if `dir` has only other files.
     /// - [`Error::OtherKind`] or [`Error::OtherLabel`] if the two logs differ in that.
+    /// - [`Error::NoSpace`]; the copy is removed.
     ///
-    /// After [`Error::NoSpace`] or [`Error::Io`], repeat the call.
+    /// After [`Error::Io`], repeat the call.
     pub fn restore(backup: impl AsRef<Path>, dir: impl AsRef<Path>) -> Result<Replaced> {
         restore(backup.as_ref(), dir.as_ref(), None)
     }
@@ -83,12 +87,36 @@ fn restore(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<Replaced
     may_block()?;
     let mut command = format!("ringwal restore {} {}", absolute_word(backup), absolute_word(dir));
     command.extend(shard.map(|shard| format!(" --shard {shard}")));
-    if let Some(done) = Replacement::resume(dir, &command)? {
+    let replacement = Replacement::new(dir, shard, Maker::Restore, command)?;
+    let has_finished = replacement.finished().iter().any(|done| !done.shards.is_empty());
+    let (source, new) = examine(backup, dir, shard).map_err(|mut error| {
+        if has_finished && let Error::NotALog { reason, .. } = &mut error {
+            *reason += "; the interrupted restore is finished all the same, so the log opens";
+        }
+        error
+    })?;
+    let is_copy =
+        |shard, log| Ok(Contents::of(log)? == Contents::of(Log::builder(&source).shard(shard))?);
+    if let Some(done) = replacement.done(&new, is_copy)? {
         return Ok(done);
     }
+    let is_below = new.kind == Some(Kind::Events) && !dir.ends_with(EVENTS_DIR);
+    let replaced = replacement.run_blocking(&new, |target| {
+        let inner = is_below.then_some(EVENTS_DIR);
+        let mut copy = ShardsBackup::begin(&source, &new.shards, target, inner)?;
+        copy.ignore_umask();
+        new.shards.iter().try_for_each(|&shard| copy.add(shard).map(drop))?;
+        copy.finish().map(|()| true)
+    })?;
+    Ok(replaced.expect("the copy was made"))
+}
 
-    let source = log_dir(backup);
-    if fs::canonicalize(&source).is_ok_and(|it| fs::canonicalize(log_dir(dir)).ok() == Some(it)) {
+/// The directory that has the files of `backup`, and what a restore makes of them.
+fn examine(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<(PathBuf, NewLog)> {
+    let source = find_log_dir(backup)?;
+    let log = find_log_dir(dir)?;
+    let real = |path: &Path| fs::canonicalize(path).map_err(|it| Error::io("find", path, it));
+    if exists(&source)? && exists(&log)? && real(&source)? == real(&log)? {
         let reason = "it is the backup itself; name the log's directory";
         return Err(Error::io(
             "restore to",
@@ -100,22 +128,16 @@ fn restore(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<Replaced
         Some(shard) => BTreeSet::from([present(&source, shard)?]),
         None => all_shards(&source)?,
     };
+    let readers = ShardReaders::of(&source, shards.iter().copied())?;
     let mut identities = Vec::new();
     for &shard in &shards {
-        require_log(&StdStorage::new(&source), shard)?;
-        identities.push(Log::builder(&source).shard(shard).consumers().identity()?);
+        require_log(&*readers.storage(shard), shard)?;
+        identities.push(Consumers::of_files(readers.storage(shard), shard).identity()?);
     }
     // An event log of format 1 shows its kind only by its subdirectory.
     let is_events = source != backup || identities[0].kind == Some(Kind::Events);
-    let kind = if is_events { Some(Kind::Events) } else { None };
-
-    let replacement = Replacement::begin(dir, shards.clone(), kind, &command)?;
-    identities.into_iter().try_for_each(|identity| replacement.require_fit(identity))?;
-    let inner = (is_events && !dir.ends_with(EVENTS_DIR)).then_some(EVENTS_DIR);
-    let copy = ShardsBackup::begin(&source, &replacement.new_dir(), inner)?;
-    shards.into_iter().try_for_each(|shard| copy.add(shard).map(drop))?;
-    copy.finish()?;
-    replacement.finish()
+    let kind = is_events.then_some(Kind::Events);
+    Ok((source, NewLog { shards, kind, identities, has_rights: true }))
 }
 
 /// Fails if `backup` has other shards but not this one.

@@ -7,12 +7,13 @@
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the command uses it"))]
 
-use std::path::Path;
-use std::sync::Arc;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use crate::engine::copy::backup::{BackupReport, copy_on, require_log};
 use crate::engine::copy::new_log::NewDir;
+use crate::engine::dir::shard_files::ShardReaders;
 use crate::error::Result;
 use crate::io::{StdStorage, Storage};
 use crate::shard::ShardId;
@@ -20,36 +21,45 @@ use crate::shard::ShardId;
 /// An unfinished backup. Dropping it removes the copy.
 #[derive(Debug)]
 pub struct ShardsBackup {
-    source: Arc<dyn Storage>,
-    copy: StdStorage,
+    source: ShardReaders,
+    copy: PathBuf,
     dir: NewDir,
 }
 
 impl ShardsBackup {
-    /// Starts a copy of the directory `log`. With `inner`, the shards go into that subdirectory of
-    /// `target`.
+    /// Starts a copy of these shards of the directory `log`. With `inner`, they go into that
+    /// subdirectory of `target`.
     ///
     /// # Errors
     ///
     /// As [`Builder::backup_to`](crate::Builder::backup_to), which also applies to the other calls.
-    pub fn begin(log: &Path, target: &Path, inner: Option<&str>) -> Result<ShardsBackup> {
-        let source = Arc::new(StdStorage::new(log));
-        let dir = NewDir::begin(target, Some(&source.real_path(".")))?;
-        Ok(ShardsBackup { source, copy: dir.storage(inner)?, dir })
+    pub fn begin(
+        log: &Path,
+        shards: &BTreeSet<ShardId>,
+        target: &Path,
+        inner: Option<&str>,
+    ) -> Result<ShardsBackup> {
+        let source = ShardReaders::of(log, shards.iter().copied())?;
+        let dir = NewDir::begin(target, Some(&source.real_path()))?;
+        Ok(ShardsBackup { source, copy: dir.storage(inner)?.dir().to_path_buf(), dir })
+    }
+
+    /// Gives the copy the rights of its source, whatever the umask.
+    pub(crate) fn ignore_umask(&mut self) {
+        self.dir.partial.ignores_umask = true;
     }
 
     /// Copies, syncs and verifies one more shard.
     pub fn add(&self, shard: ShardId) -> Result<BackupReport> {
         let start = Instant::now();
-        require_log(&*self.source, shard)?;
-        let report = copy_on(Arc::clone(&self.source), shard, &self.copy)?;
+        let source = self.source.storage(shard);
+        require_log(&*source, shard)?;
+        let report = copy_on(source, shard, &StdStorage::with_names(&self.copy, Vec::new()))?;
         Ok(BackupReport { elapsed: start.elapsed(), ..report })
     }
 
     /// Renames the copy to its target, durably.
     pub fn finish(self) -> Result<()> {
-        // On Windows, an open directory cannot be renamed.
-        drop(self.copy);
         self.dir.finish()
     }
 }

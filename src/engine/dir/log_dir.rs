@@ -7,6 +7,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::engine::dir::look::is_directory;
 use crate::engine::dir::target_dir::found;
 use crate::engine::manifest::state_file::read_guard;
 use crate::engine::options::LogOptions;
@@ -20,18 +21,33 @@ use crate::shard::ShardId;
 /// The directory with the files of the log in `dir`: its subdirectory `wal` for an event log, or
 /// else `dir`. A directory that has a segment, or the guard of a replacement, is always the log
 /// itself. A file named `state` proves nothing, because it may be the program's own.
+///
+/// If that cannot be determined, it is `wal` if that is known to exist. The next call that opens
+/// the directory reports the cause.
 pub fn log_dir(dir: &Path) -> PathBuf {
+    find_log_dir(dir).unwrap_or_else(|_| {
+        let inner = dir.join(name::EVENTS_DIR);
+        if matches!(is_directory(&inner), Ok(true)) { inner } else { dir.to_path_buf() }
+    })
+}
+
+/// Like [`log_dir`], for a caller that must not guess, because it moves or deletes files.
+pub(crate) fn find_log_dir(dir: &Path) -> Result<PathBuf> {
     let inner = dir.join(name::EVENTS_DIR);
-    if !inner.is_dir() {
-        return dir.to_path_buf();
+    if !is_directory(&inner)? {
+        return Ok(dir.to_path_buf());
     }
     let storage = StdStorage::new(dir);
-    let is_of_log = |name: &String| {
-        let shard = ShardId::of_file(name);
-        let is_guard = || matches!(read_guard(&storage, shard), Ok(Some(_)));
-        name::parse_segment(shard, name).is_some() || *name == name::state_name(shard) && is_guard()
-    };
-    if storage.list().unwrap_or_default().iter().any(is_of_log) { dir.to_path_buf() } else { inner }
+    for name in storage.list()? {
+        let shard = ShardId::of_file(&name);
+        let may_be_guard = name == name::state_name(shard) && !storage.is_irregular(&name);
+        if name::parse_segment(shard, &name).is_some()
+            || may_be_guard && read_guard(&storage, shard)?.is_some()
+        {
+            return Ok(dir.to_path_buf());
+        }
+    }
+    Ok(inner)
 }
 
 /// Fails if the log does not exist and must not be created.
@@ -102,14 +118,19 @@ pub(crate) fn make_dir(options: &LogOptions) -> Result<()> {
 /// Creates a directory and its missing ancestors. Each is durable before anything is created in it,
 /// so an existing directory needs no sync. On failure, removes those that it created.
 pub(crate) fn create_all(dir: &Path) -> Result<()> {
-    let is_missing = |at: &&Path| *at != Path::new("") && !at.is_dir();
-    let missing: Vec<&Path> = dir.ancestors().take_while(is_missing).collect();
+    let mut missing = Vec::new();
+    for path in dir.ancestors() {
+        if path == Path::new("") || is_directory(path)? {
+            break;
+        }
+        missing.push(path);
+    }
     let mut made = Vec::new();
     let created = missing.iter().rev().try_for_each(|path| {
         match fs::create_dir(path) {
             Ok(()) => made.push(path),
             // Another process was faster.
-            Err(_) if path.is_dir() => {}
+            Err(_) if is_directory(path)? => {}
             Err(source) => {
                 let failed = Error::io("create the directory", dir, source);
                 return Err(failed.or_no_space(dir.to_path_buf(), 0));

@@ -3,12 +3,16 @@
 //! | file | job |
 //! |---|---|
 //! | `log_dir` | creates a log's directory, or checks that it may hold a log |
+//! | `look` | asks whether a path exists, and fails if that is unknown |
 //! | `partial_dir` | a new directory that gets its final name once it is complete |
 //! | `private` | closes the directory of a private log's copy to other users |
+//! | `shard_files` | one listing of a directory for all its shards |
 //! | `target_dir` | which existing directory a copy may replace |
 
 pub(crate) mod log_dir;
+pub(crate) mod look;
 pub(crate) mod partial_dir;
 #[cfg(unix)]
 pub(crate) mod private;
+pub(crate) mod shard_files;
 pub(crate) mod target_dir;

@@ -60,6 +60,9 @@ pub(crate) struct PartialDir {
     /// The marker file, locked, until the directory is removed.
     marker: Option<ProcessFile>,
     process: Process,
+    /// Whether the copy gets all the rights that its source grants.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix has modes"))]
+    pub(crate) ignores_umask: bool,
 }
 
 impl PartialDir {
@@ -94,6 +97,7 @@ impl PartialDir {
             partial,
             marker: Some(marker),
             process: Process::current(),
+            ignores_umask: false,
         })
     }
 
@@ -125,6 +129,7 @@ impl PartialDir {
         }
         #[cfg(unix)]
         target_dir::permissions::CopyPermissions::new(source, &self.target, replaced.as_ref())
+            .ignoring_umask(self.ignores_umask)
             .apply_to_dir(&content)
             .map_err(failed("set the permissions of"))?;
         self.move_out(&content, &self.target)?;
@@ -214,7 +219,7 @@ fn marked(partial: &Path) -> io::Result<ProcessFile> {
         Err(TryLockError::Error(_)) => UNLOCKED_TEXT,
     };
     // An attempt that removes the directory holds the lock until the marker is gone.
-    if !path.exists() {
+    if !path.try_exists()? {
         return is_taken();
     }
     marker.get()?.write_all(text)?;
@@ -307,7 +312,7 @@ mod tests {
         let partial = parent.path().join("new.1-1.partial");
         create_private(&partial).unwrap();
         remove(&partial, None).unwrap();
-        assert!(!partial.exists());
+        assert!(!partial.try_exists().unwrap());
     }
 
     #[test]
@@ -326,6 +331,6 @@ mod tests {
         .unwrap();
         assert_eq!(tries.get(), 2);
         remove_leftovers(&target);
-        assert!(partial.join(MARKER).exists(), "it is locked");
+        assert!(partial.join(MARKER).try_exists().unwrap(), "it is locked");
     }
 }

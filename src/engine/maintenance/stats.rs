@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::{BatchHeader, State};
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::{Access, Storage};
 use crate::kind::Kind;
 use crate::segment::headers::Headers;
 use crate::segment::name::{
@@ -170,7 +170,7 @@ impl Builder {
             losses: Vec::new(),
             batch_records: Histogram::default(),
             batch_bytes: Histogram::default(),
-            storage: Arc::new(StdStorage::new(&self.options.dir)),
+            storage: self.same_log()?,
             shard: self.options.shard,
             last_state: None,
             cuts: 0,

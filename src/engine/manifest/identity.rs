@@ -8,8 +8,10 @@
 
 use std::path::Path;
 
+use crate::engine::manifest::state_file::unless_replacing;
 use crate::error::{Error, ReplicationError, Result};
 use crate::format::State;
+use crate::io::Storage;
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 use crate::segment::name::{incomplete_name, replica_name};
 use crate::shard::ShardId;
@@ -42,24 +44,25 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Fails if `names`, the files in `dir`, mark a replica that the caller may not use.
+    /// Fails if `names`, the files in `storage`, mark a replica that the caller may not use.
     pub(crate) fn check_replica(
         &self,
-        dir: &Path,
+        storage: &dyn Storage,
         shard: ShardId,
         names: &[String],
         mode: Mode,
     ) -> Result<()> {
-        let path = dir.to_path_buf();
-        if self.is_replica {
-            Ok(())
+        let path = storage.dir().to_path_buf();
+        let refusal = if self.is_replica {
+            return Ok(());
         } else if names.contains(&incomplete_name(shard)) {
-            Err(ReplicationError::Incomplete { path }.into())
+            ReplicationError::Incomplete { path }
         } else if mode == Mode::Repair && names.contains(&replica_name(shard)) {
-            Err(ReplicationError::IsReplica { path }.into())
+            ReplicationError::IsReplica { path }
         } else {
-            Ok(())
-        }
+            return Ok(());
+        };
+        Err(unless_replacing(storage, shard, refusal.into()))
     }
 
     /// Fails if the log in `dir` has another kind or label.

@@ -346,17 +346,34 @@ pub(crate) fn refusal(storage: &dyn Storage, shard: ShardId, bytes: &[u8], versi
     Error::UnsupportedVersion { path, version, newest: dense::VERSION }
 }
 
-/// The guard that stands in place of the shard's `state`, if any. A file that the disk cannot read
-/// is none, so that such a log can be replaced.
+/// The guard that stands in place of the shard's `state`, if any. A file that cannot be read may
+/// be one, so it is an error.
 pub(crate) fn read_guard(storage: &dyn Storage, shard: ShardId) -> Result<Option<Guard>> {
-    match storage.open(&state_name(shard), Access::Read) {
-        Ok(file) => Ok(read(&*file).ok().and_then(|bytes| Guard::decode(&bytes))),
-        Err(error) if error.is_missing() => Ok(None),
-        Err(error) => Err(error),
+    let name = state_name(shard);
+    let bytes = match storage.open(&name, Access::Read) {
+        Err(error) if error.is_missing() => return Ok(None),
+        opened => read(&*opened?)?,
+    };
+    match Guard::decode(&bytes) {
+        None if Guard::begins(&bytes) => {
+            let source = io::Error::other("the guard of a replacement is damaged");
+            Err(Error::io("read", storage.dir().join(name), source))
+        }
+        guard => Ok(guard),
     }
 }
 
-fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
+/// `error`, unless the shard is being replaced. Its other files, such as a replica's marker, are then
+/// on their way in or out, and say nothing.
+pub(crate) fn unless_replacing(storage: &dyn Storage, shard: ShardId, error: Error) -> Error {
+    match read_guard(storage, shard) {
+        Ok(Some(Guard { command, .. })) => Error::Replacing { path: storage.dir().into(), command },
+        _ => error,
+    }
+}
+
+/// The bytes of a `state` file.
+pub(crate) fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
     let mut bytes = vec![0; STATE_BYTES];
     let len = file.read_at(&mut bytes, 0)?;
     bytes.truncate(len);

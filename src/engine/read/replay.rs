@@ -18,6 +18,7 @@ use crate::engine::options::Builder;
 use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutCount, RecordRef};
 use crate::engine::recovery::live::retry_until_stable;
+use crate::engine::recovery::same_log::SameLog;
 use crate::engine::recovery::snapshot::DirSnapshot;
 use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
@@ -291,7 +292,7 @@ impl Builder {
         self,
         replay: &mut dyn FnMut(RecordRef, &[u8]) -> Result<()>,
     ) -> Result<Reader> {
-        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        let storage = self.same_log()?;
         let watch = StateWatch::open(&*storage, self.options.shard)?;
         let storage = Arc::new(DirSnapshot::of(storage, self.options.shard)?);
         let replay = &mut |record: Replayed<'_>| replay(record.record_ref(), record.data());
@@ -347,6 +348,7 @@ impl Builder {
     ) -> Result<Reader> {
         let shard = self.options.shard;
         let policy = self.options.policy;
+        let storage = SameLog::of(storage, shard)?;
         let (recovered, watch) = retry_until_stable(&*storage, shard, || {
             begin();
             let watch = StateWatch::open(&*storage, shard)?;

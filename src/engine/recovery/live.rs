@@ -130,7 +130,7 @@ pub(crate) fn read_state(
 }
 
 /// The current state, if it can be read.
-fn current_state(storage: &dyn Storage, shard: ShardId) -> Option<State> {
+pub(crate) fn current_state(storage: &dyn Storage, shard: ShardId) -> Option<State> {
     match read_state(storage, shard, &[state_name(shard)]) {
         Ok(StateOnDisk::Valid(file)) => Some(file.current().clone()),
         _ => None,

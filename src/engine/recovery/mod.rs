@@ -22,8 +22,8 @@
 //!    contain. Each segment is read and verified once, except for the blocks around a torn or
 //!    damaged end. A fast open leaves out sealed segments ([`skip`]).
 //!
-//! Threading: one thread. A repair requires the log's lock; [`live`] has the rules for reading
-//! without it.
+//! Threading: one thread. A repair requires the log's lock; [`live`] and [`same_log`] have the
+//! rules for reading without it.
 //!
 //! Recovery does not return records after damage; [`crate::engine::copy::salvage`] does.
 
@@ -38,6 +38,7 @@ mod recover;
 mod recovered;
 pub(crate) mod repair;
 mod report;
+pub(crate) mod same_log;
 mod scan;
 mod segment_end;
 mod skip;

@@ -8,6 +8,7 @@
 //!
 //! Threading: any thread may call any method.
 
+use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -62,6 +63,8 @@ pub struct StdStorage {
     first_lock: Mutex<Weak<FileLock>>,
     copies_on_write: bool,
     ballast_lock: BallastLock,
+    /// See [`with_names`](Self::with_names).
+    names: Option<Mutex<BTreeSet<String>>>,
 }
 
 impl StdStorage {
@@ -81,6 +84,25 @@ impl StdStorage {
             #[cfg(unix)]
             listing: OnceLock::new(),
             first_lock: Mutex::default(),
+            names: None,
+        }
+    }
+
+    /// A storage that lists `names`, with the changes that it makes itself, instead of reading the
+    /// directory. It is for one shard of a directory that no other process changes.
+    pub(crate) fn with_names(dir: &Path, names: Vec<String>) -> StdStorage {
+        StdStorage { names: Some(Mutex::new(BTreeSet::from_iter(names))), ..StdStorage::new(dir) }
+    }
+
+    fn note_created(&self, name: &str) {
+        if let Some(names) = &self.names {
+            names.lock().insert(name.to_owned());
+        }
+    }
+
+    fn note_removed(&self, name: &str) {
+        if let Some(names) = &self.names {
+            names.lock().remove(name);
         }
     }
 
@@ -124,8 +146,9 @@ impl StdStorage {
         let op = if is_new { "create" } else { calls::OPEN };
         let opened = self.dir.open(name, OpenMode::Buffered(access));
         let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
-        #[cfg(unix)]
         if is_new {
+            self.note_created(name);
+            #[cfg(unix)]
             inherit_owner(&file, name, &self.dir);
         }
         Ok(StdFile::new(file, self.dir.clone(), name, bytes, is_new))
@@ -208,6 +231,9 @@ impl Storage for StdStorage {
 
     fn list(&self) -> Result<Vec<String>> {
         self.dir.require_own_process()?;
+        if let Some(names) = &self.names {
+            return Ok(names.lock().iter().cloned().collect());
+        }
         self.dir.list().map_err(|source| Error::io("list", self.dir.shown(), source))
     }
 
@@ -271,7 +297,10 @@ impl Storage for StdStorage {
         self.forget(from)?;
         self.dir
             .rename(from, to)
-            .map_err(|source| Error::io(calls::RENAME, self.path(from), source))
+            .map_err(|source| Error::io(calls::RENAME, self.path(from), source))?;
+        self.note_removed(from);
+        self.note_created(to);
+        Ok(())
     }
 
     #[cfg(unix)]
@@ -324,7 +353,9 @@ impl Storage for StdStorage {
     fn remove(&self, name: &str) -> Result<()> {
         #[cfg(unix)]
         self.forget(name)?;
-        self.dir.remove(name).map_err(|source| Error::io("remove", self.path(name), source))
+        self.dir.remove(name).map_err(|source| Error::io("remove", self.path(name), source))?;
+        self.note_removed(name);
+        Ok(())
     }
 
     fn sync_dir(&self) -> Result<()> {
@@ -362,6 +393,7 @@ impl Storage for StdStorage {
             .dir
             .open(name, OpenMode::Lock)
             .map_err(|source| Error::io(calls::OPEN, &path, source))?;
+        self.note_created(name);
         #[cfg(unix)]
         inherit_owner(&file, name, &self.dir);
         match FileLock::try_lock(&file) {

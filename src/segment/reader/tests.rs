@@ -341,7 +341,7 @@ fn a_stand_alone_batch_in_a_salted_segment_is_not_a_later_batch() {
 fn the_segments_of_the_corpus_are_classified_for_ever() {
     use StopKind::{Blank, Damaged, EndOfFile, OtherVersion, Stale};
     let corpus = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/corpus");
-    if !std::path::Path::new(corpus).exists() {
+    if !std::path::Path::new(corpus).try_exists().unwrap() {
         skipped!("the corpus of segments: the published package does not have it");
         return;
     }

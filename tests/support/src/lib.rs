@@ -1,5 +1,7 @@
 //! Fixtures and models that the test binaries and the programs in `scripts/` share.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
+
 pub mod crash;
 pub mod executor;
 #[cfg(target_os = "linux")]

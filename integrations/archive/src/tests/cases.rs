@@ -158,7 +158,7 @@ async fn a_directory_that_is_gone_gets_no_entry_and_is_continued_when_it_returns
     let mut writer = Writer::start(archive.clone(), source.clone(), false).await.unwrap();
     log.append("one").unwrap();
     std::fs::rename(&dir, &away).unwrap();
-    assert!(upload(&mut writer).await.unwrap_err().is_transient() && !dir.exists());
+    assert!(upload(&mut writer).await.unwrap_err().is_transient() && !dir.try_exists().unwrap());
     assert_eq!(source.info().unwrap().unwrap().committed.unwrap().seq(), Seq::NONE);
     std::fs::rename(&away, &dir).unwrap();
     upload(&mut writer).await.unwrap();

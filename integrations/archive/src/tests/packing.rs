@@ -258,9 +258,9 @@ async fn a_directory_keeps_only_begin_entries_and_new_ones_in_its_folder_log() {
     it.writer.archive = archive.clone();
     it.free(it.records.len() as u64).await;
     it.add(1).await;
-    assert!(dir.path().join(&large).exists());
+    assert!(dir.path().join(&large).try_exists().unwrap());
     archive.prune_before(u64::MAX, true, |_, _| ()).await.unwrap();
-    assert!(!dir.path().join(&large).exists());
+    assert!(!dir.path().join(&large).try_exists().unwrap());
     assert!(records_of(archive.restore()).await.unwrap() == it.retained());
 }
 

@@ -99,7 +99,7 @@ async fn verify_restore_and_continue_pack(release: u8) {
     let root = copies(release, &["packed"]);
     let archive = archive(root.path(), "packed-archive");
     let dir = root.path().join("packed");
-    assert!(!root.path().join(format!("packed-archive/log/{:020}", 512)).exists());
+    assert!(!root.path().join(format!("packed-archive/log/{:020}", 512)).try_exists().unwrap());
     let log = Log::open(&dir).unwrap();
     let archiver = archive.archiver(log.consumers()).start().await.unwrap();
     let last = log.append("0").unwrap();

@@ -1,5 +1,7 @@
 //! The `ringwal-archive` command, as a process with an empty environment.
 
+#![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
+
 #[cfg(unix)]
 mod advice;
 mod api;

@@ -1,9 +1,10 @@
 //! Logs and replicas that are replaced, and what their archivers and later restores make of that.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
-use ringwal::cli_support::Replacement;
+use ringwal::cli_support::anew::Anew;
 use ringwal::replication::ShardId;
 use ringwal::{Error as LogError, Seq};
 use ringwal_archive::object_store::local::LocalFileSystem;
@@ -25,10 +26,12 @@ impl Fixture {
 
     /// Replaces `db2` with a new replica of `leader`.
     fn replace_replica(&self, leader: &str) {
-        let shards = [ShardId::new(0)].into();
-        let replacement = Replacement::begin(&self.path("db2"), shards, None, "repeat").unwrap();
-        self.follow_into(leader, &replacement.new_dir(), "anew");
-        replacement.finish().unwrap();
+        let anew = Anew::new(&self.path("db2"), ShardId::new(0), "repeat".to_owned(), |_| ());
+        let copy = |dir: &Path| {
+            self.follow_into(leader, dir, "anew");
+            Ok::<_, LogError>(true)
+        };
+        assert!(anew.unwrap().replace_blocking(copy).unwrap());
     }
 }
 
@@ -141,4 +144,24 @@ fn a_standby_starts_anew_after_damage_or_for_another_log_but_a_leader_does_not()
     assert_eq!(it.contents("standby"), records(1..=10));
     assert_eq!(fs::read(it.path("standby/mine")).unwrap(), b"stays");
     it.refuses(2, "restore URL other --follow --start-anew", "demoted");
+}
+
+#[test]
+fn an_interrupted_restore_is_finished_under_another_path_and_only_the_same_one_is_not_repeated() {
+    for (options, last, old_logs) in [("", 10, 1), (" --to-seq 5", 5, 2)] {
+        let it = Fixture::archived();
+        it.json("restore URL new");
+        it.append("other", 21..=22);
+        let aside = it.path("other/replaced-17");
+        fs::create_dir(&aside).unwrap();
+        fs::rename(it.path("new"), aside.join("new")).unwrap();
+        fs::rename(it.path("other/state"), aside.join("state")).unwrap();
+        let command = "replaced-17/ringwal-archive restore URL /srv/log --replace";
+        fs::write(it.path("other/state"), guard(command)).unwrap();
+
+        let report = it.json(&format!("restore URL other --replace{options}"));
+        assert_eq!((&report["last_seq"], it.contents("other")), (&last.into(), records(1..=last)));
+        let names = support::files(&it.path("other"));
+        assert_eq!(names.iter().filter(|it| it.starts_with("replaced-")).count(), old_logs);
+    }
 }

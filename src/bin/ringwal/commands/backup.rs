@@ -92,7 +92,7 @@ fn copy_all(args: &BackupArgs, dir: &Path, shards: &AllShards<'_>) -> Result<(),
         }
     }
     let inner = (dir != args.dir).then_some("wal");
-    let backup = ShardsBackup::begin(dir, &args.newdir, inner)?;
+    let backup = ShardsBackup::begin(dir, shards.present(), &args.newdir, inner)?;
     let mut reports = Vec::new();
     for &shard in shards.present() {
         set_shard(shard);

@@ -61,7 +61,8 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     say(describe(&done))?;
     report_other_shards(&done)?;
     report_consumers(&args.dir, &done.shards)?;
-    if done.shards.iter().any(|shard| omits_consumers(&args.backup, *shard)) {
+    let backup = log_dir(&args.backup);
+    if done.shards.iter().any(|shard| omits_consumers(&backup, *shard)) {
         say(format_args!(
             "left out: any consumers of the backup, because an earlier release has made it; \
              {CREATE_CONSUMERS}"
@@ -70,7 +71,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
     for (dir, names) in other_files(&args.backup, ShardId::new(args.shard.unwrap_or(0))) {
         report_files(&dir, &names)?;
     }
-    report_encryption(&log_dir(&args.backup), &done.dir)?;
+    report_encryption(&backup, &done.dir)?;
     say(AFTER_RESTORE)?;
     Ok(ExitCode::SUCCESS)
 }

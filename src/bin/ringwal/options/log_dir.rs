@@ -87,7 +87,7 @@ pub(crate) fn writer_of(_dir: &Path, _shard: ShardId) -> Option<u32> {
 
 /// Whether the shard is a replica that still lacks records from before its first one.
 pub(crate) fn is_incomplete_replica(dir: &Path, shard: ShardId) -> bool {
-    dir.join(prefix(shard) + "replica.incomplete").exists()
+    dir.join(prefix(shard) + "replica.incomplete").try_exists().is_ok_and(|exists| exists)
 }
 
 /// Returns the segment files of a shard, keyed by the first sequence number in their names.

@@ -5,9 +5,19 @@ use std::io;
 use std::path::Path;
 
 use ringwal::Error;
+use ringwal::cli_support::MakeError;
 
 use crate::output::exit::Failure;
 use crate::util::signal::clean_up_on_signals;
+
+impl MakeError for Failure {
+    fn log_error(&mut self) -> Option<&mut Error> {
+        match self {
+            Failure::Log(error) => Some(error),
+            _ => None,
+        }
+    }
+}
 
 /// Checks the new directory, and installs signal handlers that remove an unfinished copy.
 pub(crate) fn begin(newdir: &Path) -> Result<(), Failure> {

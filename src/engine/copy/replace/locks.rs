@@ -1,67 +1,62 @@
-//! The locks that keep writers, followers and consumers out of the shards that are being replaced.
+//! The locks that keep writers and followers out of the shards that are being replaced.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use crate::engine::consumer::registry::Consumers;
+use crate::engine::consumer::handover::Cursors;
 use crate::engine::dir::log_dir::create_all;
+use crate::engine::dir::look::exists;
+use crate::engine::dir::shard_files::ShardFiles;
 use crate::error::Result;
 use crate::io::{Access, LockGuard, StdStorage, Storage};
 use crate::segment::name::{lock_name, state_name};
 use crate::shard::ShardId;
 
+use super::consumers;
+
 #[derive(Debug)]
 pub(super) struct Locks {
-    dir: PathBuf,
-    writers: Vec<Box<dyn LockGuard>>,
-    consumers: BTreeMap<ShardId, BTreeMap<String, Box<dyn LockGuard>>>,
+    pub(super) dir: PathBuf,
+    writers: BTreeMap<ShardId, Box<dyn LockGuard>>,
     /// The lock files that did not exist. After a refusal, an empty directory must be empty again.
-    created_files: Vec<PathBuf>,
-    is_dir_created: bool,
+    pub(super) created_files: Vec<PathBuf>,
+    pub(super) is_dir_created: bool,
 }
 
 impl Locks {
-    /// Creates `dir` if it is missing.
+    /// Creates `dir` if it is missing. Also fails if a consumer of these shards is open.
     pub(super) fn take(dir: &Path, shards: &BTreeSet<ShardId>) -> Result<Locks> {
         let mut locks = Locks {
             dir: dir.to_path_buf(),
-            writers: Vec::new(),
-            consumers: shards.iter().map(|shard| (*shard, BTreeMap::new())).collect(),
+            writers: BTreeMap::new(),
             created_files: Vec::new(),
-            is_dir_created: !dir.exists(),
+            is_dir_created: !exists(dir)?,
         };
         create_all(dir)?;
         let storage = StdStorage::new(dir);
         for &shard in shards {
             let path = dir.join(lock_name(shard));
-            let is_new = !path.exists();
+            let is_new = !exists(&path)?;
             let lock = storage.lock(&lock_name(shard))?;
-            lock.sign()?;
-            locks.writers.push(lock);
             locks.created_files.extend(is_new.then_some(path));
+            lock.sign()?;
+            locks.writers.insert(shard, lock);
             // A writer whose lock file was deleted still has this lock.
             match storage.open(&state_name(shard), Access::Write) {
                 Err(error) if error.is_missing() => {}
                 state => drop(state?.lock()?),
             }
         }
-        locks.take_consumers()?;
+        locks.idle_cursors()?;
         Ok(locks)
     }
 
-    /// Locks the consumers that are not locked yet.
-    pub(super) fn take_consumers(&mut self) -> Result<()> {
-        let storage: Arc<dyn Storage> = Arc::new(StdStorage::new(&self.dir));
-        for (shard, held) in &mut self.consumers {
-            Consumers::of_files(Arc::clone(&storage), *shard).lock_all(held)?;
-        }
-        Ok(())
-    }
-
-    pub(super) fn dir(&self) -> &Path {
-        &self.dir
+    /// The cursors of the locked shards. Fails if a consumer is open.
+    pub(super) fn idle_cursors(&self) -> Result<BTreeMap<ShardId, Cursors>> {
+        let files = ShardFiles::of(&self.dir)?;
+        let of_shard = |&shard| Ok((shard, consumers(&files, shard).idle_cursors()?));
+        self.writers.keys().map(of_shard).collect()
     }
 
     /// Leaves the lock files and the directory in place, because they now belong to a log.

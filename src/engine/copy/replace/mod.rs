@@ -1,51 +1,58 @@
 //! Replaces shards of a log inside their directory, and keeps the old files in a subdirectory.
 //!
 //! The directory itself stays, so it does not matter whether it is a symbolic link, the root of a
-//! volume or encrypted, or what else it contains.
+//! volume or encrypted, or what else it contains. Every command that replaces a log takes these
+//! steps, through a [`Replacement`]:
 //!
-//! 1. The locks of the shards and of their consumers are held from the start.
-//! 2. The caller makes the new log in a private subdirectory, with any call that makes a copy.
-//!    Until that is complete, durable and verified, the old log is unchanged.
-//! 3. Then [`swap`] exchanges the files. After a crash in that, each shard is the old log, the new
-//!    one, or refuses to open, and [`Replacement::resume`] finishes the work.
+//! 1. It finishes what a command of its kind has left unfinished. That needs only the directory,
+//!    so it works even if the backup or the leader is gone.
+//! 2. If that has put the wanted log in place, it is done.
+//! 3. Otherwise it locks the shards, and makes the new log in a private subdirectory, with any call
+//!    that makes a copy. Until that is complete, durable and verified, the old log is unchanged.
+//! 4. It exchanges the files. After a crash in that, each shard is the old log, the new one, or
+//!    refuses to open.
+//!
+//! | file | job |
+//! |---|---|
+//! | `draft` | the new log, from its empty directory to the exchange |
+//! | `locks` | keeps writers and followers out, and finds open consumers |
+//! | `swap` | the order of an exchange, which survives a crash |
+//! | `step` | the single changes of files |
+//! | `maker` | whose exchange was interrupted, and whether its log is the wanted one |
+//! | `old_logs` | the subdirectories with replaced logs |
 //!
 //! Threading: one thread.
 
+mod draft;
 mod locks;
+pub(crate) mod maker;
+pub(crate) mod old_logs;
+mod step;
 mod swap;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::engine::Log;
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::copy::replace::draft::Draft;
 use crate::engine::copy::replace::locks::Locks;
-use crate::engine::copy::replace::swap::{NEW, Swap};
-#[cfg(unix)]
-use crate::engine::copy::replica::access::keep_private;
-use crate::engine::dir::log_dir::{create_all, log_dir};
-use crate::engine::dir::partial_dir::PartialDir;
-#[cfg(unix)]
-use crate::engine::dir::target_dir::moved::{MovedPermissions, prepare_like};
-use crate::engine::manifest::identity::{Identity, Mode};
-use crate::engine::manifest::state_file::read_guard;
+use crate::engine::copy::replace::maker::Maker;
+use crate::engine::copy::replace::swap::Swap;
+use crate::engine::dir::log_dir::find_log_dir;
+use crate::engine::dir::look::{exists, is_directory};
+use crate::engine::dir::shard_files::ShardFiles;
 use crate::engine::manifest::summary::LogIdentity;
-use crate::engine::recovery;
+use crate::engine::options::Builder;
 use crate::error::{Error, Result};
-use crate::filesystem::encryption::no_log_in;
-use crate::format::guard::Guard;
 use crate::io::{StdStorage, Storage};
-use crate::kind::{Kind, NO_LABEL};
-use crate::segment::name::{
-    EVENTS_DIR, REPLACEMENT, aside_name, is_aside, is_expected, is_harmless, is_replaced_with_log,
-    is_replacement, lock_name, state_name,
-};
+use crate::kind::Kind;
+use crate::segment::name::{is_harmless, is_replacement, lock_name};
 use crate::shard::ShardId;
+use crate::wakers::block_on;
 
 /// What [`Log::restore`](crate::Log::restore) has done.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,82 +60,174 @@ use crate::shard::ShardId;
 pub struct Replaced {
     /// The directory that has the log's files.
     pub dir: PathBuf,
-    /// The shards that have a new log, ascending. If the call has finished an interrupted one,
-    /// these are the shards that were still to be done.
+    /// The shards that have a new log, ascending.
     pub shards: Vec<ShardId>,
     /// The subdirectory that has the old files, unless there were none. It opens as a log, and
     /// stays until you delete it.
     pub old_dir: Option<PathBuf>,
 }
 
-/// A replacement whose new log is being made. Dropping it removes that log, and changes nothing.
+impl Replaced {
+    fn of(dir: &Path, shards: &BTreeSet<ShardId>, aside: Option<PathBuf>) -> Replaced {
+        // The work is done, so a failed look must not make it fail, nor hide the old log.
+        let old_dir = aside.filter(|aside| exists(aside).unwrap_or(true));
+        Replaced { dir: dir.to_path_buf(), shards: shards.iter().copied().collect(), old_dir }
+    }
+}
+
+/// What is known of a new log before it is made.
+#[derive(Clone, Debug, Default)]
+pub struct NewLog {
+    pub(crate) shards: BTreeSet<ShardId>,
+    pub(crate) kind: Option<Kind>,
+    pub(crate) identities: Vec<LogIdentity>,
+    /// Whether its files get the rights of a source other than the replaced log.
+    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix has modes"))]
+    pub(crate) has_rights: bool,
+}
+
+impl From<ShardId> for NewLog {
+    fn from(shard: ShardId) -> NewLog {
+        NewLog { shards: BTreeSet::from([shard]), ..NewLog::default() }
+    }
+}
+
+impl From<LogIdentity> for NewLog {
+    fn from(identity: LogIdentity) -> NewLog {
+        NewLog { kind: identity.kind, identities: vec![identity], ..identity.shard.into() }
+    }
+}
+
+/// The error of a call that makes a new log.
+pub trait MakeError: From<Error> {
+    /// The log's own error in it, if it is one.
+    fn log_error(&mut self) -> Option<&mut Error>;
+}
+
+impl MakeError for Error {
+    fn log_error(&mut self) -> Option<&mut Error> {
+        Some(self)
+    }
+}
+
+/// One run of a command that replaces a log.
 #[derive(Debug)]
 pub struct Replacement {
     /// The directory as the caller has named it.
     given: PathBuf,
-    shards: BTreeSet<ShardId>,
+    maker: Maker,
     command: String,
-    /// `None` if the directory is missing, so that the copy can simply get its name.
-    inside: Option<Inside>,
-}
-
-#[derive(Debug)]
-struct Inside {
-    dir: PathBuf,
-    /// Dropped before the locks, because the directory may be removed with those.
-    partial: PartialDir,
-    locks: Locks,
+    finished: Vec<Replaced>,
 }
 
 impl Replacement {
-    /// Finishes the interrupted replacements in `dir`. If `command` began one of them, returns its
-    /// result, and the caller has nothing left to do. Call this before you read anything else.
+    /// Finishes the replacements in `dir` that a command of this kind has begun for `shard`, or for
+    /// any shard. Call this before you read anything else. An open that finds this run interrupted
+    /// will advise `command`.
     ///
     /// # Errors
     ///
-    /// As [`begin`](Self::begin).
-    pub fn resume(dir: &Path, command: &str) -> Result<Option<Replaced>> {
-        let dir = log_dir(dir);
-        if !dir.is_dir() {
-            return Ok(None);
-        }
-        let mut own = None;
-        for name in StdStorage::new(&dir).list()?.iter().filter(|name| is_aside(name)) {
-            let Some(swap) = Swap::find(&dir, name)? else { continue };
-            let is_own = swap.command()?.as_deref() == Some(Guard::stored_command(command));
-            let _locks = match Locks::take(&dir, &swap.shards()) {
-                // It is still running, or it concerns only shards that are in use again.
-                Err(Error::Locked { .. } | Error::Consumer(_)) if !is_own => continue,
-                locks => locks?,
-            };
-            // The process that had the locks may have come further.
-            let Some(swap) = Swap::find(&dir, name)? else { continue };
-            if !swap.has_begun()? {
-                swap.discard()?;
-                continue;
-            }
-            swap.finish(&swap.command()?.unwrap_or_default())?;
-            if is_own {
-                own = Some(replaced(&dir, &swap));
-            }
-        }
-        Ok(own)
+    /// [`Error::Locked`], [`ConsumerError::InUse`](crate::ConsumerError::InUse),
+    /// [`Error::NoSpace`], [`Error::Io`].
+    pub fn new(
+        dir: &Path,
+        shard: Option<ShardId>,
+        maker: Maker,
+        command: String,
+    ) -> Result<Replacement> {
+        let is_own = |swap: &Swap| {
+            let first = *swap.guarded.first().expect("only an exchange with a guard has a maker");
+            let has_shard = shard.is_none_or(|shard| swap.shards().contains(&shard));
+            Ok(has_shard && Maker::of(swap, first)? == maker)
+        };
+        let finished = settle(dir, is_own).map_err(|error| explained(error, dir))?;
+        Ok(Replacement { given: dir.to_path_buf(), maker, command, finished })
     }
 
-    /// Fails if a command other than `command` was interrupted while it replaced `shard`. It is for
-    /// a command that may leave the log as it finds it, and so would never report that replacement.
+    /// The interrupted replacements that are now finished, each with the shards that it had yet to
+    /// put in place. One that was only not tidied up has none.
+    pub fn finished(&self) -> &[Replaced] {
+        &self.finished
+    }
+
+    /// The result of the interrupted replacement, if there was one and `is_wanted` accepts each of
+    /// these shards. The caller then has nothing left to do.
     ///
     /// # Errors
     ///
-    /// [`Error::Replacing`], [`Error::Io`].
-    pub fn require_no_other(dir: &Path, shard: ShardId, command: &str) -> Result<()> {
-        let path = log_dir(dir);
-        match read_guard(&StdStorage::new(&path), shard)? {
-            Some(guard) if guard.command != Guard::stored_command(command) => {
-                Err(Error::Replacing { path, command: guard.command })
+    /// As [`Builder::verify`].
+    pub fn done(
+        &self,
+        new: &NewLog,
+        mut is_wanted: impl FnMut(ShardId, Builder) -> Result<bool>,
+    ) -> Result<Option<Replaced>> {
+        let concerns = |done: &&Replaced| {
+            done.shards.is_empty() || done.shards.iter().any(|shard| new.shards.contains(shard))
+        };
+        let Some(done) = self.finished.iter().rfind(concerns) else { return Ok(None) };
+        for &shard in &new.shards {
+            let log = Log::builder(&done.dir).shard(shard);
+            // The interruption may be weeks old, and the reason for this run may be new damage.
+            let is_sound = match log.clone().verify() {
+                Ok(found) => found.corruption.is_none() && !found.state_missing,
+                Err(Error::Replacing { .. } | Error::NotALog { .. }) => false,
+                Err(error) => return Err(error),
+            };
+            if !is_sound || !is_wanted(shard, log)? {
+                return Ok(None);
             }
-            _ => Ok(()),
         }
+        Ok(Some(Replaced { shards: new.shards.iter().copied().collect(), ..done.clone() }))
+    }
+
+    /// Locks the shards, and calls `make` with a missing or empty directory. If that returns true,
+    /// the log that it has made there must be closed, durable and verified, and is put in place.
+    /// Otherwise nothing changes.
+    ///
+    /// # Errors
+    ///
+    /// Those of `make` and of [`new`](Self::new). [`Error::Replacing`] if another kind of command
+    /// was interrupted; [`Error::NotALog`] if the directory has only other files;
+    /// [`Error::OtherKind`] and [`Error::OtherLabel`]. The log is then as it was, but after
+    /// [`Error::Io`] it may refuse to open until the command is repeated.
+    pub async fn run<E: MakeError, F: Future<Output = Result<bool, E>>>(
+        &self,
+        new: &NewLog,
+        make: impl FnOnce(PathBuf) -> F,
+    ) -> Result<Option<Replaced>, E> {
+        let replaced = async {
+            if !exists(&self.given)? {
+                // There is nothing to keep, so the copy can simply get the directory's name.
+                if !make(self.given.clone()).await? {
+                    return Ok(None);
+                }
+                return Ok(Some(Replaced::of(&find_log_dir(&self.given)?, &new.shards, None)));
+            }
+            if self.maker == Maker::Restore {
+                // Any other command may leave the log as it finds it, and would then hide what the
+                // interrupted one had to report, such as a salvage's loss.
+                settle(&self.given, |swap| Ok(!swap.guarded.is_disjoint(&new.shards)))?;
+            }
+            let draft = Draft::begin(&self.given, new)?;
+            if !make(draft.dir()).await? {
+                return Ok(None);
+            }
+            Ok(Some(draft.finish(&self.command)?))
+        };
+        replaced.await.map_err(|error| explained(error, &self.given))
+    }
+
+    /// Like [`run`](Self::run), for a `make` that blocks.
+    ///
+    /// # Errors
+    ///
+    /// As [`run`](Self::run).
+    pub fn run_blocking<E: MakeError>(
+        &self,
+        new: &NewLog,
+        make: impl FnOnce(&Path) -> Result<bool, E>,
+    ) -> Result<Option<Replaced>, E> {
+        block_on(self.run(new, |dir| async move { make(&dir) }))
     }
 
     /// Fails unless `dir` has nothing but what an empty directory or a killed replacement leaves.
@@ -137,7 +236,7 @@ impl Replacement {
     ///
     /// [`Error::NotEmpty`], [`Error::Io`].
     pub fn require_vacant(dir: &Path) -> Result<()> {
-        let inner = log_dir(dir);
+        let inner = find_log_dir(dir)?;
         for path in [dir, &inner] {
             let is_left = |name: &String| {
                 is_harmless(name)
@@ -151,178 +250,49 @@ impl Replacement {
         }
         Ok(())
     }
+}
 
-    /// Locks these shards of `dir` and their consumers. `kind` is that of the new log, if it is
-    /// known. An open that finds the replacement interrupted will say to repeat `command`.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Locked`], [`ConsumerError::InUse`](crate::ConsumerError::InUse),
-    /// [`Error::Replacing`], [`Error::NoSpace`], [`Error::Io`]; [`Error::NotALog`] if `dir` has
-    /// only other files.
-    pub fn begin(
-        dir: &Path,
-        shards: BTreeSet<ShardId>,
-        kind: Option<Kind>,
-        command: &str,
-    ) -> Result<Replacement> {
-        let given = dir.to_path_buf();
-        let mut new = Replacement { given, shards, command: command.to_owned(), inside: None };
-        if !dir.exists() {
-            return Ok(new);
-        }
-        let dir = place(dir, kind)?;
-        let locks = Locks::take(&dir, &new.shards)?;
-        for &shard in &new.shards {
-            // A guard whose new files were deleted is replaced like any `state`.
-            if let Some(Guard { aside, command }) = read_guard(&StdStorage::new(&dir), shard)?
-                && Swap::find(&dir, &aside)?.is_some()
-            {
-                return Err(Error::Replacing { path: dir, command });
-            }
-        }
-        let partial = PartialDir::beside(&dir, dir.join(REPLACEMENT))?;
-        new.inside = Some(Inside { dir: dir.clone(), partial, locks });
-        create_all(&new.new_dir())?;
-        #[cfg(unix)]
-        prepare_like(&dir, &new.new_dir())
-            .map_err(|error| Error::io("set the permissions of", new.new_dir(), error))?;
-        Ok(new)
+/// Finishes or undoes the exchanges in `given` that `is_own` selects, and tidies up those that have
+/// no guard. Returns those that have put their log in place.
+fn settle(given: &Path, is_own: impl Fn(&Swap) -> Result<bool>) -> Result<Vec<Replaced>> {
+    let dir = find_log_dir(given)?;
+    let mut finished = Vec::new();
+    if !is_directory(&dir)? {
+        return Ok(finished);
     }
-
-    /// The target for the call that makes the new log. It is missing or empty.
-    pub fn new_dir(&self) -> PathBuf {
-        match &self.inside {
-            // A copy makes its own temporary directory beside its target.
-            Some(inside) => inside.partial.content().join("log"),
-            None => self.given.clone(),
+    for swap in Swap::all(&dir)? {
+        let has_guard = !swap.guarded.is_empty();
+        if has_guard && !is_own(&swap)? {
+            continue;
         }
-    }
-
-    /// Fails if the log that `new` would replace is known to have another kind or label. That shows
-    /// a wrong path. [`finish`](Self::finish) checks it too, but only after the copy.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::OtherKind`], [`Error::OtherLabel`].
-    pub fn require_fit(&self, new: LogIdentity) -> Result<()> {
-        let Some(Inside { dir, .. }) = &self.inside else { return Ok(()) };
-        let Ok(old) = consumers(dir, new.shard).state() else { return Ok(()) };
-        let label = Some(new.label).filter(|label| *label != NO_LABEL);
-        Identity { kind: new.kind, label, ..Identity::default() }.check(dir, &old, Mode::Repair)
-    }
-
-    /// Puts the new log in place. It must be closed, durable and verified.
-    ///
-    /// # Errors
-    ///
-    /// As [`begin`](Self::begin) and [`require_fit`](Self::require_fit), which change nothing.
-    /// After [`Error::Io`] or [`Error::NoSpace`], the log may refuse to open until the command is
-    /// repeated.
-    pub fn finish(self) -> Result<Replaced> {
-        let command = self.command.clone();
-        let done = Replaced {
-            dir: log_dir(&self.given),
-            shards: Vec::from_iter(self.shards.clone()),
-            old_dir: None,
+        // A shard that is in place may be in use again, and no file of it moves.
+        let shards = if swap.is_moving { swap.guarded.clone() } else { swap.shards() };
+        let mut locks = match Locks::take(&dir, &shards) {
+            // The exchange is about to begin, or its shards are in use again.
+            Err(Error::Locked { .. } | Error::Consumer(_)) if !has_guard => continue,
+            locks => locks?,
         };
-        let Some((swap, locks)) = self.prepare()? else { return Ok(done) };
-        swap.finish(&command)?;
-        Ok(replaced(locks.dir(), &swap))
+        // The process that had the locks may have come further.
+        let Some(swap) = swap.again()? else { continue };
+        if swap.goes_on() {
+            swap.finish()?;
+            locks.keep_files();
+            finished.push(Replaced::of(&dir, &swap.guarded, Some(swap.aside)));
+        } else {
+            swap.undo()?;
+        }
     }
-
-    /// Completes the new files, and moves them to where a later call would find them.
-    fn prepare(mut self) -> Result<Option<(Swap, Locks)>> {
-        if self.inside.is_none() {
-            return Ok(None);
-        }
-        let new_dir = self.new_dir();
-        let made = log_dir(&new_dir);
-        for &shard in &self.shards {
-            if !made.join(state_name(shard)).exists() {
-                return Err(no_log_in(&made, "the copy has no `state`; open its source once"));
-            }
-            self.require_fit(consumers(&made, shard).identity()?)?;
-        }
-        let Inside { dir, partial, mut locks } = self.inside.take().expect("it was checked");
-        // A consumer can be created without any lock but its own.
-        locks.take_consumers()?;
-        for &shard in &self.shards {
-            consumers(&made, shard).keep_those_of(&consumers(&dir, shard))?;
-            #[cfg(unix)]
-            if consumers(&made, shard).is_replica()? {
-                keep_private(&new_dir, &self.given)?;
-            }
-        }
-        let storage = StdStorage::new(&made);
-        for name in storage.list()? {
-            if !is_replaced_with_log(&name) {
-                storage.remove(&name)?;
-            }
-        }
-        storage.sync_dir()?;
-        drop(storage);
-
-        let name = create_aside(&dir)?;
-        let aside = dir.join(&name);
-        #[cfg(unix)]
-        MovedPermissions::new(&new_dir, &made, &dir)
-            .and_then(|permissions| permissions.apply(&made, &aside))
-            .map_err(|error| Error::io("set the permissions of", &made, error))
-            .inspect_err(|_| drop(fs::remove_dir(&aside)))?;
-        partial.move_out(&made, &aside.join(NEW)).inspect_err(|_| drop(fs::remove_dir(&aside)))?;
-        locks.keep_files();
-        let swap = Swap::find(&dir, &name)?.expect("the new files were just moved there");
-        assert_eq!(swap.shards(), self.shards, "the new log has exactly the locked shards");
-        Ok(Some((swap, locks)))
-    }
+    Ok(finished)
 }
 
-fn consumers(dir: &Path, shard: ShardId) -> Consumers {
-    Consumers::of_files(Arc::new(StdStorage::new(dir)), shard)
+/// Makes a full disk name the replaced logs, which the operator may have forgotten.
+fn explained<E: MakeError>(mut error: E, given: &Path) -> E {
+    if let Some(error) = error.log_error() {
+        old_logs::name_in(error, given);
+    }
+    error
 }
 
-fn replaced(dir: &Path, swap: &Swap) -> Replaced {
-    let old_dir = Some(swap.aside.clone()).filter(|aside| aside.exists());
-    Replaced { dir: dir.to_path_buf(), shards: Vec::from_iter(swap.shards()), old_dir }
-}
-
-/// The directory that is to have the files of a log of this kind, if the user has named `given`.
-fn place(given: &Path, kind: Option<Kind>) -> Result<PathBuf> {
-    let dir = log_dir(given);
-    let names = recovery::list(&StdStorage::new(&dir))?;
-    if names.iter().any(|name| is_replaced_with_log(name)) {
-        return Ok(dir);
-    }
-    if kind == Some(Kind::Events) && !dir.ends_with(EVENTS_DIR) {
-        return Ok(dir.join(EVENTS_DIR));
-    }
-    match names.iter().find(|name| !is_expected(name)) {
-        Some(foreign) => {
-            let reason = format!(
-                "it contains other files, such as {foreign:?}, and no log; check the path, or move \
-                 those files away until the log is in place"
-            );
-            Err(no_log_in(&dir, &reason))
-        }
-        None => Ok(dir),
-    }
-}
-
-/// Creates a subdirectory for the old files, and returns its name.
-fn create_aside(dir: &Path) -> Result<String> {
-    const TRIES_MAX: u64 = 100_000;
-    let seconds = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let mut failure = io::Error::from(ErrorKind::AlreadyExists);
-    for name in (seconds..seconds + TRIES_MAX).map(aside_name) {
-        match fs::create_dir(dir.join(&name)) {
-            Ok(()) => return Ok(name),
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
-            Err(error) => {
-                failure = error;
-                break;
-            }
-        }
-    }
-    Err(Error::io("create a directory in", dir, failure).or_no_space(dir.to_path_buf(), 0))
+fn consumers(files: &ShardFiles, shard: ShardId) -> Consumers {
+    Consumers::of_files(Arc::new(files.storage(shard)), shard)
 }

@@ -3,16 +3,23 @@
 //! ```text
 //! DIR/state                     the old one, then the guard, then the new one
 //!     replaced-TIME/            gets the old files
+//!                   space.tmp   holds disk space for the moves, until every shard has its guard
 //!                   new/        the new files, while old ones may be left in DIR
 //!                   moving/     the same directory, once none is left
 //! ```
 //!
 //! 1. Every shard has a durable guard before any file moves. So no open finds a part of a log, and
 //!    no program finds one shard new and another one old.
-//! 2. Old and new files have the same names. Only the name of the subdirectory tells which of them
+//! 2. A file moves only into or out of a shard that has this exchange's guard. Any other shard may
+//!    have been in use for weeks. A power cut can leave a moved file under both names, so a `state`
+//!    in `moving` does not prove that it has yet to move.
+//! 3. Old and new files have the same names. Only the name of the subdirectory tells which of them
 //!    are in DIR, so it changes after the old ones have durably left, and before a new one arrives.
-//! 3. A shard's new `state` replaces its guard once all its other files are durably there.
-//! 4. The remaining steps follow from the files alone, so any later call can finish the work.
+//! 4. Until then the exchange can be undone. It is if a step fails, so that a full disk gets its
+//!    space back. It also is if a crash has left a shard without its guard, because the new files
+//!    lack the consumers that this shard has gained since.
+//! 5. A shard's new `state` replaces its guard once all its other files are durably there.
+//! 6. The remaining steps follow from the files alone, so any later call can take them.
 //!
 //! Threading: one thread, which holds the locks of the shards.
 
@@ -21,128 +28,186 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::engine::copy::replace::step::{Step, move_all, unless_gone};
+use crate::engine::dir::look::{exists, is_directory};
 use crate::engine::manifest::state_file::read_guard;
 use crate::error::{Error, Result};
 use crate::format::guard::Guard;
-use crate::io::{Access, StdStorage, Storage};
-use crate::segment::name::{is_replaced_with_log, state_name, state_temp_name};
+use crate::io::{StdStorage, Storage};
+use crate::segment::name::{is_aside, is_replaced_with_log, state_name, state_temp_name};
 use crate::shard::ShardId;
 
 pub(super) const NEW: &str = "new";
 const MOVING: &str = "moving";
-
-/// One change of the files.
-#[derive(Clone, Debug)]
-pub(super) enum Step {
-    /// Creates and syncs a file, in place of any of that name.
-    Write(PathBuf, Vec<u8>),
-    /// Gives a file's content a second name, in place of any file of that name.
-    Keep {
-        from: PathBuf,
-        to: PathBuf,
-    },
-    Rename {
-        from: PathBuf,
-        to: PathBuf,
-    },
-    SyncDir(PathBuf),
-    /// Removes a directory if it is empty.
-    RemoveDir(PathBuf),
-}
+const SPACE: &str = "space.tmp";
+/// What a move may take: a directory entry in a half-empty block, and blocks for the index above.
+const SPACE_PER_NAME: usize = 128;
+const SPACE_MIN: usize = 32 << 10;
 
 /// An exchange whose new files are complete and durable.
 #[derive(Debug)]
 pub(super) struct Swap {
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) aside: PathBuf,
     /// Whether the old files have left.
-    is_moving: bool,
-    /// The new files that have yet to move.
+    pub(super) is_moving: bool,
+    /// The new files that are still in the subdirectory.
     names: Vec<String>,
+    /// The shards that have this exchange's guard.
+    pub(super) guarded: BTreeSet<ShardId>,
+    /// The command that the guards name.
+    pub(super) command: String,
 }
 
 impl Swap {
-    /// The unfinished exchange in the subdirectory `aside`, if there is one.
-    pub(super) fn find(dir: &Path, aside: &str) -> Result<Option<Swap>> {
-        let aside = dir.join(aside);
-        for (phase, is_moving) in [(NEW, false), (MOVING, true)] {
-            if aside.join(phase).is_dir() {
-                let names = StdStorage::new(aside.join(phase)).list()?;
-                return Ok(Some(Swap { dir: dir.to_path_buf(), aside, is_moving, names }));
-            }
-        }
-        Ok(None)
+    /// An exchange of the files `names`, which have just arrived in `aside/new`.
+    pub(super) fn new(dir: &Path, aside: PathBuf, names: Vec<String>, command: &str) -> Swap {
+        let (dir, command) = (dir.to_path_buf(), command.to_owned());
+        Swap { dir, aside, is_moving: false, names, guarded: BTreeSet::new(), command }
     }
 
-    /// The shards that are not in place yet.
+    /// The unfinished exchanges in `dir`, oldest first.
+    pub(super) fn all(dir: &Path) -> Result<Vec<Swap>> {
+        let mut names = StdStorage::new(dir).list()?;
+        names.retain(|name| is_aside(name));
+        names.sort_unstable();
+        names.iter().filter_map(|name| Swap::find(dir, dir.join(name)).transpose()).collect()
+    }
+
+    /// This exchange as the files show it now, unless it is over.
+    pub(super) fn again(&self) -> Result<Option<Swap>> {
+        Swap::find(&self.dir, self.aside.clone())
+    }
+
+    fn find(dir: &Path, aside: PathBuf) -> Result<Option<Swap>> {
+        let is_moving = !is_directory(&aside.join(NEW))?;
+        let mut swap = Swap { is_moving, ..Swap::new(dir, aside, Vec::new(), "") };
+        if !is_directory(&swap.staged())? {
+            return Ok(None);
+        }
+        swap.names = StdStorage::new(swap.staged()).list()?;
+        let storage = StdStorage::new(dir);
+        for shard in swap.shards() {
+            if let Some(guard) = read_guard(&storage, shard).map_err(unknown_guard)?
+                && swap.aside.ends_with(&guard.aside)
+            {
+                swap.guarded.insert(shard);
+                swap.command = guard.command;
+            }
+        }
+        Ok(Some(swap))
+    }
+
+    fn staged(&self) -> PathBuf {
+        self.aside.join(if self.is_moving { MOVING } else { NEW })
+    }
+
+    /// The shards whose new `state` is still in the subdirectory.
     pub(super) fn shards(&self) -> BTreeSet<ShardId> {
-        let shards = self.names.iter().map(|name| (ShardId::of_file(name), name));
-        shards.filter(|(shard, name)| **name == state_name(*shard)).map(|it| it.0).collect()
+        self.names.iter().filter(|name| is_state(name)).map(|name| ShardId::of_file(name)).collect()
     }
 
-    /// The guard that this exchange has given to a shard, if any.
-    fn guard_of(&self, shard: ShardId) -> Result<Option<Guard>> {
-        let guard = read_guard(&StdStorage::new(&self.dir), shard)?;
-        Ok(guard.filter(|guard| self.aside.ends_with(&guard.aside)))
+    /// The directory that has the file `name` of a guarded shard's new log, if that log has one.
+    pub(super) fn place_of(&self, name: &str) -> PathBuf {
+        let may_have_moved = self.is_moving && self.names.iter().all(|it| it != name);
+        if may_have_moved { self.dir.clone() } else { self.staged() }
     }
 
-    /// The command that began the exchange, unless no guard is left to name it.
-    pub(super) fn command(&self) -> Result<Option<String>> {
-        for shard in self.shards() {
-            if let Some(guard) = self.guard_of(shard)? {
-                return Ok(Some(guard.command));
-            }
+    /// Whether the exchange goes on after an interruption, or is undone: invariant 4.
+    pub(super) fn goes_on(&self) -> bool {
+        self.is_moving || !self.guarded.is_empty() && self.guarded == self.shards()
+    }
+
+    /// Guards the shards, and exchanges their files unless `check` then fails.
+    pub(super) fn run(mut self, check: impl FnOnce() -> Result<()>) -> Result<()> {
+        let guarded = self.guard_steps().and_then(|steps| take_all(&steps));
+        guarded.and_then(|()| check()).map_err(|error| self.give_up(error))?;
+        self.guarded = self.shards();
+        self.finish()
+    }
+
+    /// Takes the remaining steps of an exchange that [goes on](Self::goes_on).
+    pub(super) fn finish(&self) -> Result<()> {
+        assert!(self.goes_on(), "no file moves before every shard has its guard");
+        if !self.guarded.is_empty() {
+            crate::changes::note_change();
         }
-        Ok(None)
+        self.move_steps().and_then(|steps| take_all(&steps)).map_err(|error| self.give_up(error))
     }
 
-    /// Whether the exchange has changed any log.
-    pub(super) fn has_begun(&self) -> Result<bool> {
-        Ok(self.is_moving || self.command()?.is_some())
-    }
-
-    /// Removes the new files of an exchange that has not begun, and its second names of `state`.
-    pub(super) fn discard(&self) -> Result<()> {
-        assert!(!self.is_moving, "only the subdirectory has the old files by now");
-        let names = StdStorage::new(&self.aside).list()?;
-        let is_spare = |name: &String| {
-            let shard = ShardId::of_file(name);
-            *name == NEW
-                || *name == state_temp_name(shard)
-                || *name == state_name(shard) && self.dir.join(name).exists()
+    /// Undoes the exchange if it can, and returns `error` with the next step.
+    fn give_up(&self, error: Error) -> Error {
+        // The failed step may have taken effect, so only the files tell how far it has come.
+        let is_undone = match self.again() {
+            Ok(Some(swap)) if !swap.is_moving => swap.undo().is_ok(),
+            _ => false,
         };
-        // Somebody may have removed the guards by hand, after old files had moved here.
-        let unused = if names.iter().all(is_spare) { &self.aside } else { &self.aside.join(NEW) };
-        fs::remove_dir_all(unused).map_err(|error| Error::io("remove", unused, error))
-    }
-
-    /// Takes the remaining steps.
-    pub(super) fn finish(&self, command: &str) -> Result<()> {
-        crate::changes::note_change();
-        for step in self.steps(command)? {
-            step.take().map_err(|error| match error.or_no_space(self.aside.clone(), 0) {
-                Error::Io { op, path, source } => {
-                    let advice = format!("{source}; once that is repaired, run: {command}");
-                    Error::io(op, path, io::Error::new(source.kind(), advice))
-                }
-                other => other,
-            })?;
+        if !is_undone {
+            crate::changes::note_change();
         }
-        Ok(())
+        match error.or_no_space(self.dir.clone(), 0) {
+            Error::Io { op, path, source } if !self.command.is_empty() => {
+                let advice = format!("{source}; once that is repaired, run: {}", self.command);
+                Error::io(op, path, io::Error::new(source.kind(), advice))
+            }
+            other => other,
+        }
     }
 
-    pub(super) fn steps(&self, command: &str) -> Result<Vec<Step>> {
+    /// Puts the old files back, and removes the new ones.
+    pub(super) fn undo(&self) -> Result<()> {
+        take_all(&self.undo_steps()?)?;
+        let new = self.aside.join(NEW);
+        unless_gone(&new, fs::remove_dir_all(&new))?;
+        Step::RemoveDir(self.aside.clone()).take()
+    }
+
+    /// The steps that replace each `state` with a guard, and keep the old one aside. All that needs
+    /// disk space comes before the first guard.
+    pub(super) fn guard_steps(&self) -> Result<Vec<Step>> {
+        let name = self.aside.file_name().expect("a name was joined").to_string_lossy();
+        let guard = Guard { aside: name.into_owned(), command: self.command.clone() }.encode();
+        let moves = self.old_names(&self.shards())?.len() + self.names.len();
+        let bytes = vec![0; SPACE_MIN + SPACE_PER_NAME * moves];
+        let like = self.staged().join(&self.names[0]);
+        let mut steps = vec![Step::Write { path: self.aside.join(SPACE), bytes, like }];
+        let mut guards = Vec::new();
+        for shard in self.shards() {
+            let state = self.dir.join(state_name(shard));
+            if exists(&state)? {
+                let to = self.aside.join(state_name(shard));
+                steps.push(Step::Keep { from: state.clone(), to });
+            }
+            let temp = self.aside.join(state_temp_name(shard));
+            let like = self.staged().join(state_name(shard));
+            steps.push(Step::Write { path: temp.clone(), bytes: guard.clone(), like });
+            guards.push(Step::Move { from: temp, to: state });
+        }
+        // A guard is of no use without the new files, and the old `state` must have its new name.
+        steps.extend(self.syncs());
+        steps.extend(guards);
+        Ok(steps)
+    }
+
+    /// The steps that move the old files out of the guarded shards, and the new ones in.
+    pub(super) fn move_steps(&self) -> Result<Vec<Step>> {
         let moving = self.aside.join(MOVING);
         let mut steps = Vec::new();
-        if !self.is_moving {
-            steps.extend(self.guard(command)?);
-            steps.extend(self.move_out()?);
-            steps.push(Step::Rename { from: self.aside.join(NEW), to: moving.clone() });
+        if self.is_moving {
+            steps.extend(self.names_that_stayed()?.into_iter().map(Step::Remove));
+        } else {
+            steps.push(Step::Remove(self.aside.join(SPACE)));
+            steps.extend(self.syncs());
+            let old = self.old_names(&self.guarded)?;
+            steps.extend(move_all(&Vec::from_iter(&old), &self.dir, &self.aside));
+            steps.push(Step::RenameDir { from: self.aside.join(NEW), to: moving.clone() });
         }
         // A killed process may have left the name `moving` unsynced.
         steps.push(Step::SyncDir(self.aside.clone()));
-        let is_state = |name: &&String| **name == state_name(ShardId::of_file(name));
-        let (states, others): (Vec<_>, Vec<_>) = self.names.iter().partition(is_state);
+        let (due, stale): (Vec<_>, Vec<_>) =
+            self.names.iter().partition(|name| self.guarded.contains(&ShardId::of_file(name)));
+        steps.extend(stale.into_iter().map(|name| Step::Remove(moving.join(name))));
+        let (states, others): (Vec<_>, Vec<_>) = due.into_iter().partition(|name| is_state(name));
         for names in [others, states] {
             steps.extend(move_all(&names, &moving, &self.dir));
         }
@@ -151,86 +216,98 @@ impl Swap {
         Ok(steps)
     }
 
-    /// The steps that replace each `state` with a guard, and keep the old one aside.
-    fn guard(&self, command: &str) -> Result<Vec<Step>> {
-        let name = self.aside.file_name().expect("a name was joined").to_string_lossy();
-        let guard = Guard { aside: name.into_owned(), command: command.to_owned() }.encode();
-        let mut steps = Vec::new();
-        let mut renames = Vec::new();
+    /// The steps that give the guarded shards their old files back, with `state` last.
+    pub(super) fn undo_steps(&self) -> Result<Vec<Step>> {
+        assert!(!self.is_moving, "only the old files are in the log's directory");
+        let names = StdStorage::new(&self.aside).list()?;
+        let moved = Vec::from_iter(names.iter().filter(|name| is_moved(name)));
+        let (back, kept): (Vec<_>, Vec<_>) =
+            moved.into_iter().partition(|name| self.guarded.contains(&ShardId::of_file(name)));
+        let mut steps = vec![Step::Remove(self.aside.join(SPACE))];
+        steps.extend(move_all(&back, &self.aside, &self.dir));
         for shard in self.shards() {
-            if self.guard_of(shard)?.is_some() {
-                continue;
+            let name = state_name(shard);
+            let (from, to) = (self.aside.join(&name), self.dir.join(&name));
+            steps.push(Step::Remove(self.aside.join(state_temp_name(shard))));
+            if self.guarded.contains(&shard) {
+                let had_state = names.contains(&name);
+                steps.push(if had_state { Step::Move { from, to } } else { Step::Remove(to) });
+            } else if kept.is_empty() && exists(&to)? {
+                // It is only a second name, unless somebody has removed a guard by hand.
+                steps.push(Step::Remove(from));
             }
-            let state = self.dir.join(state_name(shard));
-            if state.exists() {
-                let to = self.aside.join(state_name(shard));
-                steps.push(Step::Keep { from: state.clone(), to });
-            }
-            let temp = self.aside.join(state_temp_name(shard));
-            steps.push(Step::Write(temp.clone(), guard.clone()));
-            renames.push(Step::Rename { from: temp, to: state });
         }
-        // A guard is of no use without the new files, and the old `state` must have its new name.
-        let syncs = [&self.aside, &self.dir].map(|dir| Step::SyncDir(dir.clone()));
-        steps.extend(syncs.clone());
-        steps.extend(renames);
-        steps.extend(syncs);
+        // The new files must outlast the guards, or a crash could leave a guard without an exit.
+        steps.extend(self.syncs());
         Ok(steps)
     }
 
-    fn move_out(&self) -> Result<Vec<Step>> {
-        let shards = self.shards();
-        let names = StdStorage::new(&self.dir).list()?;
-        let is_old = |name: &&String| {
-            let shard = ShardId::of_file(name);
-            shards.contains(&shard) && is_replaced_with_log(name) && **name != state_name(shard)
-        };
-        Ok(move_all(&Vec::from_iter(names.iter().filter(is_old)), &self.dir, &self.aside))
+    fn syncs(&self) -> [Step; 2] {
+        [&self.aside, &self.dir].map(|dir| Step::SyncDir(dir.clone()))
     }
-}
 
-/// The steps that durably move files to another directory.
-fn move_all(names: &[&String], from: &Path, to: &Path) -> Vec<Step> {
-    let renames =
-        names.iter().map(|name| Step::Rename { from: from.join(name), to: to.join(name) });
-    renames.chain([to, from].map(|dir| Step::SyncDir(dir.to_path_buf()))).collect()
-}
+    /// The files of these shards in the log's directory that move out.
+    fn old_names(&self, shards: &BTreeSet<ShardId>) -> Result<Vec<String>> {
+        let mut names = StdStorage::new(&self.dir).list()?;
+        names.retain(|name| shards.contains(&ShardId::of_file(name)) && is_moved(name));
+        Ok(names)
+    }
 
-impl Step {
-    pub(super) fn take(&self) -> Result<()> {
-        match self {
-            Step::Write(path, bytes) => {
-                let (dir, name) = vacated(path);
-                let file = dir.open(&name, Access::Create)?;
-                file.write_at(bytes, 0)?;
-                file.sync()
-            }
-            Step::Keep { from, to } => {
-                let (dir, name) = vacated(to);
-                // A link keeps the owner and the mode, and needs no read of a failing disk.
-                if fs::hard_link(from, to).is_ok() {
-                    return Ok(());
-                }
-                fs::copy(from, to).map_err(|error| Error::io("copy", from, error))?;
-                dir.open(&name, Access::Write)?.sync()
-            }
-            Step::Rename { from, to } => {
-                fs::rename(from, to).map_err(|error| Error::io("move", from, error))
-            }
-            Step::SyncDir(dir) => StdStorage::new(dir).sync_dir(),
-            Step::RemoveDir(dir) => {
-                // A directory that stays stops nothing.
-                let _removed = fs::remove_dir(dir);
-                Ok(())
+    /// The old files of the guarded shards that have kept their name in the log's directory as
+    /// well. Release 0.2.0 goes on without removing those.
+    fn names_that_stayed(&self) -> Result<Vec<PathBuf>> {
+        let mut stayed = Vec::new();
+        for name in self.old_names(&self.guarded)? {
+            let (here, aside) = (self.dir.join(&name), self.aside.join(&name));
+            if exists(&aside)? && is_same_file(&here, &aside)? {
+                stayed.push(here);
             }
         }
+        Ok(stayed)
     }
 }
 
-/// Removes what an earlier attempt has left at `path`, and returns its directory and its name.
-fn vacated(path: &Path) -> (StdStorage, String) {
-    // If this fails, so does the creation of the file.
-    let _removed = fs::remove_file(path);
-    let (dir, name) = path.parent().zip(path.file_name()).expect("a name was joined");
-    (StdStorage::new(dir), name.to_string_lossy().into_owned())
+fn is_state(name: &str) -> bool {
+    name == state_name(ShardId::of_file(name))
+}
+
+/// Whether an old file leaves by a move. `state` is kept by a link, and its temporary name is the
+/// guard's.
+fn is_moved(name: &str) -> bool {
+    let is_temp = name == state_temp_name(ShardId::of_file(name));
+    is_replaced_with_log(name) && !is_state(name) && !is_temp
+}
+
+fn take_all(steps: &[Step]) -> Result<()> {
+    steps.iter().try_for_each(Step::take)
+}
+
+#[cfg(unix)]
+fn is_same_file(a: &Path, b: &Path) -> Result<bool> {
+    use std::os::unix::fs::MetadataExt;
+    let identity = |path: &Path| match fs::metadata(path) {
+        Ok(found) => Ok((found.dev(), found.ino())),
+        Err(error) => Err(Error::io("look at", path, error)),
+    };
+    Ok(identity(a)? == identity(b)?)
+}
+
+/// The file systems of other platforms rename in one step of their journal.
+#[cfg(not(unix))]
+fn is_same_file(_a: &Path, _b: &Path) -> Result<bool> {
+    Ok(false)
+}
+
+/// Adds the next step to a failed read of a `state` that may be a guard.
+fn unknown_guard(error: Error) -> Error {
+    match error {
+        Error::Io { op, path, source } if source.kind() != io::ErrorKind::PermissionDenied => {
+            let advice = format!(
+                "{source}; it is unknown how far an interrupted replacement has come, so try \
+                 again, and if the file stays unreadable, rename it and restore a backup"
+            );
+            Error::io(op, path, io::Error::new(source.kind(), advice))
+        }
+        other => other,
+    }
 }

@@ -40,7 +40,7 @@ impl Builder {
     ///
     /// [`Error::NotALog`] if there is no log. Otherwise as [`open`](Self::open).
     pub fn demote(self) -> Result<Replica> {
-        let builder = self.for_replica();
+        let builder = self.for_replica()?;
         let storage = Arc::new(StdStorage::new(&builder.options.dir));
         Replica::demote(builder, storage, true)
     }

@@ -43,7 +43,7 @@ use crate::engine::recovery::{self, Recovered, RecoveredBatch, Recovery, known};
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::format::consumer_table::ConsumerTable;
 use crate::format::{CutHistory, State};
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::{Access, Storage};
 use crate::kind::Kind;
 use crate::segment::name::{segment_filename, segments_among};
 use crate::segment::reader::Origin;
@@ -149,7 +149,7 @@ impl Builder {
 
     /// Like [`salvage`](Self::salvage), but with `inner` the new log goes into that subdirectory.
     pub(crate) fn salvage_below(self, inner: Option<&'static str>) -> Result<Salvage> {
-        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        let storage = self.same_log()?;
         Ok(Salvage { inner, ..self.salvage_on(storage)? })
     }
 

@@ -49,7 +49,7 @@ impl Builder {
         let shard = self.options.shard;
         let lock = storage.lock(&lock_name(shard))?;
         let names = storage.list()?;
-        self.options.identity.check_replica(storage.dir(), shard, &names, Mode::Repair)?;
+        self.options.identity.check_replica(&*storage, shard, &names, Mode::Repair)?;
         let state = StateFile::open(&*storage, shard, &names, true)?;
         lock.sign()?;
         let found = self.salvage_on(Arc::clone(&storage) as _)?;

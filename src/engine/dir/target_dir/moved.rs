@@ -8,7 +8,7 @@ use std::collections::btree_map::{BTreeMap, Entry};
 use std::fs::{self, Metadata};
 use std::io;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use super::permissions::{Files, open_unfollowed};
 use crate::io::{ENTER, Rights, WRITE, try_set_owner};
@@ -24,6 +24,9 @@ pub(crate) struct MovedPermissions {
     group: u32,
     /// The most that a file may grant.
     limit: Rights,
+    /// Whether the files get all of `limit`. Their own rights then come only from the umask, which
+    /// would shut out a writer that relies on the group.
+    gets_limit: bool,
 }
 
 /// Gives the empty directory `copy` the group and the rights of the log's directory `dir`. A copy
@@ -39,7 +42,13 @@ pub(crate) fn prepare_like(dir: &Path, copy: &Path) -> io::Result<()> {
 impl MovedPermissions {
     /// For the files in `made`, which is the directory `copy` or lies in it, and which move to
     /// `dir`. They belong to the owner of the log there, and grant no more than its files do.
-    pub(crate) fn new(copy: &Path, made: &Path, dir: &Path) -> io::Result<MovedPermissions> {
+    /// `has_rights` says that they have those of a source, which limit them too.
+    pub(crate) fn new(
+        copy: &Path,
+        made: &Path,
+        dir: &Path,
+        has_rights: bool,
+    ) -> io::Result<MovedPermissions> {
         let old = Files::of(dir, is_replaced_with_log, Rights::of)?;
         let (found, new) = (fs::metadata(dir)?, fs::metadata(made)?);
         let first = old.metadata().next();
@@ -52,32 +61,33 @@ impl MovedPermissions {
         let dir_rights = Rights::of(dir, &found)?;
         let admitted = dir_rights.admitting(ENTER);
         let mut limit = old.common_rights(group);
-        for path in [copy, made] {
-            let guard = Rights::of(path, &fs::metadata(path)?)?.admitting(ENTER);
-            if admitted.within(&guard) != admitted {
-                limit = limit.within(&guard);
-            }
+        let guard = Rights::of(copy, &fs::metadata(copy)?)?.admitting(ENTER);
+        if admitted.within(&guard) != admitted {
+            limit = limit.within(&guard);
         }
-        Ok(MovedPermissions { dir: found, dir_rights, user, group, limit })
+        let gets_limit = !has_rights && first.is_some();
+        Ok(MovedPermissions { dir: found, dir_rights, user, group, limit, gets_limit })
     }
 
-    /// Applies the permissions to the files in `made`, durably. The directory `aside`, which gets
-    /// the old files, admits the same users as the one that they leave.
-    pub(crate) fn apply(&self, made: &Path, aside: &Path) -> io::Result<()> {
+    /// Applies the permissions to the files in `made` and to the new lock files, durably. The
+    /// directory `aside`, which gets the old files, admits the same users as the one that they leave.
+    pub(crate) fn apply(&self, made: &Path, aside: &Path, locks: &[PathBuf]) -> io::Result<()> {
         // The cursors of the replaced log were added after the copy had got its rights, so each
         // file takes those of its shard's `state`.
         let mut of_shard = BTreeMap::new();
-        for entry in fs::read_dir(made)? {
-            let entry = entry?;
-            let shard = ShardId::of_file(&entry.file_name().to_string_lossy());
+        let files = fs::read_dir(made)?.map(|entry| entry.map(|entry| entry.path()));
+        for path in files.chain(locks.iter().cloned().map(Ok)) {
+            let path = path?;
+            let shard = ShardId::of_file(&path.file_name().unwrap_or_default().to_string_lossy());
             let rights = match of_shard.entry(shard) {
                 Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(new) if self.gets_limit => new.insert(self.limit.clone()),
                 Entry::Vacant(new) => {
                     let state = made.join(state_name(shard));
                     new.insert(Rights::of(&state, &fs::metadata(&state)?)?.within(&self.limit))
                 }
             };
-            self.change(&entry.path(), self.group, 0o600, |_| rights.clone())?;
+            self.change(&path, self.group, 0o600, |_| rights.clone())?;
         }
         // The log's owner may have to finish the replacement.
         self.change(made, self.group, 0o700, |own| own.map(|_| 0))?;

@@ -8,7 +8,8 @@
 //! 4. Only root can change an owner. If the group cannot be set either, the group of the copy gets
 //!    only the access that everyone has to the source.
 //! 5. Within these limits, a copy has its source's list, and none that it has inherited. The umask
-//!    limits only a copy without a list, as it would shut out the users that a list names.
+//!    limits only a copy without a list, as it would shut out the users that a list names. Nor
+//!    does it limit a restore, whose files the service must be able to write.
 
 use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io;
@@ -33,6 +34,7 @@ pub(crate) struct CopyPermissions {
     closes_target: bool,
     /// The directory or the file that the copy replaces.
     replaced: Option<Model>,
+    ignores_umask: bool,
 }
 
 #[derive(Debug)]
@@ -140,7 +142,11 @@ impl CopyPermissions {
         // A log that is in use keeps its readers when its files are replaced.
         let replaces_log = target.iter().filter_map(|name| name.to_str()).any(is_replacement);
         let closes_target = is_unknown && replaced.is_some() && !replaces_log;
-        CopyPermissions { owner, source, is_private, closes_target, replaced }
+        CopyPermissions { owner, source, is_private, closes_target, replaced, ignores_umask: false }
+    }
+
+    pub(crate) fn ignoring_umask(self, ignores_umask: bool) -> Self {
+        CopyPermissions { ignores_umask, ..self }
     }
 
     /// Whether the modes of `source`, or of a directory above it, keep some users from reading it.
@@ -236,7 +242,9 @@ impl CopyPermissions {
         };
         Ok(match model {
             Some(model) => limit.within(&model.rights),
-            None if self.source.as_ref().is_some_and(Source::has_list) => limit,
+            None if self.ignores_umask || self.source.as_ref().is_some_and(Source::has_list) => {
+                limit
+            }
             None => limit.within(&Rights::of_mode(found.mode(), gid)),
         })
     }

@@ -211,7 +211,8 @@ fn refuse_gcloud_login(environment: &Environment) -> Result<(), String> {
     let (home, folder) =
         if cfg!(windows) { ("APPDATA", "gcloud") } else { ("HOME", ".config/gcloud") };
     let file = format!("{folder}/application_default_credentials.json");
-    if environment.get(home).is_some_and(|home| Path::new(home).join(&file).exists()) {
+    // The client cannot read a file that this process cannot see.
+    if environment.get(home).is_some_and(|home| Path::new(home).join(&file).metadata().is_ok()) {
         return Err(format!(
             "the gcloud login in ${home}/{file} would replace this machine's identity; unset \
              {home}, or name the file in GOOGLE_APPLICATION_CREDENTIALS and omit --credentials"

@@ -1,11 +1,11 @@
 //! `restore --follow`: keeps a standby up to date, or replaces one that cannot continue.
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use ringwal::ReplicationError::{Diverged, Gap, LateStart, NotReplica, Superseded};
-use ringwal::cli_support::Replacement;
+use ringwal::cli_support::anew::Anew;
+use ringwal::cli_support::exists;
 use ringwal::cli_support::pauses::Pauses;
 use ringwal::cli_support::private::ModeBefore;
 use ringwal::replication::LogIdentity;
@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::cli::{Args, RestoreArgs};
 use crate::exit::Failure;
 use crate::output;
-use crate::restore::{report_in_place, require_empty, this_command};
+use crate::restore::{require_empty, this_command};
 use crate::signals::Signals;
 use crate::store;
 
@@ -37,14 +37,14 @@ pub(crate) async fn follow(
     output::print_in_background()?;
     let archive = store::open(&options.url, args)?;
     let identity = signals.cancel(archive.status()).await?.identity;
-    if options.start_anew
-        && let Some(done) = Replacement::resume(&options.dir, &this_command(&options.dir))?
-    {
-        report_in_place(&done);
+    let mut anew = None;
+    if options.start_anew {
+        let command = this_command(&options.dir);
+        anew = Some(Anew::new(&options.dir, identity.shard, command, output::say_plain)?);
     }
     let is_events = identity.kind == Some(Kind::Events);
     let mut dir = if is_events { options.dir.join("wal") } else { options.dir.clone() };
-    if is_events && !dir.exists() {
+    if is_events && !exists(&dir)? {
         require_empty(&options.dir)?;
         // A replica makes the directory that it is given private, and adds `wal` unless that is
         // its name.
@@ -57,8 +57,6 @@ pub(crate) async fn follow(
     let mode = ModeBefore::of(&options.dir);
     let mut pauses = PAUSES;
     let mut retries = 0;
-    // Only at the start: a later divergence is news to the operator.
-    let mut may_start_anew = options.start_anew;
     let following = async {
         loop {
             // A replica accepts nothing after a failed write, so it is kept only after a success.
@@ -73,7 +71,7 @@ pub(crate) async fn follow(
                 Ok(seq) => {
                     (pause, pauses) = (POLL, PAUSES);
                     retries = 0;
-                    may_start_anew = false;
+                    anew = None;
                     if shown.is_none()
                         && let Some(note) = mode.note()
                     {
@@ -84,11 +82,8 @@ pub(crate) async fn follow(
                         output::report(args.json, json, &format!("caught up to record {seq}"))?;
                     }
                 }
-                Err(error)
-                    if may_start_anew && cannot_continue(&error, builder(&dir, identity)) =>
-                {
-                    may_start_anew = false;
-                    start_anew(&archive, &options.dir, identity).await?;
+                Err(error) if let Some(anew) = anew.take_if(|it| cannot_continue(&error, it)) => {
+                    start_anew(&archive, anew, identity).await?;
                     continue;
                 }
                 Err(Error::NotRestorable { timeline, .. }) => {
@@ -121,50 +116,28 @@ fn builder(dir: &Path, identity: LogIdentity) -> Builder {
     Log::builder(dir).shard(identity.shard)
 }
 
-/// Whether `error` shows that only a new replica in the place of `old` can follow the archive.
-fn cannot_continue(error: &Error, old: Builder) -> bool {
-    let Error::Log(error) = error else {
-        return matches!(error, Error::OtherLog { .. } | Error::NotRestorable { .. });
-    };
-    match error.root_cause() {
-        ringwal::Error::Corrupt(_)
-        | ringwal::Error::OutOfRange { op: "rewind", .. }
-        | ringwal::Error::Replication(
-            Diverged { .. } | Gap { .. } | LateStart { .. } | Superseded { .. },
-        ) => true,
-        // An ordinary log may be the leader, so it must be demoted first. A damaged one cannot be.
-        ringwal::Error::Replication(NotReplica { .. }) => {
-            old.verify().is_ok_and(|found| found.corruption.is_some())
-        }
-        _ => false,
+/// Whether `error` shows that only a new replica can follow the archive.
+fn cannot_continue(error: &Error, anew: &Anew) -> bool {
+    match error {
+        Error::Log(error) => anew.is_needed(error),
+        _ => matches!(error, Error::OtherLog { .. } | Error::NotRestorable { .. }),
     }
 }
 
-/// Makes a new replica inside `dir`, and puts it in the place of the old one.
-async fn start_anew(archive: &Archive, dir: &Path, identity: LogIdentity) -> Result<(), Failure> {
-    let shards = [identity.shard].into();
-    let replacement = Replacement::begin(dir, shards, identity.kind, &this_command(dir))?;
-    replacement.require_fit(identity)?;
-    output::say("the replica cannot continue, so a new one is made beside it");
-    let mut standby = archive.standby(builder(&replacement.new_dir(), identity).replica()?);
-    standby.catch_up().await?;
-    let replica = standby.into_replica();
-    if !replica.is_complete() {
-        return Err(Failure::failed(
-            "the archive has no complete copy of the log yet, so the old replica stays; let the \
-             archiver run, and repeat this command",
-        ));
+/// Makes a new replica, and puts it in the place of the old one.
+async fn start_anew(archive: &Archive, anew: Anew, identity: LogIdentity) -> Result<(), Failure> {
+    let copy = |dir: PathBuf| async move {
+        let mut standby = archive.standby(builder(&dir, identity).replica()?);
+        standby.catch_up().await?;
+        Ok::<_, Error>(standby.into_replica().is_complete())
+    };
+    if anew.replace(&identity.into(), copy).await? {
+        return Ok(());
     }
-    let made = replica.dir().to_path_buf();
-    drop(replica);
-    if let Some(damage) = builder(&made, identity).verify()?.corruption {
-        return Err(ringwal::Error::Corrupt(damage).into());
-    }
-    report_in_place(&replacement.finish()?);
-    output::say_plain(
-        "next:     Omit --start-anew from now on, and start the replica's consumers.",
-    );
-    Ok(())
+    Err(Failure::failed(
+        "the archive has no complete copy of the log yet, so the old replica stays; let the \
+         archiver run, and repeat this command",
+    ))
 }
 
 fn may_be_damaged_reply(error: &Error) -> bool {

@@ -43,9 +43,15 @@ pub(crate) fn write(path: &Path, url: &str, metrics: &[(&str, f64)]) -> Result<(
         );
     }
     // The rename would replace a device or a link such as /dev/stdout.
-    if path.symlink_metadata().is_ok_and(|found| !found.is_file()) {
-        let path = path.display();
-        return Err(Failure::request(format!("--metrics-file {path} is not a regular file")));
+    match path.symlink_metadata() {
+        Ok(found) if !found.is_file() => {
+            let path = path.display();
+            return Err(Failure::request(format!("--metrics-file {path} is not a regular file")));
+        }
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            return Err(Failure::of_path("write metrics to", path, &error));
+        }
+        _ => {}
     }
     let temporary = path.with_added_extension(format!("{}.tmp", std::process::id()));
     let written = std::fs::File::create_new(&temporary).and_then(|mut file| {

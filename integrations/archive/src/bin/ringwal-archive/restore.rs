@@ -8,7 +8,7 @@ use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::cli_support::private::ModeBefore;
 use ringwal::cli_support::replaced::{AFTER_RESTORE, describe, old_dir};
-use ringwal::cli_support::{Replacement, absolute_word, argument_word, is_harmless, time};
+use ringwal::cli_support::{Maker, Replacement, absolute_word, argument_word, is_harmless, time};
 use ringwal::{Replaced, Seq};
 use ringwal_archive::{Error, Target};
 use serde_json::json;
@@ -21,13 +21,14 @@ use crate::store;
 pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Failure> {
     let archive = store::open(&options.url, args)?;
     let command = this_command(&options.dir);
-    if !options.dry_run
-        && let Some(done) = Replacement::resume(&options.dir, &command)?
-    {
-        let json = json!({ "dir": options.dir.to_string_lossy(), "old_dir": old_dir(Some(&done)) });
-        output::report(args.json, json, "finished the interrupted restore")?;
-        report_replaced(&done);
-        return Ok(());
+    // This comes first, so that the log opens again even if the archive cannot be read.
+    let replacement = if options.dry_run {
+        None
+    } else {
+        Some(Replacement::new(&options.dir, None, Maker::Restore, command.clone())?)
+    };
+    if replacement.iter().flat_map(Replacement::finished).any(|done| !done.shards.is_empty()) {
+        output::say("finished the interrupted restore");
     }
     let target = options.to_seq.map(|seq| Target::Seq(Seq::new(seq)));
     let target = target.or(options.to_time.map(Target::TimeNanos)).unwrap_or(Target::Latest);
@@ -53,11 +54,13 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         return Err(Failure::of_path("restore to", &options.dir, &error));
     }
     let mut replaced = None;
-    if !options.dry_run {
+    if let Some(replacement) = &replacement {
         let progress = Progress::of("entries");
         let progress = |done, total| progress.set(done, total);
         let mode = ModeBefore::of(&options.dir);
-        if options.replace {
+        if let Some(done) = plan.done_by(replacement)? {
+            replaced = Some(done);
+        } else if options.replace {
             replaced = Some(plan.replace(&options.dir, progress).await?);
         } else {
             plan.run(&options.dir, progress).await.map_err(suggest_replace)?;
@@ -120,14 +123,13 @@ pub(crate) fn this_command(dir: &Path) -> String {
 }
 
 /// Says where the new files and the old ones are, and which consumers the new log has.
-pub(crate) fn report_in_place(done: &Replaced) {
-    let kept = kept_consumers(&done.dir, &done.shards).unwrap_or_default();
-    describe(done).lines().chain(kept.lines()).for_each(output::say_plain);
-}
-
 fn report_replaced(done: &Replaced) {
-    report_in_place(done);
-    AFTER_RESTORE.lines().for_each(output::say_plain);
+    let kept = kept_consumers(&done.dir, &done.shards).unwrap_or_default();
+    describe(done)
+        .lines()
+        .chain(kept.lines())
+        .chain(AFTER_RESTORE.lines())
+        .for_each(output::say_plain);
 }
 
 fn suggest_replace(error: Error) -> Failure {

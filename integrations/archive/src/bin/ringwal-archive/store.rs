@@ -201,7 +201,11 @@ pub(crate) fn log_dir(dir: &Path) -> Result<PathBuf, Failure> {
     let entries = fs::read_dir(dir).map_err(|it| Failure::of_path("open the log", dir, &it))?;
     let is_log = entries.flatten().any(|it| it.path().extension().is_some_and(|end| end == "seg"));
     let inner = dir.join("wal");
-    Ok(if inner.is_dir() && !is_log { inner } else { dir.to_path_buf() })
+    Ok(if !is_log && ringwal::cli_support::is_directory(&inner)? {
+        inner
+    } else {
+        dir.to_path_buf()
+    })
 }
 
 /// The consumers of the log in [`log_dir`]. Fails if there is no log.

@@ -26,11 +26,12 @@ mod rewind;
 use std::process::ExitCode;
 
 use ringwal::Seq;
+use ringwal::cli_support::anew::Anew;
 use ringwal::replication::ShardId;
 
 use crate::commands::follow::child::TICK;
 use crate::commands::follow::report::Report;
-use crate::commands::follow::retry::{Ended, Stage, follow_with_retries};
+use crate::commands::follow::retry::{Ended, Stage, advise_on_space, follow_with_retries};
 use crate::commands::follow::rewind::rewind;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
@@ -43,16 +44,14 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
     if let Some(seq) = args.rewind_to {
         return rewind(args, Seq::new(seq));
     }
-    if args.start_anew {
-        anew::resume(args)?;
-    }
+    let anew = anew::permission(args)?;
     if args.must_exist {
         require_log(&log_dir(&args.dir), ShardId::new(args.shard))?;
     }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signals", error))?;
     let mut report = Report::new(args.json)?;
-    let followed = follow_or_replace(args, &stop, &mut report);
+    let followed = follow_or_replace(args, anew, &stop, &mut report).map_err(advise_on_space);
     let mut printed = report.printer.flush(LAST_LINES_WAIT);
     // The report of `--once` is its result, so only a signal ends the wait for its reader.
     while args.once && matches!(printed, Ok(false)) && !stop.is_stopped() {
@@ -63,13 +62,21 @@ pub(crate) fn run(args: &FollowArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn follow_or_replace(args: &FollowArgs, stop: &Stop, report: &mut Report) -> Result<(), Failure> {
+fn follow_or_replace(
+    args: &FollowArgs,
+    anew: Option<Anew>,
+    stop: &Stop,
+    report: &mut Report,
+) -> Result<(), Failure> {
     let mut follow = |stage: Stage<'_>| follow_with_retries(args, stage, stop, report);
-    let first = if args.start_anew { Stage::OnTrial } else { Stage::InPlace };
-    if follow(first)? == Ended::NeedsNewReplica
-        && anew::replace(args, |dir| Ok(follow(Stage::Beside(dir))? == Ended::CaughtUp))?
-    {
-        follow(Stage::InPlace)?;
+    if let Some(anew) = anew {
+        let is_replaced = follow(Stage::OnTrial(&anew))? == Ended::NeedsNewReplica
+            && anew.replace_blocking(|dir| {
+                follow(Stage::Beside(dir)).map(|ended| ended == Ended::CaughtUp)
+            })?;
+        if !is_replaced {
+            return Ok(());
+        }
     }
-    Ok(())
+    follow(Stage::InPlace).map(drop)
 }

@@ -4,10 +4,10 @@ use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ringwal::cli_support::anew::Anew;
 use ringwal::replication::{Follower, ShardId};
 use ringwal::{Error, Log, ReplicationError};
 
-use crate::commands::follow::anew;
 use crate::commands::follow::args::FollowArgs;
 use crate::commands::follow::attempt::{Attempt, SSH_FAILED};
 use crate::commands::follow::child::{connected, wait_between_sessions};
@@ -26,11 +26,11 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const HOPELESS: [i32; 3] = [USAGE as i32, 126, 127];
 
 /// Which replica follows.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) enum Stage<'a> {
     InPlace,
-    /// The same, but it is to be replaced if it cannot continue.
-    OnTrial,
+    /// The same, but it is to be replaced if its first contact shows that it cannot continue.
+    OnTrial(&'a Anew),
     /// Its replacement in this directory, until that has caught up.
     Beside(&'a Path),
 }
@@ -54,12 +54,12 @@ pub(super) fn follow_with_retries(
         let log = Log::builder(dir).shard(ShardId::new(args.shard));
         // `--start-anew` must find the damage for which it replaces a replica.
         let replica =
-            log.fast_open(args.fast_open && !matches!(stage, Stage::OnTrial)).replica()?;
+            log.fast_open(args.fast_open && !matches!(stage, Stage::OnTrial(_))).replica()?;
         Follower::new(replica, name).map(|follower| follower.timeout(args.timeout))
     };
     let open = || match stage {
         Stage::Beside(dir) => open_in(dir)?.replacing(&log_dir(&args.dir)),
-        Stage::InPlace | Stage::OnTrial => open_in(&args.dir),
+        Stage::InPlace | Stage::OnTrial(_) => open_in(&args.dir),
     };
     let mut delay = Duration::ZERO;
     let mut has_worked = false;
@@ -73,11 +73,14 @@ pub(super) fn follow_with_retries(
                 ControlFlow::Continue(failed) => failed,
             },
         };
+        has_worked |= attempt.worked.is_some();
         match stage {
-            Stage::OnTrial if anew::is_needed(args, &error) => return Ok(Ended::NeedsNewReplica),
-            // Waiting would keep the disk full, and the old replica's consumers locked out.
+            Stage::OnTrial(anew) if !has_worked && anew.is_needed(&error) => {
+                return Ok(Ended::NeedsNewReplica);
+            }
+            // Waiting would keep the disk full.
             Stage::Beside(_) if matches!(error.root_cause(), Error::NoSpace { .. }) => {
-                return Err(failure_of(error));
+                return Err(error.into());
             }
             _ => {}
         }
@@ -86,7 +89,6 @@ pub(super) fn follow_with_retries(
         {
             return Err(failure);
         }
-        has_worked |= attempt.worked.is_some();
         let Some(cause) = passing_cause(args, stop, error.clone(), &attempt, has_worked)? else {
             return Ok(Ended::Stopped);
         };
@@ -111,11 +113,10 @@ fn lacks_resources(error: &Error) -> bool {
 }
 
 /// Adds the manual's page to a lack of space, because a replica may have nothing that it can free.
-fn failure_of(error: Error) -> Failure {
-    if !matches!(error.root_cause(), Error::NoSpace { .. }) {
-        return error.into();
+pub(super) fn advise_on_space(cause: Failure) -> Failure {
+    if !matches!(&cause, Failure::Log(it) if matches!(it.root_cause(), Error::NoSpace { .. })) {
+        return cause;
     }
-    let cause = Failure::from(error);
     Failure::Advised(format!("{cause}, or see \"Full disks\" in the manual (docs/full-disks.md)"))
 }
 
@@ -195,9 +196,9 @@ fn passing_cause(
             text.to_string()
         }
         cause if lacks_resources(cause) && !args.once => {
-            return Ok(Some(failure_of(error).to_string()));
+            return Ok(Some(advise_on_space(error.into()).to_string()));
         }
-        _ => return Err(failure_of(error)),
+        _ => return Err(error.into()),
     };
     let program = args.command[0].display();
     let reason = match (stop.reason(), attempt.code, attempt.pause) {

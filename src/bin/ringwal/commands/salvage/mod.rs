@@ -2,26 +2,24 @@
 
 mod effects;
 mod machine;
+mod replace;
 mod report;
 
-use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::ArgGroup;
-use ringwal::cli_support::replaced::{AFTER_SALVAGE, describe, old_dir};
-use ringwal::cli_support::{Replacement, ShardSet, absolute_word};
+use ringwal::cli_support::ShardSet;
 use ringwal::replication::ShardId;
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{Kind, Log, Replaced, Salvage};
-use serde_json::json;
 
 use crate::commands::salvage::effects::Effects;
 use crate::commands::salvage::machine::{StateLeft, has_machine_records};
 use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::old_kind;
-use crate::output::advice::{log_arguments, shard_option};
+use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::losses::{
     CopyKind, report_consumers, report_encryption, report_left_out, report_losses,
@@ -45,7 +43,8 @@ If a backup has the lost records, restore that instead.
 
 --replace makes the new log inside DIR, and then moves the damaged one to a subdirectory, which it
 names. It deletes nothing, and leaves other files and shards as they are. It refuses while a writer,
-a follower or a consumer runs. If it is interrupted, repeat it. The other forms never change DIR.
+a follower or a consumer runs, and it refuses a replica. If it is interrupted, repeat it. The other
+forms never change DIR.
 
 Sequence numbers have no gaps, so records before a gap get higher numbers, which the report lists.
 The consumers are kept, and move with their records. Damaged records that the last checkpoint covers
@@ -92,34 +91,34 @@ pub(crate) struct SalvageArgs {
 }
 
 pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
-    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
-    let mut replacement = None;
     if args.replace && !args.dry_run {
-        new_dir::begin_replacing(&args.dir)?;
-        let command = format!(
-            "ringwal salvage {}{} --replace{}",
-            absolute_word(&args.dir),
-            shard_option(),
-            options(args, args.max_loss)
-        );
-        Replacement::require_no_other(&args.dir, shard, &command)?;
-        if let Some(done) = Replacement::resume(&args.dir, &command)? {
-            return report_resumed(args, &done);
-        }
-        require_log(&dir, shard)?;
-        // Before the search, so that no writer changes the log after it.
-        replacement = Some(Replacement::begin(&args.dir, BTreeSet::from([shard]), None, &command)?);
+        return replace::run(args);
     }
-    require_log(&dir, shard)?;
+    require_log(&log_dir(&args.dir), ShardId::new(args.shard))?;
+    if args.replace {
+        replace::refuse_replica(args)?;
+    }
     match &args.to {
         Some(target) if args.dry_run => new_dir::require_new(target)?,
         Some(target) => new_dir::begin(target)?,
         None => {}
     }
-    let mut found = if dir == args.dir {
+    let outcome = search(args, &args.dir)?;
+    let target = args.to.as_deref().filter(|_| !args.dry_run && refusal(args, &outcome).is_none());
+    print_report(args, &outcome)?;
+    if let Some(target) = target {
+        write(&outcome, target)?;
+    }
+    conclude(args, &outcome, target, None)
+}
+
+/// Finds what can be saved of the log in `given`.
+fn search(args: &SalvageArgs, given: &Path) -> Result<Outcome, Failure> {
+    let (dir, shard) = (log_dir(given), ShardId::new(args.shard));
+    let mut found = if dir == given {
         Log::builder(&dir).shard(shard).salvage()?
     } else {
-        let config = WalConfig { dir: args.dir.clone(), ..WalConfig::default() };
+        let config = WalConfig { dir: given.to_path_buf(), ..WalConfig::default() };
         WalHandle::builder(config).shard(shard).salvage()?
     };
     found.recovery.kind = found.recovery.kind.or_else(|| old_kind(&dir, shard));
@@ -148,54 +147,39 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let effects = Effects::of(&found, kind)?;
     let has_others = ShardSet::of(&dir)?.expected().iter().any(|other| *other != shard);
     let shard = has_others.then_some(shard);
-    conclude(args, &Outcome { found, shard, kind, filled, cut, effects, machine }, replacement)
+    Ok(Outcome { found, shard, kind, filled, cut, effects, machine })
 }
 
-/// Reports a replacement that an earlier run had begun. That run has printed the report.
-fn report_resumed(args: &SalvageArgs, done: &Replaced) -> Result<ExitCode, Failure> {
-    if args.json {
-        print(format_args!("{}\n", json!({ "old_dir": old_dir(Some(done)) })))?;
-    }
-    say(describe(done))?;
-    report_consumers(&args.dir, &done.shards)?;
-    say(AFTER_SALVAGE)?;
-    Ok(ExitCode::SUCCESS)
+/// Prints the text report. It comes before the new log is written, which can take long.
+fn print_report(args: &SalvageArgs, outcome: &Outcome) -> Result<(), Failure> {
+    if args.json { Ok(()) } else { print(Report { outcome, dir: &args.dir }) }
 }
 
-/// Writes the new log if it is wanted and acceptable, and reports.
+fn write(outcome: &Outcome, target: &Path) -> Result<(), Failure> {
+    let Outcome { found, kind, filled, machine, .. } = outcome;
+    match (kind, machine) {
+        (Some(Kind::Streams), _) => found.write_mended_to(target, filled)?,
+        (_, Some(left)) => found.write_replacing_to(target, &|record| left.discard(record))?,
+        _ => found.write_to(target)?,
+    };
+    Ok(())
+}
+
+/// Prints the rest of the report, and chooses the exit code. `target` has the new log, if any.
 fn conclude(
     args: &SalvageArgs,
     outcome: &Outcome,
-    replacement: Option<Replacement>,
+    target: Option<&Path>,
+    replaced: Option<&Replaced>,
 ) -> Result<ExitCode, Failure> {
-    let Outcome { found, kind, filled, machine, .. } = outcome;
-    let lost = outcome.records_lost();
-    let refusal = refusal(args, outcome);
-    // An undamaged log stays, so that the command is safe to repeat.
-    let replacement = replacement.filter(|_| refusal.is_none() && outcome.has_repair());
-    let target = match &replacement {
-        Some(replacement) => Some(replacement.new_dir()),
-        None => args.to.clone().filter(|_| !args.dry_run && refusal.is_none()),
-    };
-    if !args.json {
-        print(Report { outcome, dir: &args.dir })?;
-    }
-    if let Some(target) = &target {
-        match (kind, machine) {
-            (Some(Kind::Streams), _) => found.write_mended_to(target, filled)?,
-            (_, Some(left)) => found.write_replacing_to(target, &|record| left.discard(record))?,
-            _ => found.write_to(target)?,
-        };
-    }
-    let replaced = replacement.map(Replacement::finish).transpose()?;
-    let target = if replaced.is_some() { Some(&*args.dir) } else { target.as_deref() };
+    let found = &outcome.found;
     match args.json {
-        true => print(to_json(outcome, target, replaced.as_ref()))?,
+        true => print(to_json(outcome, target, replaced))?,
         false => print(NextStep {
             outcome,
             dir: &args.dir,
             target,
-            replaced: replaced.as_ref(),
+            replaced,
             command: to_write(args, outcome),
         })?,
     }
@@ -212,13 +196,15 @@ fn conclude(
         report_consumers(target, &[ShardId::new(args.shard)])?;
         report_encryption(&log_dir(&args.dir), target)?;
     }
-    if let Some(refusal) = refusal {
-        return Err(refusal);
-    }
+    // An interrupted run may have had a higher limit than this one.
+    let is_within_limit = match refusal(args, outcome) {
+        Some(refusal) if target.is_none() => return Err(refusal),
+        refusal => refusal.is_none(),
+    };
     // Without `state`, or behind a bad block, nobody can count the loss.
     let is_counted = !found.is_state_lost && found.bad_blocks.is_empty();
-    let is_accepted = args.replace && args.max_loss.is_some();
-    let is_whole = lost == 0 && outcome.cut.is_empty();
+    let is_accepted = args.replace && args.max_loss.is_some() && is_within_limit;
+    let is_whole = outcome.records_lost() == 0 && outcome.cut.is_empty();
     Ok(if is_counted && (is_whole || is_accepted) {
         ExitCode::SUCCESS
     } else {
@@ -270,7 +256,9 @@ fn to_write(args: &SalvageArgs, outcome: &Outcome) -> String {
     let limit = args.max_loss.filter(|most| outcome.records_lost() <= *most);
     let choice = if needs_choice(args, outcome) { " --skip-damage" } else { "" };
     let dir = log_arguments(&args.dir);
-    format!("ringwal salvage {dir}{}{choice} --replace", options(args, limit))
+    let place =
+        if matches!(replace::is_replica(args), Ok(true)) { "--to NEWDIR" } else { "--replace" };
+    format!("ringwal salvage {dir}{}{choice} {place}", options(args, limit))
 }
 
 /// The log's kind. If records and the `state` file are lost, the saved records decide.

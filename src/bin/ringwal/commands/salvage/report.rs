@@ -69,7 +69,7 @@ impl Outcome {
     }
 
     /// The next sequence number. Cutting a stream appends two records.
-    fn next_seq(&self) -> u64 {
+    pub(super) fn next_seq(&self) -> u64 {
         let filled: u64 = self.filled.iter().map(|(_, range)| range.end - range.start).sum();
         self.found.next_seq.get().saturating_add(filled + 2 * self.cut.len() as u64)
     }

@@ -99,10 +99,12 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
     match (args.json, args.watch) {
         (true, None) => {
             let machine = machine().and_then(Result::ok);
-            print(show::to_json(&stats, writer(), machine, holder(&stats)?))?;
+            print(show::to_json(&dir, &stats, writer(), machine, holder(&stats)?))?;
         }
         (true, Some(every)) => {
-            watch::each(&mut stats, every, |stats, _| show::to_json(stats, writer(), None, None))?;
+            watch::each(&mut stats, every, |stats, _| {
+                show::to_json(&dir, stats, writer(), None, None)
+            })?;
         }
         (false, watch) => {
             let writer = writer();

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use indicatif::{BinaryBytes, HumanCount};
-use ringwal::cli_support::time;
+use ringwal::cli_support::{OldLog, log_dir, old_logs, time};
 use ringwal::{Histogram, LogStats, SegmentStats};
 use serde_json::{Value, json};
 
@@ -43,6 +43,10 @@ impl fmt::Display for Page<'_> {
         writeln!(f, "{}: {replica}{kind}{open}", dir.display())?;
         self.fmt_records(f)?;
         self.fmt_state(f)?;
+        for OldLog { dir, bytes } in old_logs(&log_dir(dir)) {
+            let (dir, bytes) = (dir.display(), BinaryBytes(bytes));
+            writeln!(f, "replaced:   {bytes} in {dir}; delete it once you have checked the data")?;
+        }
         self.fmt_segments(f)
     }
 }
@@ -208,6 +212,7 @@ fn times(stats: &LogStats) -> (u64, u64) {
 
 /// The statistics as a line of JSON.
 pub(super) fn to_json(
+    dir: &Path,
     stats: &LogStats,
     writer: Option<u32>,
     machine: Option<MachineStats>,
@@ -238,6 +243,9 @@ pub(super) fn to_json(
         "losses": stats.losses.len(),
         "spares": stats.spares.0,
         "spare_bytes": stats.spares.1,
+        "replaced": old_logs(dir).iter().map(|old| {
+            json!({ "path": old.dir.display().to_string(), "bytes": old.bytes })
+        }).collect::<Vec<_>>(),
         "batch_records": histogram(&stats.batch_records),
         "batch_bytes": histogram(&stats.batch_bytes),
         "segments": stats.segments.iter().map(segment_to_json).collect::<Vec<_>>(),

@@ -94,6 +94,6 @@ mod tests {
             assert_ne!(scratch.path(), left.path());
             scratch.path().to_path_buf()
         };
-        assert!(!path.exists() && left.path().join("log").exists());
+        assert!(!path.try_exists().unwrap() && left.path().join("log").try_exists().unwrap());
     }
 }

@@ -18,7 +18,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn remove_files_absent_from(from: &Path, to: &Path) {
-    let is_absent = |file: &PathBuf| !from.join(file.file_name().unwrap()).exists();
+    let is_absent = |file: &PathBuf| !from.join(file.file_name().unwrap()).try_exists().unwrap();
     files(to).into_iter().filter(is_absent).for_each(|file| fs::remove_file(file).unwrap());
 }
 

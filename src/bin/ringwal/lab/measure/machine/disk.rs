@@ -86,7 +86,7 @@ fn by_source(dir: &Path) -> Option<(String, PathBuf)> {
     let device = fs::canonicalize(source.starts_with("/dev/").then_some(source)?).ok()?;
     let name = device.file_name()?.to_string_lossy().into_owned();
     let path = fs::canonicalize(Path::new("/sys/class/block").join(&name)).ok()?;
-    match path.parent().filter(|_| path.join("partition").exists()) {
+    match path.parent().filter(|_| path.join("partition").try_exists().unwrap_or(false)) {
         Some(whole) => Some((whole.file_name()?.to_string_lossy().into_owned(), whole.into())),
         None => Some((name, path)),
     }

@@ -88,7 +88,7 @@ fn container() -> Fact {
     if !cfg!(target_os = "linux") {
         return Err("it is known on Linux only".to_owned());
     }
-    let found = TRACES.iter().find(|(path, _)| Path::new(path).exists());
+    let found = TRACES.iter().find(|(path, _)| Path::new(path).try_exists().unwrap_or(false));
     Ok(found.map_or("no trace of one", |(_, name)| name).to_owned())
 }
 

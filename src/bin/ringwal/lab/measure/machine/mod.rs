@@ -82,7 +82,9 @@ pub(crate) fn block_device(dir: &Path) -> Result<(String, PathBuf), String> {
     let path = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"))
         .map_err(|_| "the file system is not on a single block device".to_owned())?;
     let whole = match path.parent() {
-        Some(parent) if path.join("partition").exists() => parent.to_path_buf(),
+        Some(parent) if path.join("partition").try_exists().unwrap_or(false) => {
+            parent.to_path_buf()
+        }
         _ => path,
     };
     let name = whole.file_name().unwrap_or_default().to_string_lossy().into_owned();
