@@ -2,7 +2,8 @@
 # Power cuts under real file systems, and under one that keeps no more than POSIX requires. Checks
 # after each that every acknowledged record is there. Needs root, FUSE and loop devices.
 #
-#   scripts/power-cuts/run.sh [KIND...]     files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy;
+#   scripts/power-cuts/run.sh [KIND...]     files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy
+#                                           ext4-restore xfs-restore btrfs-restore;
 #                                           without KIND, all that are available
 #   scripts/power-cuts/run.sh --prove       deliberate bugs: fails unless each one is found
 #
@@ -120,7 +121,7 @@ if [ "${1:-}" = --prove ]; then
     prove
     exit
 fi
-kinds=(files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy)
+kinds=(files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy {ext4,xfs,btrfs}-restore)
 for kind in "$@"; do
     [[ " ${kinds[*]} " == *" $kind "* ]] && continue
     echo "there is no kind '$kind'; the kinds are: ${kinds[*]}" >&2

@@ -14,6 +14,7 @@
 //!   of everything else any part. `xfs-16k` and `xfs-64k` have blocks larger than a page.
 //! - `ext4-busy`, `xfs-busy`: the log recycles files as a busy one does, and the disk fills at
 //!   times.
+//! - `ext4-restore`, `xfs-restore`, `btrfs-restore`: a restore runs in place of the writer.
 //!
 //! One recording gives many moments: half of them right at an acknowledgement, the others anywhere.
 //! Some of the states go on: a writer recovers the log there, appends, and the power is cut again.
@@ -35,6 +36,7 @@ mod busy;
 mod files;
 mod image;
 mod mounts;
+mod restore;
 mod world;
 
 /// How many moments of one recording are tried.
@@ -49,6 +51,9 @@ fn main() -> ExitCode {
         std::fs::create_dir_all(&arguments.scratch).map_err(|error| error.to_string())?;
         match arguments.kind.as_str() {
             "files" => Run::new(&arguments).all(&files::Files::new(&arguments.scratch)),
+            kind if let Some(disk) = kind.strip_suffix("-restore") => {
+                restore::all(&image::Image::new(disk, &arguments.scratch)?, &arguments)
+            }
             kind => Run::new(&arguments)
                 .all(&image::Image::new(kind.trim_end_matches("-busy"), &arguments.scratch)?),
         }
