@@ -4,9 +4,10 @@
 //! the clock. They can fall after a restart, and those of an import can have any order. So each run
 //! is searched by itself, and the headers of records that belong to no known run are scanned.
 //!
-//! 1. The two batches between which a search ends are verified, so no damaged header can mislead
-//!    it.
-//! 2. Elsewhere only headers are read. Damage to the time in one can hide that batch, but no other.
+//! 1. The two batches between which a search ends are verified. The headers that lead there are
+//!    only hints.
+//! 2. Any other header by which records are selected or passed over must match its digest. One
+//!    flipped bit in a time or a count would otherwise hide records without an error.
 //! 3. Records that are freed during the search are skipped. A cut fails it.
 //!
 //! Threading: one owner.
@@ -25,7 +26,7 @@ use crate::engine::read::reader::Reader;
 use crate::error::{Error, Result};
 use crate::format::{BatchHeader, History, LogTime};
 use crate::segment::headers::Headers;
-use crate::segment::seek::{Boundary, Seek, Shape, first_header};
+use crate::segment::seek::{Boundary, Found, Seek, Shape, first_header};
 use crate::segment::window::Window;
 use crate::seq::Seq;
 
@@ -117,13 +118,19 @@ impl Reader {
         Ok(with_history(storage, || Ok(watch.state()?.0))?.1)
     }
 
-    /// The unverified header of the batch that has record `seq`, if a search finds it.
+    /// The verified header of the batch that has record `seq`, if a search finds it.
     fn header_of(&self, seq: Seq) -> Result<Option<BatchHeader>> {
         let reader = self.fork(seq);
         let segment = reader.open_segment()?;
+        let mut verified = None;
         let found = reader.search(&segment, Neighbours::default(), seq.get())?;
+        if let Some((Found { at, header: Some(header), .. }, _)) = found
+            && reader.verifier_of(&segment)?.confirms(at.offset, &header)?
+        {
+            verified = Some(header);
+        }
         reader.check_live(segment.info.first_seq)?;
-        Ok(found.and_then(|(found, _)| found.header))
+        Ok(verified)
     }
 }
 
@@ -170,7 +177,7 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
         if !is_run {
             return self.scan(last);
         }
-        if !self.begins_late(first, last)?
+        if !self.begins_late(first)?
             && let Some(start) = self.search(first, last, Ordering::Equal)?
         {
             let end = self.search(start, last, Ordering::Greater)?.map_or(last, Seq::prev);
@@ -201,10 +208,15 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
         let tag = reader.files.origin.tag;
         let mut headers = Headers::new(reader.shard.get(), tag, first_seq.get());
         let mut window = Window::default();
+        let mut verifier = reader.verifier_of(&segment)?;
         let unjudged = (self.next, self.last);
         while self.next <= last.min(self.last)
-            && let Some((_, header)) = headers.next_in(&*segment.file, &mut window)?
+            && let Some((offset, header)) = headers.next_in(&*segment.file, &mut window)?
         {
+            // An earlier batch only leads to the next header, which must continue it.
+            if header.last_seq() >= self.next.get() && !verifier.confirms(offset, &header)? {
+                break;
+            }
             self.judge(last.min(Seq::new(header.last_seq())), header.time_nanos);
         }
         if let Err(error) = reader.check_live(first_seq) {
@@ -241,7 +253,7 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
     /// The first record from `first` to `last`, which are in one run, whose place is at least
     /// `min`.
     fn search(&mut self, first: Seq, last: Seq, min: Ordering) -> Result<Option<Seq>> {
-        if self.ends_before(first, last, min)? {
+        if self.ends_before(last, min)? {
             return Ok(None);
         }
         let early = self.last_before(first, last, min)?;
@@ -252,39 +264,17 @@ impl<F: FnMut(u64, RangeInclusive<u64>) -> Ordering> Selection<F> {
         }
     }
 
-    /// Whether the headers show that the place of all these records is below `min`. That takes the
-    /// last two, because damage to one time must not hide a whole run.
-    fn ends_before(&mut self, first: Seq, mut last: Seq, min: Ordering) -> Result<bool> {
-        for _ in 0..2 {
-            match self.reader.header_of(last)? {
-                Some(header) if self.place(header.time_nanos) < min => {
-                    last = Seq::new(header.first_seq).prev();
-                }
-                _ => return Ok(false),
-            }
-            if last < first {
-                break;
-            }
-        }
-        Ok(true)
+    /// Whether a header shows that the place of a run's records up to `last` is below `min`.
+    fn ends_before(&mut self, last: Seq, min: Ordering) -> Result<bool> {
+        let header = self.reader.header_of(last)?;
+        Ok(header.is_some_and(|header| self.place(header.time_nanos) < min))
     }
 
-    /// Whether the headers show that all these records are too late. As in
-    /// [`ends_before`](Self::ends_before), that takes two. A search would read a whole batch of
-    /// each later run.
-    fn begins_late(&mut self, mut first: Seq, last: Seq) -> Result<bool> {
-        for _ in 0..2 {
-            match self.reader.header_of(first)? {
-                Some(header) if self.place(header.time_nanos) == Ordering::Greater => {
-                    if header.last_seq() >= last.get() {
-                        break;
-                    }
-                    first = Seq::new(header.last_seq()).next();
-                }
-                _ => return Ok(false),
-            }
-        }
-        Ok(true)
+    /// Whether a header shows that a run's records from `first` on are too late. A search would
+    /// read a whole batch of each later run.
+    fn begins_late(&mut self, first: Seq) -> Result<bool> {
+        let header = self.reader.header_of(first)?;
+        Ok(header.is_some_and(|header| self.place(header.time_nanos) == Ordering::Greater))
     }
 
     /// By the headers, the last of these records whose place is below `min`; or else the first.

@@ -1,7 +1,7 @@
 //! Follows the record headers of a frame whose length is not trusted yet.
 
 use crate::error::Result;
-use crate::format::v1::is_v1;
+use crate::format::v1::{is_v1, parse_either};
 use crate::format::{
     BatchError, BatchHeader, DIGEST_AT, DIGEST_SIZE, HEADER_SIZE, HeadDigest, LONG_RUN_BYTES,
     PlaceKey, RECORD_HEAD_SIZE, RecordHead,
@@ -17,6 +17,22 @@ pub(super) enum Walk {
 }
 
 impl SegmentScanner {
+    /// Whether the frame at `at` has `header`, and its digest confirms that. The frame is read only
+    /// up to its last record header, and no record is verified.
+    pub(crate) fn confirms(&mut self, at: u64, header: &BatchHeader) -> Result<bool> {
+        if at.saturating_add(header.end_bytes()) > self.file_bytes {
+            return Ok(false);
+        }
+        self.load(at, HEADER_SIZE)?;
+        let Some(&bytes) = self.window.after(at).first_chunk() else { return Ok(false) };
+        match parse_either(&bytes) {
+            Ok((found, stated)) if found == *header => {
+                Ok(self.digest_of_heads(at, &bytes, header, &stated)? == Ok(stated))
+            }
+            _ => Ok(false),
+        }
+    }
+
     /// Computes a frame's digest from its batch header and record headers. The frame is untrusted,
     /// so it is read incrementally. The bytes stay in the window, because a valid frame needs all
     /// of them.

@@ -118,6 +118,17 @@ impl Reader {
         Ok(Boundary { offset, seq: last_seq.get().saturating_add(1) })
     }
 
+    /// A scanner that verifies headers of `segment` with small reads.
+    pub(in crate::engine::read) fn verifier_of(
+        &self,
+        segment: &OpenSegment,
+    ) -> Result<SegmentScanner> {
+        let file = std::sync::Arc::clone(&segment.file);
+        let first_seq = segment.info.first_seq.get();
+        let scanner = SegmentScanner::new(file, self.shard.get(), self.files.origin, first_seq)?;
+        Ok(scanner.reading_a_page(None))
+    }
+
     /// A scan of `segment` from `hint`, or from its start.
     pub(super) fn scan_of(
         &self,

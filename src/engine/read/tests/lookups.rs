@@ -213,10 +213,49 @@ fn damage_fails_a_lookup_or_changes_nothing() {
                 let time = pick_time(rng, &times);
                 let expected = first_at(&records, &times, time);
                 match reader.seq_at_time(system_time(time)) {
-                    // The time of a damaged header is lost.
-                    Ok(_) if is_in_header && hit.contains(&expected) => {}
-                    Ok(found) if is_in_header && hit.contains(&found) => {}
                     Ok(found) => assert_eq!(found, expected),
+                    Err(error) => assert!(matches!(error, Error::Corrupt(_)), "{error}"),
+                }
+            }
+        }
+    });
+}
+
+#[test]
+fn after_a_flipped_bit_in_a_header_a_lookup_by_time_is_right_or_reports_damage() {
+    /// The bytes of a header's first number, time, count and length.
+    const FIELDS: [std::ops::Range<u64>; 4] = [8..16, 16..24, 40..44, 44..48];
+    each_world(|world| {
+        let mut world = grown(world);
+        let records = world.records();
+        let (times, batches) = (wall_times(&world, &records), batches(&records));
+        let batches = &batches[..batches.len() - 1];
+        // A search looks at the ends of a segment first.
+        let by_segment =
+            batches.chunk_by(|a, b| a[0].record_ref().segment == b[0].record_ref().segment);
+        let ends = Vec::from_iter(by_segment.flat_map(|it| [it[0], it[it.len() - 1]]));
+        for round in 0..16 {
+            let batch = world.rng.pick(if round < 12 { &ends } else { batches });
+            let (place, field) = (batch[0].record_ref(), &FIELDS[round % FIELDS.len()]);
+            let in_header = world.rng.between(field.start, field.end - 1);
+            let offset = place.offset - HEADER_SIZE as u64 + in_header;
+            let (disk, name) = (world.disk.fork(), name_of(place.segment));
+            let reader = read_only(world.builder(), disk.clone());
+            let byte = disk.content(&name).unwrap()[offset as usize];
+            disk.damage(&name, offset, &[byte ^ (1 << world.rng.below(8))]);
+
+            let own = times[(batch[0].seq().get() - records[0].seq().get()) as usize];
+            for since in [own, own + 1, pick_time(&mut world.rng, &times)] {
+                let until = since.max(pick_time(&mut world.rng, &times));
+                let place = |time: u64, _| time.cmp(&time.clamp(since, until));
+                let found = reader.select_by_time(Seq::FIRST..=reader.end_seq(), place).unwrap();
+                match found.collect::<Result<Vec<_>>>() {
+                    Ok(found) => {
+                        let found = found.iter().flat_map(|it| it.start().get()..=it.end().get());
+                        let timed = records.iter().zip(&times);
+                        let expected = timed.filter(|(_, time)| (since..=until).contains(time));
+                        assert!(found.eq(expected.map(|it| it.0.seq().get())), "byte {in_header}");
+                    }
                     Err(error) => assert!(matches!(error, Error::Corrupt(_)), "{error}"),
                 }
             }
