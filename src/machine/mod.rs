@@ -48,8 +48,9 @@
 //!
 //! **Dropped fields that go undetected.** Normally an old program refuses a log that has a field
 //! that it does not know. It can miss one, and silently drop it, anywhere inside a type that uses
-//! `tag`, `untagged`, `flatten`, `alias` or `other`, or that recovers from decoding errors. Raise
-//! `VERSION` for any change of fields in such a type.
+//! `tag`, `untagged`, `alias` or `other`, or that recovers from decoding errors. Raise `VERSION`
+//! for any change of fields in such a type. Under `flatten`, it can miss a removed field only in a
+//! value that was stored without the checks, or by release 0.2.0 or earlier.
 //!
 //! **Recursion inside serde.** Serde decodes the content of a type with `tag`, `untagged` or
 //! `flatten` from its own buffer, where no limit on nesting applies. An untagged variant that
@@ -143,9 +144,9 @@ pub trait StateMachine:
     /// a field. Commands of another version are never replayed. Snapshots of an earlier one are
     /// loaded, without the fields that are gone.
     ///
-    /// Also raise it for any change of fields inside a type that uses `tag`, `untagged`, `flatten`,
-    /// `alias` or `other`, or that recovers from decoding errors. Otherwise an older program may
-    /// open the log, and silently drop a field.
+    /// Also raise it for any change of fields inside a type that uses `tag`, `untagged`, `alias` or
+    /// `other`, or that recovers from decoding errors. Otherwise an older program may open the log,
+    /// and silently drop a field.
     const VERSION: u32 = 0;
 
     /// Changes the state. Opening the log calls this again for each command after the last

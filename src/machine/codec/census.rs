@@ -14,13 +14,14 @@ pub(super) struct Found {
     pub(super) first_offset: Option<u64>,
 }
 
-/// Returns an entry for each node. Fields that the outline lacks are added, but not their parts.
-pub(super) fn take(outline: &mut Outline, tokens: Tokens<'_>) -> Result<Vec<Found>, Fault> {
+/// Returns an entry for each node, and whether the value has the mark of a checked one.
+/// Fields that the outline lacks are added, but not their parts.
+pub(super) fn take(outline: &mut Outline, tokens: Tokens<'_>) -> Result<(Vec<Found>, bool), Fault> {
     let known_nodes = outline.nodes().len();
     let found = vec![Found::default(); known_nodes];
     let mut census = Census { outline, tokens, known_nodes, found };
     census.next_value(Some(ROOT))?;
-    Ok(census.found)
+    Ok((census.found, census.tokens.is_checked))
 }
 
 struct Census<'o, 't> {

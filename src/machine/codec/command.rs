@@ -34,7 +34,9 @@ pub(crate) fn store_command<C: Serialize + DeserializeOwned>(
             continue;
         }
         record.truncate(head_bytes);
-        let hash = encode(command, encoding, Output::new(record, None, encoding));
+        let mut output = Output::new(record, None, encoding);
+        output.owes_mark = checks_shapes;
+        let hash = encode(command, encoding, output);
         if record.len() > record_bytes_max {
             let limit = record_bytes_max as u64;
             return Err(Error::RecordTooLarge { bytes: record.len() as u64, limit });
@@ -79,11 +81,13 @@ pub(crate) fn load_command<C: Serialize + DeserializeOwned>(
 ) -> Result<Loaded<C>, Fault> {
     let encoding = Tokens::of(bytes)?.encoding;
     let mut again = Vec::with_capacity(bytes.len());
-    if let Ok(value) = Decoder::new(Tokens::of(bytes)?, Depth::COMMAND).run()
-        && encode(&value, encoding, Output::new(&mut again, None, encoding)).is_ok()
-        && again == bytes
-    {
-        return Ok(Loaded { value, is_made_up: false });
+    let mut decoder = Decoder::new(Tokens::of(bytes)?, Depth::COMMAND);
+    if let Ok(value) = decoder.run() {
+        let mut output = Output::new(&mut again, None, encoding);
+        output.owes_mark = decoder.has_read_mark();
+        if encode(&value, encoding, output).is_ok() && again == bytes {
+            return Ok(Loaded { value, is_made_up: false });
+        }
     }
     Codec::load(&|| Tokens::of(bytes), Depth::COMMAND, refuses_loss)
 }

@@ -24,7 +24,7 @@ use crate::machine::codec::decode::Decoder;
 use crate::machine::codec::depth::Depth;
 use crate::machine::codec::encode::Encoder;
 use crate::machine::codec::fault::Fault;
-use crate::machine::codec::outline::{Digest, Node, Outline, ROOT};
+use crate::machine::codec::outline::{Digest, Fields, Node, Outline, ROOT};
 use crate::machine::codec::output::{Output, Sink};
 use crate::machine::codec::tokens::Tokens;
 
@@ -77,7 +77,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
 
     pub(crate) fn write(&mut self, value: &T, sink: Sink<'_>) -> Result<Digest, Fault> {
         let mut buffer = Vec::new();
-        let output = Output::new(&mut buffer, Some(sink), self.encoding);
+        let mut output = Output::new(&mut buffer, Some(sink), self.encoding);
+        output.owes_mark = self.checks_shapes;
         let mut encoder = self.encoder();
         encoder.output = output;
         let digest = encoder.run(value)?;
@@ -151,7 +152,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         if differing.is_empty() {
             return Ok(Some(self.outline.path(ROOT)));
         }
-        let found = census::take(&mut self.outline, stored()?)?;
+        let (found, _) = census::take(&mut self.outline, stored()?)?;
         let mut offsets = Vec::new();
         for &node in &differing {
             let is_kept = |field| written.at(field).declared == other.at(field).declared;
@@ -230,15 +231,31 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
             return Ok(Loaded { value, is_made_up: true });
         };
         codec.decoded = decoded;
-        let found = census::take(&mut codec.outline, stored()?)?;
+        let (found, is_checked) = census::take(&mut codec.outline, stored()?)?;
         let is_made_up =
             codec.outline.nodes().any(|node| codec.decoded.at(node).written > found[node].count);
-        if refuses_loss && let Some(field) = codec.lost_field(stored, &found, &ignored)? {
+        if refuses_loss
+            && let Some(field) = codec.lost_field(stored, &found, is_checked, &ignored)?
+        {
             return Err(Fault::reshaped(format!(
                 "this program would lose the stored field {field}"
             )));
         }
         Ok(Loaded { value, is_made_up })
+    }
+
+    /// Whether a stored field that the decoded value does not declare is gone from its struct.
+    ///
+    /// Under `flatten`, it may only be skipped. The shape check refuses to store such a field, but
+    /// release 0.1.2 had no check, and a program can turn it off. So without the mark of a checked
+    /// value, it takes a second sign of a changed type: a new field beside it, as after a rename.
+    fn is_gone(&self, field: Node, found: &[Found], is_checked: bool) -> bool {
+        let is_new = |node: Node| self.decoded.at(node).written > 0 && found[node].count == 0;
+        match self.outline.parent(field).fields {
+            Some(Fields::All) => true,
+            Some(Fields::Written) => is_checked || self.outline.siblings(field).any(is_new),
+            None => false,
+        }
     }
 
     /// A stored field that the type surely neither reads nor writes.
@@ -250,13 +267,16 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         &mut self,
         stored: Stored<'_, '_>,
         found: &[Found],
+        is_checked: bool,
         ignored: &BTreeSet<String>,
     ) -> Result<Option<String>, Fault> {
         let (declared, undeclared): (Vec<Node>, Vec<Node>) =
             self.outline.nodes().partition(|&node| self.decoded.at(node).declared > 0);
         let missing: BTreeMap<u64, Node> = undeclared
             .into_iter()
-            .filter(|&node| self.outline.parent(node).declares_all_fields)
+            .filter(|&node| {
+                found[node].first_offset.is_some() && self.is_gone(node, found, is_checked)
+            })
             .filter_map(|node| Some((found[node].first_offset?, node)))
             .collect();
         if missing.is_empty() {

@@ -58,9 +58,18 @@ pub(super) struct Entry {
     pub(super) holds_tag: bool,
     /// The field that has selected this node, if it is a [`Step::Tag`].
     pub(super) tag: Option<Node>,
-    /// A struct is written here that also declares the fields which it leaves out. Serde hides them
-    /// under `flatten`, so one with `skip_deserializing` and `skip_serializing_if` looks removed.
-    pub(super) declares_all_fields: bool,
+    /// The struct that is written here, if there is one.
+    pub(super) fields: Option<Fields>,
+}
+
+/// What a struct tells the encoder about its fields.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fields {
+    /// It also declares those that it leaves out.
+    All,
+    /// Serde hides those under `flatten`, so one with `skip_deserializing` and
+    /// `skip_serializing_if` looks removed.
+    Written,
 }
 
 pub(super) struct Outline {
@@ -113,6 +122,12 @@ impl Outline {
 
     pub(super) fn parent(&self, node: Node) -> &Entry {
         &self.entries[self.entries[node].parent]
+    }
+
+    /// The nodes that have the same parent, including this one.
+    pub(super) fn siblings(&self, node: Node) -> impl Iterator<Item = Node> {
+        let parent = self.entries[node].parent;
+        self.nodes().skip(1).filter(move |&other| self.entries[other].parent == parent)
     }
 
     /// The node's name, if it is a field.

@@ -180,6 +180,7 @@ fn a_field_that_would_be_lost_is_named_wherever_it_is() {
         (json!({"cache": {"price": 1}, "articles": [{}, {"tax": 1}]}), "$.articles[*].tax"),
         (json!({"items": [{"price": 1, "tax": 1}]}), "tax"),
         (json!({"flat": {"key": {"article": {"tax": 1}}}}), "$.flat[*].article.tax"),
+        (json!({"flat": {"key": {"articel": {}}}}), "$.flat[*].articel"),
         (json!({"events": events}), "$.events[*](Returned).why"),
         (json!({"events": [{"type": "Closed", "why": 1}]}), "$.events[*](Closed).why"),
         (json!({"events": [{"type": "Added", "ware": {"tax": 1}}]}), "$.events[*](Added).ware.tax"),
@@ -187,6 +188,18 @@ fn a_field_that_would_be_lost_is_named_wherever_it_is() {
         assert_fails(load_shop(&value, true), &format!("the stored field {field}"));
         load_shop(&value, false).unwrap();
     }
+}
+
+#[test]
+fn the_mark_of_a_checked_value_is_plain_messagepack() {
+    let flat = || Flat { offer: Offer::default() };
+    let fields = b"\xa7article\x81\xa5price\x00";
+    let (bytes, _) = stored(&[flat(), flat()]).unwrap();
+    assert_eq!(bytes, [b"\x92\xdf\0\0\0\x01", &fields[..], b"\x81", fields].concat());
+    rmp_serde::from_slice::<[Flat; 2]>(&bytes).unwrap();
+    let mut unchecked = Vec::new();
+    store_command(&flat(), &mut unchecked, usize::MAX, false).unwrap();
+    assert_eq!(unchecked, [b"\x81", &fields[..]].concat());
 }
 
 #[test]

@@ -164,6 +164,65 @@ fn a_program_that_drops_a_field_opens_with_the_option_and_after_a_snapshot_witho
     }
 }
 
+/// Defines a row with a field of its own, a flattened struct and a flattened enum with a tag.
+macro_rules! flat_row {
+    ($name:ident, {$($own:tt)*}, {$($inner:tt)*}, {$($variant:tt)*}) => {
+        mod $name {
+            use serde::{Deserialize, Serialize};
+
+            #[derive(Clone, Default, Serialize, Deserialize)]
+            pub(super) struct Row {
+                $($own)*
+                #[serde(flatten)]
+                inner: Inner,
+                #[serde(flatten)]
+                kind: Kind,
+            }
+
+            #[derive(Clone, Default, Serialize, Deserialize)]
+            struct Inner { $($inner)* }
+
+            #[derive(Clone, Serialize, Deserialize)]
+            #[serde(tag = "type")]
+            enum Kind {
+                User { $($variant)* },
+            }
+
+            impl Default for Kind {
+                fn default() -> Kind {
+                    serde_json::from_str(r#"{"type": "User"}"#).unwrap()
+                }
+            }
+        }
+    };
+}
+
+flat_row!(stored, { id: u8, }, { email: Option<u8> }, { role: Option<u8> });
+flat_row!(without_id, {}, { email: Option<u8> }, { role: Option<u8> });
+flat_row!(without_email, { id: u8, }, {}, { role: Option<u8> });
+flat_row!(without_role, { id: u8, }, { email: Option<u8> }, {});
+flat_row!(renamed, { id: u8, }, { mail: Option<u8> }, { role: Option<u8> });
+flat_row!(aliased, { id: u8, }, { #[serde(alias = "email")] mail: Option<u8> }, { role: Option<u8> });
+flat_row!(extended, { id: u8, }, { email: Option<u8>, age: Option<u8> }, { role: Option<u8> });
+
+#[test]
+fn a_program_that_drops_a_field_of_a_struct_with_flatten_is_refused() {
+    for is_checked in [true, false] {
+        for disk in killed_and_closed(&stored::Row::default(), is_checked) {
+            assert_fails(open::<renamed::Row>(&disk.fork(), true), ".email");
+            open::<renamed::Row>(&disk.fork(), false).unwrap();
+            open::<aliased::Row>(&disk.fork(), true).unwrap();
+            open::<extended::Row>(&disk.fork(), true).unwrap();
+            // In an unchecked value, these look like a skipped field.
+            if is_checked {
+                assert_fails(open::<without_id::Row>(&disk.fork(), true), ".id");
+                assert_fails(open::<without_email::Row>(&disk.fork(), true), ".email");
+                assert_fails(open::<without_role::Row>(&disk.fork(), true), ".role");
+            }
+        }
+    }
+}
+
 /// Without the checks, the stored bytes are those of 0.1.2.
 #[track_caller]
 fn assert_opens_again<R: Row>(row: R) {
