@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use ringwal::cli_support::Lineage;
-use ringwal::replication::{Comparison, LogIdentity};
+use ringwal::replication::{Batches, Comparison, LogIdentity};
 use ringwal::{ConsumerError, Consumers, Position, Seq};
 
 use crate::begin::{is_same_log, refusal_of_copy};
@@ -71,7 +71,7 @@ pub struct Lag {
 }
 
 impl Archive {
-    /// Reads the archive's state from a few headers. Only [`verify`](Self::verify) finds damage in
+    /// Reads the archive's state from a few headers, and at most one entry of each timeline. Only [`verify`](Self::verify) finds damage in
     /// the other entries.
     ///
     /// # Errors
@@ -88,6 +88,26 @@ impl Archive {
         Ok(!self.exists().await?)
     }
 
+    /// The first record of an entry at which its retention point lets a restore end.
+    async fn first_end_in(&self, entry: &Header) -> Result<Seq> {
+        let (after, last) = (entry.after.seq(), entry.last.seq());
+        let Some(point) = &entry.point else { return Ok(last) };
+        let mut from = point.valid_from.max(after);
+        // A restore ends with a whole batch, so it would stop short of a record inside one.
+        if after < from && from < last {
+            let batches = match self.entry(entry.number).await {
+                Err(Error::Damaged { .. }) => return Ok(last),
+                read => read?.1,
+            };
+            let ends = batches.iter().flat_map(Batches::iter).map(|it| it.header().last_seq());
+            from = ends.map(Seq::new).find(|end| *end >= from).unwrap_or(last);
+        }
+        if point.first_seq > Seq::FIRST {
+            from = from.max(point.first_seq);
+        }
+        Ok(from.min(last))
+    }
+
     async fn status_within(&self, floor: u64, last_entry: u64) -> Result<Status> {
         let Dated { header: head, stored_nanos } = self.dated(last_entry).await?;
         let mut ends = vec![head.clone()];
@@ -95,7 +115,7 @@ impl Archive {
             ends.push(previous);
         }
         // The first record that the history still has.
-        let mut timelines = Vec::new();
+        let mut timelines: Vec<Timeline> = Vec::new();
         let mut oldest = Seq::new(u64::MAX);
         for end in ends.iter().rev() {
             let begin = self.begin_of(end).await?;
@@ -106,13 +126,26 @@ impl Archive {
             };
             let is_whole = |it: &Header| Ok(it.point.iter().any(|point| point.first_seq >= oldest));
             let whole = self.first_where(begin.number.max(floor)..=end.number, is_whole).await?;
+            let mut restorable_from = match whole {
+                Some(whole) => Some(self.first_end_in(&whole).await?),
+                None => None,
+            };
+            // A timeline that continues another can also be restored to the records that it
+            // inherits.
+            let after = begin.after.seq();
+            if begin.is_linked()
+                && restorable_from.is_some_and(|from| from <= after)
+                && let Some(inherited) = timelines.last().and_then(|it| it.restorable_from)
+            {
+                restorable_from = restorable_from.min(Some(inherited));
+            }
             let has_gap = begin.missing_from != Seq::NONE;
             timelines.push(Timeline {
                 number: begin.timeline,
                 reason: begin.reason.unwrap_or(Reason::Resume),
-                after: begin.after.seq(),
+                after,
                 last_seq: end.last.seq(),
-                restorable_from: whole.map(|header| header.last.seq()),
+                restorable_from,
                 missing: has_gap.then(|| begin.missing_from..=begin.start_seq.prev()),
             });
         }

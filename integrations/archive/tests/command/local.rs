@@ -300,3 +300,37 @@ fn a_directory_that_admits_every_user_is_closed_unless_it_is_in_use() {
     it.exits(2, "run log URL-home --once --name home");
     assert_eq!(mode("archive-home"), 0o755);
 }
+
+#[test]
+fn status_gives_the_first_record_to_which_a_restore_succeeds() {
+    let it = Fixture::local();
+    let log = ringwal::Log::open(it.path("log")).unwrap();
+    for _ in 0..4 {
+        let mut batch = ringwal::Batch::new();
+        (0..10).for_each(|_| _ = batch.push("record").unwrap());
+        log.append(&batch).unwrap();
+        log.rotate().unwrap();
+    }
+    // No restore may end before the checkpoint, which is inside the batch of records 21 to 30.
+    log.checkpoint(ringwal::Seq::new(25), "").unwrap();
+    log.truncate_before(ringwal::Seq::new(11)).unwrap();
+    log.close().unwrap();
+    drop(log);
+    it.json("run log URL --once");
+    let log = ringwal::Log::open(it.path("log")).unwrap();
+    log.append("cut").unwrap();
+    log.close().unwrap();
+    drop(log);
+    it.json("run log URL --once");
+    ringwal::Log::open(it.path("log")).unwrap().truncate_after(ringwal::Seq::new(40)).unwrap();
+    it.append("log", 41..=42);
+    it.json("run log URL --once");
+
+    let status = it.json("status URL");
+    for number in [1, 2] {
+        assert_eq!(status["timelines"][number - 1]["restorable_from_seq"], 30, "{status}");
+        let restore = format!("restore URL new --dry-run --timeline {number} --to-seq");
+        assert_eq!(it.json(&format!("{restore} 30"))["last_seq"], 30);
+        it.refuses(2, &format!("{restore} 29"), "no complete copy");
+    }
+}
