@@ -4,6 +4,10 @@
 //! is built without compression. An unsynced put of either has reached the kernel when it returns.
 //! In each round, the stores get new directories and alternate to go first. Each is reopened, and
 //! every put is read back.
+//!
+//! Synced puts leave most of each block empty, so their cost includes compaction. Their runs
+//! overwrite a fixed set of keys, and fail unless ringwal has compacted several times. On a slow
+//! disk, pass more seconds for each run after the directory.
 
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -16,13 +20,30 @@ use ringwal::kv::DataWal;
 
 const ROUNDS: usize = 7;
 /// The length of one store's run in a round.
-const TIME: Duration = Duration::from_millis(400);
+const UNSYNCED_TIME: Duration = Duration::from_millis(400);
+const SYNCED_TIME: Duration = Duration::from_secs(10);
+/// The keys of a synced run. They take 12 MiB, so a compaction frees at most two segments.
+const SYNCED_KEYS: u64 = 100_000;
+/// Six segments, which take at least three compactions.
+const FREED_BYTES_MIN: u64 = 6 * (32 << 20);
+
+#[derive(Clone, Copy)]
+struct Run {
+    threads: u64,
+    is_synced: bool,
+    time: Duration,
+}
 
 trait Store: Sized + Sync {
     fn open(dir: &Path, is_synced: bool) -> Result<Self>;
     fn put(&self, key: &[u8], value: &[u8], is_synced: bool) -> Result<()>;
     fn sync(&self) -> Result<()>;
     fn has(&self, key: &[u8], value: &[u8]) -> Result<bool>;
+
+    /// Fails if the run was too short to include the cost of compaction.
+    fn require_compactions(&self) -> Result<()> {
+        Ok(())
+    }
 }
 
 struct Ringwal(DataWal);
@@ -43,6 +64,12 @@ impl Store for Ringwal {
 
     fn has(&self, key: &[u8], value: &[u8]) -> Result<bool> {
         Ok(self.0.get(key)?.as_deref() == Some(value))
+    }
+
+    fn require_compactions(&self) -> Result<()> {
+        let freed = self.0.metrics().written_bytes.saturating_sub(self.0.stats().log_bytes);
+        ensure!(freed >= FREED_BYTES_MIN, "compaction freed only {freed} bytes; pass more SECONDS");
+        Ok(())
     }
 }
 
@@ -76,15 +103,20 @@ impl Store for Fjall {
 }
 
 fn main() -> Result<()> {
-    let dir = PathBuf::from(std::env::args_os().nth(1).context("usage: stores DIR")?);
+    let dir = PathBuf::from(std::env::args_os().nth(1).context("usage: stores DIR [SECONDS]")?);
+    let synced_time = match std::env::args().nth(2) {
+        Some(seconds) => Duration::from_secs(seconds.parse().context("SECONDS")?),
+        None => SYNCED_TIME,
+    };
     println!("| puts | threads | ringwal | fjall | ringwal's rate, relative to fjall's |");
     println!("|---|---|---|---|---|");
     for (is_synced, threads) in [(false, 1), (false, 16), (true, 1), (true, 16)] {
+        let time = if is_synced { synced_time } else { UNSYNCED_TIME };
         let stores = [puts_per_second::<Ringwal>, puts_per_second::<Fjall>];
         let mut rates = [Vec::new(), Vec::new()];
         for round in 0..ROUNDS {
             for at in [round % 2, (round + 1) % 2] {
-                rates[at].push(stores[at](&dir, threads, is_synced)?);
+                rates[at].push(stores[at](&dir, Run { threads, is_synced, time })?);
             }
         }
         let ratios = rates[0].iter().zip(&rates[1]).map(|(own, other)| own / other);
@@ -114,14 +146,16 @@ fn entry(thread: u64, nth: u64) -> ([u8; 16], [u8; 100]) {
 }
 
 /// The time includes a last sync.
-fn puts_per_second<S: Store>(parent: &Path, threads: u64, is_synced: bool) -> Result<f64> {
+fn puts_per_second<S: Store>(parent: &Path, run: Run) -> Result<f64> {
+    let Run { threads, is_synced, time } = run;
+    let keys_of_thread = if is_synced { SYNCED_KEYS / threads } else { u64::MAX };
     let dir = tempfile::tempdir_in(parent)?;
     let store = S::open(dir.path(), is_synced)?;
     let start = Instant::now();
     let put = |thread| -> Result<u64> {
         let mut count = 0;
-        while start.elapsed() < TIME {
-            let (key, value) = entry(thread, count);
+        while start.elapsed() < time {
+            let (key, value) = entry(thread, count % keys_of_thread);
             store.put(&key, &value, is_synced)?;
             count += 1;
         }
@@ -133,11 +167,14 @@ fn puts_per_second<S: Store>(parent: &Path, threads: u64, is_synced: bool) -> Re
     })?;
     store.sync()?;
     let time = start.elapsed();
+    if is_synced {
+        store.require_compactions()?;
+    }
     drop(store);
 
     let store = S::open(dir.path(), is_synced)?;
     for (thread, &count) in (0..).zip(&counts) {
-        for nth in 0..count {
+        for nth in 0..count.min(keys_of_thread) {
             let (key, value) = entry(thread, nth);
             ensure!(store.has(&key, &value)?, "put {nth} of thread {thread} is lost or changed");
         }
