@@ -49,7 +49,8 @@ fn write(name: &str, frees: bool, numbers: RangeInclusive<u64>) {
             wal.shutdown().unwrap();
         }
         "kv" => {
-            let store = DataWal::builder(name).segment_bytes(SEGMENT_BYTES).open().unwrap();
+            let builder = DataWal::builder(name).segment_bytes(SEGMENT_BYTES);
+            let store = builder.compact_above_percent(None).open().unwrap();
             if frees {
                 store.compact().unwrap();
             }

@@ -113,7 +113,8 @@ fn stand_alone(dir: &Path) {
 }
 
 fn kv(dir: &Path) {
-    let store = DataWal::builder(dir).segment_bytes(SEGMENT_BYTES).open().unwrap();
+    let builder = DataWal::builder(dir).segment_bytes(SEGMENT_BYTES);
+    let store = builder.compact_above_percent(None).open().unwrap();
     store.put("copied", "old").unwrap();
     (0..8).for_each(|n| store.put("replaced", format!("{n}")).unwrap());
     store.compact().unwrap();

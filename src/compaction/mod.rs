@@ -6,12 +6,14 @@
 //! | `compactor` | the background thread, and the write path that waits for it |
 //! | `scheduler` | when the thread compacts, and its backoff after a failure |
 //! | `space` | disk usage, the space limit, and the thresholds for compaction |
+//! | `backlog` | the garbage that consumers hold, and that for which no writer is throttled |
 //! | `throttle` | the writers that wait for compaction |
 //! | `copies` | copies live records, and points their keys or streams to the copies |
 //! | `group` | which records are copied in one batch |
 //! | `retired` | compacted segments, and the readers that pin them |
 //! | `removals` | when those segments are removed |
 
+mod backlog;
 mod compactor;
 mod copies;
 mod group;

@@ -56,7 +56,7 @@ mod tests {
 
     /// A store with one live and one dead record in each segment.
     fn store(dir: &Path) -> DataWal {
-        let builder = DataWal::builder(dir).backend(BackendKind::Std);
+        let builder = DataWal::builder(dir).backend(BackendKind::Std).compact_above_percent(None);
         let store = builder.durability(Durability::Written).segment_bytes(4096).open().unwrap();
         for key in 0..KEYS {
             let mut batch = WriteBatch::new();

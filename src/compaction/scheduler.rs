@@ -82,6 +82,7 @@ impl Scheduler {
     pub(super) fn round(&mut self, store: &impl Compact) -> Option<Instant> {
         let space = store.space();
         self.refusals = self.refusals.max(space.throttle.begin_round());
+        space.update_held();
         let is_over_limit = space.check_limit(store.live_bytes());
         let deferred_until = self.backoff_end(space, is_over_limit);
         if space.retired.can_free() {
@@ -91,9 +92,19 @@ impl Scheduler {
         if deferred_until.is_none() {
             let pressure = self.take_pressure(space);
             let is_lazy = self.is_simulated && pressure == Pressure::Normal;
-            if is_over_limit || space.retired.can_free() || !is_lazy && store.is_due(pressure) {
+            let is_needed = |is_over_limit: bool| {
+                is_over_limit || space.retired.can_free() || !is_lazy && store.is_due(pressure)
+            };
+            // The consumers are read only now, because that is too slow for every round.
+            if is_needed(is_over_limit)
+                && (!space.find_held() || is_needed(space.check_limit(store.live_bytes())))
+            {
                 self.attempt(store, pressure);
             } else {
+                if space.has_held() && !store.is_due(pressure) {
+                    // Compaction waits for a consumer, so the writers are not outpacing it.
+                    space.excuse_garbage(store.live_bytes());
+                }
                 space.unblock_writes();
             }
         }
@@ -144,7 +155,10 @@ impl Scheduler {
         let mut outcome = store.compact_under(pressure);
         if outcome.is_ok() && position() == start && space.check_limit(store.live_bytes()) {
             // The excess is in segments that are still queued or unsealed.
-            outcome = space.log.rotate().and_then(|()| store.compact_under(pressure));
+            outcome = space.log.rotate().and_then(|()| {
+                space.find_held();
+                store.compact_under(pressure)
+            });
         }
         let is_futile = outcome.is_err() || position() == start;
         let doublings =

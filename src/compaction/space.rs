@@ -11,13 +11,14 @@
 //! for a moment, and the writes between two checks. Throttled writers add up to `L / 16` while
 //! compaction moves through segments that are entirely live.
 //!
-//! Sizes are bytes on disk: records, batch headers and padding. Retired segments that a reader pins
-//! or a consumer holds are not counted, because no compaction could free them.
+//! Sizes are bytes on disk: records, batch headers and padding. Segments that a reader pins or a
+//! consumer holds are not counted, because no compaction could free them; nor is a `backlog`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
+use crate::compaction::backlog::Backlog;
 use crate::compaction::group::GROUP_BYTES;
 use crate::compaction::removals::Removals;
 use crate::compaction::retired::Retired;
@@ -54,6 +55,7 @@ pub(crate) struct Space {
     pub(super) log: Log,
     pub(super) retired: Arc<Retired>,
     pub(super) throttle: Throttle,
+    backlog: Backlog,
     segment_bytes: u64,
     /// The percentage of garbage above which compaction starts under normal pressure.
     garbage_percent: u8,
@@ -79,6 +81,7 @@ impl Space {
             log: log.clone(),
             retired: Arc::clone(retired),
             throttle: Throttle::default(),
+            backlog: Backlog::default(),
             segment_bytes,
             garbage_percent,
             step_log2: (segment_bytes / CHECKS_PER_SEGMENT).max(1).ilog2(),
@@ -153,17 +156,68 @@ impl Space {
         segments
     }
 
-    /// The bytes on disk of all segments that are not retired, including queued writes.
-    pub(crate) fn log_bytes(&self) -> u64 {
+    /// The first record and the bytes on disk of each segment that is not retired, including queued
+    /// writes.
+    fn sizes(&self) -> Vec<(Seq, u64)> {
         let segments = self.segments();
         let unlisted = segments.last().map_or(self.retired.before(), |it| it.first_seq.next());
         let appended = self.appended.lock();
-        let listed = segments.iter().map(|segment| match segment.last_seq {
-            Some(_) => segment.bytes,
-            None => appended.get(&segment.first_seq).map_or(0, |end| *end).max(segment.bytes),
+        let listed = segments.iter().map(|&Segment { first_seq, last_seq, bytes }| {
+            let end = if last_seq.is_none() { appended.get(&first_seq).copied() } else { None };
+            (first_seq, bytes.max(end.unwrap_or(0)))
         });
-        let all = listed.chain(appended.range(unlisted..).map(|(_, end)| *end));
-        all.map(|bytes| self.padded(bytes)).sum()
+        let all = listed.chain(appended.range(unlisted..).map(|(first, end)| (*first, *end)));
+        all.map(|(first_seq, bytes)| (first_seq, self.padded(bytes))).collect()
+    }
+
+    /// The bytes on disk of all segments that are not retired.
+    pub(crate) fn log_bytes(&self) -> u64 {
+        self.sizes().iter().map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Like [`log_bytes`](Self::log_bytes), without the [held](Self::is_held) segments.
+    pub(crate) fn released_bytes(&self) -> u64 {
+        let held = self.backlog.held_from().unwrap_or(Seq::new(u64::MAX));
+        self.sizes().iter().filter(|(first_seq, _)| *first_seq < held).map(|it| it.1).sum()
+    }
+
+    /// Whether background compaction must leave this segment alone, as of the last look at the
+    /// consumers.
+    pub(crate) fn is_held(&self, segment: &Segment) -> bool {
+        self.backlog.is_held(segment)
+    }
+
+    /// Whether any segment [is held](Self::is_held).
+    pub(super) fn has_held(&self) -> bool {
+        self.backlog.held_from().is_some()
+    }
+
+    /// Looks at the consumers, which can take a listing of the directory. Returns whether one holds
+    /// a sealed segment.
+    pub(crate) fn find_held(&self) -> bool {
+        let held = self.log.first_held_segment(self.retired.before());
+        self.backlog.set_held_from(held);
+        held.is_some()
+    }
+
+    /// Notes whether the consumer that held a segment has moved on. While it has not, this reads
+    /// only its cursor.
+    pub(super) fn update_held(&self) {
+        if let Some(held) = self.backlog.held_from() {
+            self.backlog
+                .set_held_from(self.log.first_held_segment(held.max(self.retired.before())));
+        }
+    }
+
+    /// Spares the writers the throttle for the present garbage, if the log exceeds its bound.
+    ///
+    /// Below the bound, they may have filled the log themselves. A program that often reopens it
+    /// would then never be throttled, and never give a compaction the time to finish.
+    pub(crate) fn excuse_garbage(&self, live: u64) {
+        let bytes = self.log_bytes();
+        if bytes > self.target_bytes(live) + live / COMPACTED_PER_CREDIT + 4 * self.segment_bytes {
+            self.backlog.set(bytes - live, self.log.appended_seq());
+        }
     }
 
     /// Estimates the size of `live` bytes of records after compaction, in a log with `all_live`.
@@ -209,12 +263,16 @@ impl Space {
     /// Compares the log with its limit, engages or releases the throttle, and returns whether the
     /// limit is exceeded. Compaction [is worthwhile](Self::is_worthwhile) well below the limit.
     pub(super) fn check_limit(&self, live: u64) -> bool {
-        let live_percent = u64::from(100 - self.garbage_percent).min(50);
-        let target =
-            (live.saturating_mul(100) / live_percent).max(self.compacted_bytes(live, live) / 8 * 9);
-        let is_over = self.log_bytes() > target + self.segment_bytes * 5 / 2;
+        let limit = self.target_bytes(live) + self.segment_bytes * 5 / 2;
+        let is_over = self.backlog.counted_bytes(&self.sizes()) > limit;
         self.throttle.set_over_limit(is_over);
         is_over
+    }
+
+    /// The size that a log with `live` bytes may have, apart from a few segments.
+    fn target_bytes(&self, live: u64) -> u64 {
+        let live_percent = u64::from(100 - self.garbage_percent).min(50);
+        (live.saturating_mul(100) / live_percent).max(self.compacted_bytes(live, live) / 8 * 9)
     }
 
     /// The length of the *run* that `segments` start with: the segments to compact with one sync.
@@ -332,6 +390,8 @@ impl Pace<'_> {
         let is_due = space.removals.lock().is_due_after(bytes, &space.log);
         if is_due {
             done.add_freed(space.retired.free()?);
+            // Writers are not throttled for what still counts as held, and a pass can take long.
+            space.update_held();
         }
         let mut appended = space.appended.lock();
         *appended = appended.split_off(&last_seq.next());

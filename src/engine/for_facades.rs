@@ -5,7 +5,9 @@ use std::sync::Weak;
 use crate::engine::Log;
 use crate::engine::append::ticket::Commit;
 use crate::engine::commit::shared_state::RecentWindow;
+use crate::engine::consumer::hold::Intent;
 use crate::engine::options::Durability;
+use crate::engine::read::tail::Span;
 use crate::error::Result;
 use crate::seq::Seq;
 
@@ -22,6 +24,19 @@ impl Log {
     /// Makes truncations keep the records of `window`, and the housekeeping thread sweep it.
     pub(crate) fn set_window(&self, window: Weak<dyn RecentWindow>) {
         assert!(self.shared().window.set(window).is_ok(), "a log has one window");
+    }
+
+    /// The first record of the oldest sealed segment from `seq` on that a consumer holds. One that
+    /// is over its limit with its whole lag holds none. `None` also if that cannot be found out.
+    pub(crate) fn first_held_segment(&self, seq: Seq) -> Option<Seq> {
+        let end = Seq::new(u64::MAX);
+        let mut spans = self.sealed_before(end);
+        spans.retain(|span| span.first_seq >= seq);
+        let sealed = spans.len();
+        let rest = spans.last()?.last_seq.next();
+        spans.push(Span { first_seq: rest, last_seq: end, bytes: 0 });
+        let released = self.consumers().released(&spans, Intent::Estimate).ok()?.segments;
+        spans[..sealed].get(released).map(|span| span.first_seq)
     }
 
     /// The number of segments that are not freed.

@@ -14,6 +14,7 @@ use crate::{
 
 const SEGMENT_BYTES_DEFAULT: u64 = 32 << 20;
 const COMPACT_PERCENT: RangeInclusive<u64> = 10..=90;
+const COMPACT_PERCENT_DEFAULT: u8 = 50;
 const RESERVE_SEGMENTS: RangeInclusive<u64> = 0..=8;
 const RESERVE_SEGMENTS_DEFAULT: usize = 2;
 
@@ -70,7 +71,7 @@ impl StoreOptions {
 /// let dir = tempfile::tempdir()?;
 /// let store = DataWal::builder(dir.path().join("store"))
 ///     .segment_bytes(1 << 20)
-///     .compact_above_percent(Some(50))
+///     .compact_above_percent(Some(30))
 ///     .open()?;
 /// store.put("key", "survives a loss of power once this returns")?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -90,7 +91,8 @@ impl DataWalBuilder {
             .emergency_segments(RESERVE_SEGMENTS_DEFAULT)
             // A recycled file would be overwritten under a reader that still has it open.
             .recycle_segments(0);
-        let options = StoreOptions { engine, delete_missing: false, compact_percent: None };
+        let compact_percent = Some(COMPACT_PERCENT_DEFAULT);
+        let options = StoreOptions { engine, delete_missing: false, compact_percent };
         DataWalBuilder { options }
     }
 
@@ -121,9 +123,10 @@ impl DataWalBuilder {
         self
     }
 
-    /// Enables background compaction once this percentage of the log is garbage, 10 to 90, and the
-    /// garbage would fill a segment. `None`, the default, disables it. Garbage is everything on
-    /// disk but the live records: overwritten values, deletes, batch headers and padding.
+    /// Starts background compaction once this percentage of the log is garbage, 10 to 90, and the
+    /// garbage would fill a segment; 50 by default. `None` leaves compaction to
+    /// [`DataWal::compact`]. Garbage is everything on disk but the live records: overwritten
+    /// values, deletes, batch headers and padding.
     ///
     /// This also bounds disk use. Up to 50 percent, the log stays below about twice its live bytes
     /// plus four segments; above, the factor is `100 / (100 - percent)`. Writes wait for compaction

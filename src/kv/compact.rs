@@ -120,6 +120,9 @@ impl Store {
         }
         if plan.rotates {
             self.log.rotate()?;
+            if plan.spares_held {
+                self.space.find_held();
+            }
         }
         self.compact_up_to(plan.last_seq, &plan, &mut done)?;
         Ok(done)
@@ -130,7 +133,10 @@ impl Store {
         let segments = self.space.sealed_segments();
         // After listing the segments, so that no pending record is in one of them.
         self.wait_for_writers();
-        let mut rest = &segments[..segments.partition_point(|segment| segment.first_seq <= seq)];
+        let is_planned = |segment: &&Segment| {
+            segment.first_seq <= seq && !(plan.spares_held && self.space.is_held(segment))
+        };
+        let mut rest = &segments[..segments.iter().take_while(is_planned).count()];
         while let Some(first) = rest.first() {
             let len = self.space.run_len(rest, |segment| plan.live_bytes(segment));
             let compacted = self.compact_run(&rest[..len], done);
@@ -313,15 +319,20 @@ impl Compact for Store {
     }
 
     fn is_due(&self, pressure: Pressure) -> bool {
-        let bytes = self.space.log_bytes();
+        // Some live records are in held segments, so this overlooks garbage. That must not keep a
+        // full disk from being freed.
+        let bytes = match pressure {
+            Pressure::Normal => self.space.released_bytes(),
+            _ => self.space.log_bytes(),
+        };
         let live = self.live_bytes();
         pressure == Pressure::DeleteRefused || self.space.is_worthwhile(pressure, bytes, live, live)
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
         let garbage_percent = Some(self.space.garbage_percent(pressure));
-        self.compact(Goal { garbage_percent, is_thorough: pressure >= Pressure::DiskFull })
-            .map(drop)
+        let is_thorough = pressure >= Pressure::DiskFull;
+        self.compact(Goal { garbage_percent, is_thorough, spares_held: true }).map(drop)
     }
 }
 

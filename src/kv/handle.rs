@@ -97,6 +97,7 @@ impl DataWal {
             stuck: Mutex::default(),
             closing: AtomicBool::new(false),
         });
+        store.space.excuse_garbage(store.live_bytes());
         let mode = store.options.compact_percent.map_or(Mode::Off, |_| mode);
         let compactor = Compactor::start(&store, mode)?;
         Ok(DataWal { store, compactor })
@@ -276,6 +277,7 @@ pub(crate) mod tests {
         DataWal::builder(dir)
             .durability(crate::Durability::Written)
             .backend(BackendKind::Std)
+            .compact_above_percent(None)
             .open()
             .unwrap()
     }

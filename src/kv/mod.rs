@@ -56,9 +56,8 @@
 //!
 //! # Disk space
 //!
-//! Garbage stays on disk until [`DataWal::compact`] frees it. With
-//! [`compact_above_percent(Some(50))`](DataWalBuilder::compact_above_percent), a background thread
-//! does that, and the log is bounded by **about twice its live bytes plus four segments**.
+//! A background thread [compacts](DataWalBuilder::compact_above_percent) the store, so the log is
+//! bounded by **about twice its live bytes plus four segments**.
 //!
 //! - Near the bound, writes get backpressure: they proceed only as compaction makes progress.
 //!   [`try_submit`](DataWal::try_submit) returns [`QueueFull`](crate::Error::QueueFull) instead of
@@ -70,8 +69,10 @@
 //!   consumer holds old segments.
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
 //!   and the [emergency segments](DataWalBuilder::reserve_segments).
-//! - The bound excludes segments that a [`Snapshot`] pins, and is not enforced while [compaction
-//!   fails](DataWal::compaction_failure). Neither blocks writers.
+//! - The bound excludes segments that a [`Snapshot`] pins or a consumer holds, and is not enforced
+//!   while [compaction fails](DataWal::compaction_failure). None of these blocks writers.
+//! - If the store is above the bound when it is opened, or when a consumer catches up, it shrinks
+//!   in the background. Writes are throttled only for the garbage that they add meanwhile.
 //!
 //! # Memory and limits
 //!

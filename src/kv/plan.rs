@@ -21,10 +21,13 @@ pub(crate) struct Goal {
     pub(crate) garbage_percent: Option<u8>,
     /// Those that have any dead record or are mostly padding.
     pub(crate) is_thorough: bool,
+    /// But none that a consumer holds.
+    pub(crate) spares_held: bool,
 }
 
 impl Goal {
-    pub(crate) const ALL_GARBAGE: Goal = Goal { garbage_percent: None, is_thorough: true };
+    pub(crate) const ALL_GARBAGE: Goal =
+        Goal { garbage_percent: None, is_thorough: true, spares_held: false };
 }
 
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub(crate) struct CompactionPlan {
     pub(crate) last_seq: Seq,
     /// Whether that is the active segment, which must be sealed first.
     pub(crate) rotates: bool,
+    /// See [`Goal::spares_held`].
+    pub(crate) spares_held: bool,
     live: HashMap<Seq, Live>,
 }
 
@@ -80,11 +85,13 @@ impl CompactionPlan {
                     == store.space.padded(1);
             let has_garbage = live.records < records || is_padding[at] || shares_a_block;
             records > 0
+                && !(goal.spares_held && store.space.is_held(segment))
                 && (goal.garbage_percent.is_some_and(is_above) || goal.is_thorough && has_garbage)
         };
         let (_, last) = segments.iter().enumerate().rfind(is_worth)?;
         let rotates = last.last_seq.is_none();
-        Some(CompactionPlan { last_seq: last.last_seq.unwrap_or(appended), rotates, live })
+        let last_seq = last.last_seq.unwrap_or(appended);
+        Some(CompactionPlan { last_seq, rotates, spares_held: goal.spares_held, live })
     }
 
     pub(crate) fn live_bytes(&self, segment: &Segment) -> u64 {

@@ -71,13 +71,19 @@ pub(crate) struct Found {
 impl Shared {
     /// Compacts the segments that are worth it. Only one thread compacts at a time.
     pub(crate) fn compact(&self, pressure: Pressure) -> Result<Compacted> {
+        self.compact_sparing(pressure, false)
+    }
+
+    /// Like [`compact`](Self::compact). With `spares_held`, it copies nothing out of segments that
+    /// a consumer holds.
+    fn compact_sparing(&self, pressure: Pressure, spares_held: bool) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        self.space.compaction(|| self.compact_for(pressure))
+        self.space.compaction(|| self.compact_for(pressure, spares_held))
     }
 
-    fn compact_for(&self, pressure: Pressure) -> Result<Compacted> {
+    fn compact_for(&self, pressure: Pressure, spares_held: bool) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
         // An open forgets which segments were retired. Those that a consumer holds would count as
@@ -87,11 +93,12 @@ impl Shared {
         if !dead.is_empty() && self.log.consumers().exist()? {
             self.compact_segments(&dead, &mut done)?;
         }
-        let is_whole = self.needs_whole_pass(pressure);
+        // A pass that cannot be whole would not get the space of truncations back.
+        let is_whole = self.needs_whole_pass(pressure) && !(spares_held && self.space.find_held());
         let appended = self.log.appended_seq();
         let mut segments = match is_whole {
             true => self.log.rotate().map(|()| self.space.sealed_segments())?,
-            false => self.worth_compacting(pressure),
+            false => self.worth_compacting(pressure, spares_held),
         };
         while !segments.is_empty() {
             let count = self.scan_len(&segments);
@@ -277,15 +284,16 @@ impl Compact for Shared {
 
     fn is_due(&self, pressure: Pressure) -> bool {
         self.needs_whole_pass(pressure)
-            || !self.worth_compacting(pressure).is_empty()
+            || !self.worth_compacting(pressure, true).is_empty()
             || pressure >= Pressure::DiskFull && self.is_worth_sealing(pressure, |_| 0)
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
-        if pressure >= Pressure::DiskFull && self.worth_compacting(pressure).is_empty() {
+        if pressure >= Pressure::DiskFull && self.worth_compacting(pressure, true).is_empty() {
             self.seal_if_worthwhile(pressure)?;
+            self.space.find_held();
         }
-        self.compact(pressure).map(drop)
+        self.compact_sparing(pressure, true).map(drop)
     }
 
     fn on_pause(&self) {

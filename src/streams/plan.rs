@@ -22,9 +22,11 @@ use crate::{Segment, Seq};
 type Usage = Vec<(Segment, u64)>;
 
 impl Shared {
-    /// The sealed segments that are worth compacting, oldest first.
-    pub(crate) fn worth_compacting(&self, pressure: Pressure) -> Vec<Segment> {
-        let usage = self.sealed_usage();
+    /// The sealed segments that are worth compacting, oldest first. With `spares_held`, they end
+    /// before the first that a consumer holds.
+    pub(crate) fn worth_compacting(&self, pressure: Pressure, spares_held: bool) -> Vec<Segment> {
+        let mut usage = self.sealed_usage();
+        usage.retain(|(segment, _)| !(spares_held && self.space.is_held(segment)));
         usage[..self.prefix_len(&usage, pressure)].iter().map(|(segment, _)| *segment).collect()
     }
 
@@ -59,6 +61,9 @@ impl Shared {
         live_in: impl Fn(Seq) -> u64,
     ) -> bool {
         let mut usage = self.sealed_usage();
+        if usage.last().is_some_and(|(segment, _)| self.space.is_held(segment)) {
+            return false;
+        }
         let sealed = usage.len();
         let last = usage.last().map(|(segment, _)| segment.first_seq);
         let unsealed = self.space.segments().into_iter().filter(|it| Some(it.first_seq) > last);

@@ -54,6 +54,7 @@ fn assert_about(opening: usize, writing: usize) {
 
 fn store(dir: &Path) -> DataWal {
     DataWal::builder(dir)
+        .compact_above_percent(None)
         .durability(Durability::Written)
         .segment_bytes(SEGMENT_BYTES)
         .open()

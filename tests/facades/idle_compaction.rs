@@ -61,12 +61,12 @@ fn a_reopened_store_shrinks_when_its_consumer_moves_on() {
     let dir = tempfile::tempdir().unwrap();
     let builder =
         DataWal::builder(dir.path()).durability(Durability::Written).segment_bytes(SEGMENT_BYTES);
-    let store = builder.clone().open().unwrap();
+    let store = builder.clone().compact_above_percent(None).open().unwrap();
     drop(store.consumers().open("audit").unwrap());
     (0..20).for_each(|_| store.put("key", VALUE).unwrap());
     store.close().unwrap();
 
-    let store = builder.compact_above_percent(Some(50)).open().unwrap();
+    let store = builder.open().unwrap();
     let mut audit = store.consumers().open("audit").unwrap();
     let last = std::iter::from_fn(|| audit.next_timeout(Duration::ZERO).unwrap()).last();
     audit.commit(last.unwrap().position()).unwrap();
@@ -79,7 +79,7 @@ fn a_store_shrinks_after_deletes_that_nobody_waits_for() {
     let dir = tempfile::tempdir().unwrap();
     let builder =
         DataWal::builder(dir.path()).durability(Durability::Written).segment_bytes(SEGMENT_BYTES);
-    let store = builder.compact_above_percent(Some(50)).open().unwrap();
+    let store = builder.open().unwrap();
     let mut deletes = WriteBatch::new();
     for key in 0..40_u8 {
         store.put([key], VALUE).unwrap();

@@ -31,6 +31,7 @@ pub(crate) fn on_backends(test: &str, run: impl Fn(&Path, &dyn Fn() -> DataWalBu
         let path = dir.path().join("store");
         run(&path, &|| {
             DataWal::builder(&path)
+                .compact_above_percent(None)
                 .durability(Durability::Written)
                 .backend(kind)
                 .segment_bytes(sixteen_units())

@@ -67,7 +67,12 @@ fn salvaged(dir: &Path) -> PathBuf {
 }
 
 fn store(dir: &Path, policy: RecoveryPolicy) -> Result<DataWal> {
-    DataWal::builder(dir).segment_bytes(64 << 10).reserve_segments(0).recovery(policy).open()
+    DataWal::builder(dir)
+        .segment_bytes(64 << 10)
+        .compact_above_percent(None)
+        .reserve_segments(0)
+        .recovery(policy)
+        .open()
 }
 
 fn filled_store(dir: &Path) -> DataWal {

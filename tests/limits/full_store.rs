@@ -23,6 +23,7 @@ fn full_store(dir: &Path, backend: BackendKind) {
     }
     let open = || {
         DataWal::builder(dir)
+            .compact_above_percent(None)
             .durability(Durability::Written)
             .backend(backend)
             .segment_bytes(SEGMENT_BYTES)
@@ -74,6 +75,7 @@ fn on_an_ext4_that_fills_during_restarts_the_newest_keys_can_be_deleted() {
 fn filled_while_closed(dir: &Path, backend: BackendKind) {
     let open = || {
         DataWal::builder(dir)
+            .compact_above_percent(None)
             .durability(Durability::Written)
             .backend(backend)
             .segment_bytes(SEGMENT_BYTES)

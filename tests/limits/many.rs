@@ -18,7 +18,12 @@ fn many_segments(dir: &Path, backend: BackendKind) {
     const KEYS: u32 = 1200;
     /// The usual limit, one below the number of files held open, and a very low one.
     const LIMITS: [u64; 3] = [1024, 100, 48];
-    let builder = || DataWal::builder(dir).backend(backend).durability(Durability::Written);
+    let builder = || {
+        DataWal::builder(dir)
+            .backend(backend)
+            .compact_above_percent(None)
+            .durability(Durability::Written)
+    };
     let store = builder().segment_bytes(SEGMENT_BYTES).open().unwrap();
     for key in 0..KEYS {
         store.put(key.to_le_bytes(), vec![key as u8; SEGMENT_BYTES as usize]).unwrap();

@@ -3,6 +3,7 @@
 //! Both logs store one value per slot: a key, or a stream that keeps only its last record. On a
 //! simulated disk compaction runs only when a writer has to wait for it, which is the worst case.
 
+mod backlog;
 mod full_disk;
 
 use std::collections::BTreeMap;
@@ -68,7 +69,7 @@ fn disk(seed: u64, capacity: Option<u64>) -> SimDisk {
 fn open(disk: &SimDisk, is_kv: bool) -> Store {
     if is_kv {
         let builder = DataWal::builder("sim").segment_bytes(SEGMENT_BYTES);
-        Store::Kv(builder.compact_above_percent(Some(50)).open_sim_compacting(disk).unwrap())
+        Store::Kv(builder.open_sim_compacting(disk).unwrap())
     } else {
         let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES).cache_bytes(0);
         Store::Streams(builder.open_sim_compacting(disk).unwrap())

@@ -79,11 +79,9 @@ fn figures(log: &str, work: [&str; 4], pauses: [Samples; 4]) -> Vec<Figure> {
 
 fn of_store(setup: &Setup, keys: u64) -> Outcome<Vec<Figure>> {
     let dirs = [tempfile::tempdir_in(&setup.tmpfs)?, tempfile::tempdir_in(&setup.tmpfs)?];
-    let manual = DataWal::builder(&dirs[0]).durability(Durability::Written).open()?;
-    let automatic = DataWal::builder(&dirs[1])
-        .durability(Durability::Written)
-        .compact_above_percent(Some(50))
-        .open()?;
+    let builder = |dir| DataWal::builder(dir).durability(Durability::Written);
+    let manual = builder(&dirs[0]).compact_above_percent(None).open()?;
+    let automatic = builder(&dirs[1]).open()?;
     fill_store(&manual, keys)?;
     fill_store(&automatic, keys)?;
     let puts = (|value| manual.put(COUNTER, value), |value| automatic.put(COUNTER, value));

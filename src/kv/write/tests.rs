@@ -20,6 +20,7 @@ const WHOLE_CAPACITY: usize = 3500;
 /// A store whose queue holds one block.
 fn narrow(dir: &Path, backend: BackendKind) -> DataWal {
     let builder = DataWal::builder(dir)
+        .compact_above_percent(None)
         .durability(Durability::Written)
         .backend(backend)
         .segment_bytes(16 * crate::filesystem::page_unit());

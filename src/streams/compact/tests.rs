@@ -30,7 +30,7 @@ fn on_a_full_disk_compaction_is_due_as_soon_as_it_frees_something_and_no_sooner(
     let append = |nth: u64| streams.stream(nth % 4).unwrap().append([7; 8000]);
     assert!(rounds!().take_while(|&nth| append(nth).is_ok()).count() > 50);
     assert!(!streams.open.is_due(Pressure::LowSpace));
-    assert!(streams.open.worth_compacting(Pressure::DiskFull).is_empty());
+    assert!(streams.open.worth_compacting(Pressure::DiskFull, false).is_empty());
     // A quarter of garbage is enough only if disk space is short.
     streams.stream(0).unwrap().delete().unwrap();
     assert!(streams.open.is_due(Pressure::LowSpace) && !streams.open.is_due(Pressure::Normal));

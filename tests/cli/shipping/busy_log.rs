@@ -87,6 +87,7 @@ fn a_limit_that_covers_the_outage_lets_a_first_copy_survive_compaction() {
     let (_parent, leader) = new_dir();
     let open = || {
         DataWal::builder(&leader)
+            .compact_above_percent(None)
             .durability(Durability::Written)
             .segment_bytes(128 << 10)
             .open()

@@ -185,6 +185,7 @@ fn a_store_compacts_by_itself_above_the_share_that_was_asked_for() {
 fn compaction_lets_go_of_the_files_that_readers_had_open() {
     let dir = tempfile::tempdir().unwrap();
     let store = DataWal::builder(dir.path())
+        .compact_above_percent(None)
         .durability(Durability::Written)
         .segment_bytes(16 << 10)
         .open()
@@ -240,6 +241,7 @@ fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
 fn a_snapshot_that_came_later_does_not_hold_up_what_was_retired_before() {
     let dir = tempfile::tempdir().unwrap();
     let store = DataWal::builder(dir.path())
+        .compact_above_percent(None)
         .durability(Durability::Written)
         .segment_bytes(4096)
         .open()

@@ -42,7 +42,8 @@ fn compact_frees_the_padding_of_small_segments_once() {
     let unit = support::cached_unit_bytes();
     for units in [2, 4, 8] {
         let dir = tempfile::tempdir().unwrap();
-        let builder = DataWal::builder(dir.path()).backend(BackendKind::Std);
+        let builder =
+            DataWal::builder(dir.path()).compact_above_percent(None).backend(BackendKind::Std);
         let store = builder.segment_bytes(units * unit).open().unwrap();
         (0..16).for_each(|n| store.at(Durability::Synced).put(key(n), "value").unwrap());
         store.compact().unwrap();

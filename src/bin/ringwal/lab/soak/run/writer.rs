@@ -49,7 +49,8 @@ impl Totals {
 pub(crate) fn open_store(dir: &Path, args: &StoreArgs) -> ringwal::Result<DataWal> {
     let builder =
         DataWal::builder(dir).durability(Durability::Written).backend(args.backend.kind());
-    builder.segment_bytes(args.segment_bytes).open()
+    // The workload decides when to compact, and checks what each compaction has done.
+    builder.segment_bytes(args.segment_bytes).compact_above_percent(None).open()
 }
 
 /// Turns an error of the store into a violated invariant.
