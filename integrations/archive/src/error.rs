@@ -15,8 +15,7 @@ const RAISE_THREADS: &str = "raise the limit on processes and threads, as with `
 const NEW_REPLICA: &str = "run `restore --follow` once with --start-anew, which makes a new \
     replica and keeps the old files";
 /// The consumer stays with the archive that it has served, so any advice of a new prefix has this.
-const REMOVE_FIRST: &str =
-    "(if the log was archived before, first run `ringwal consumers DIR --remove NAME`)";
+const REMOVE_FIRST: &str = "(if the log's consumer has served another prefix, first run `ringwal consumers DIR --remove NAME`)";
 
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -165,8 +164,8 @@ impl fmt::Display for Error {
             Error::Copy => write!(
                 f,
                 "this log is a backup or a restore of the one that the archive follows; choose \
-                 another prefix {REMOVE_FIRST}, or start once with --take-over if it replaces the \
-                 original",
+                 another prefix, or start once with --take-over if it replaces the original \
+                 {REMOVE_FIRST}",
             ),
             Error::Superseded => f.write_str(
                 "the archive follows a replica that was promoted in this log's place; stop this \

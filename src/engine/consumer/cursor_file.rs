@@ -230,6 +230,12 @@ impl CursorDir {
         }
     }
 
+    /// Whether an owner is known to have the consumer's cursor file locked: invariant 3.
+    pub(super) fn is_locked(&self, name: &str) -> bool {
+        let locked = self.open(name, Access::Write).and_then(|file| file.lock());
+        matches!(locked, Err(Error::Locked { .. }))
+    }
+
     /// Locks a valid name, whether or not a consumer has it.
     pub(super) fn lock_name(&self, name: &str) -> Result<CursorFile> {
         let name = name.to_owned();

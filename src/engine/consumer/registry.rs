@@ -126,7 +126,11 @@ impl Consumers {
     /// As [`open`](Self::open). [`Error::Truncated`] or [`Error::OutOfRange`] if a new consumer
     /// would start before the first record, or more than one after the last.
     pub fn open_with(&self, name: &str, options: ConsumerOptions) -> Result<Consumer> {
-        let mut file = self.lock_or_create(name, options)?;
+        may_block()?;
+        // First, so that no lock file is created in a directory that is not a log.
+        self.require_log()?;
+        let file = self.lock_for(name, Claimant::Application)?;
+        let mut file = self.load_or_create(name, file, options)?;
         let stored = file.current();
         Claimant::Application.require_own(name, &stored)?;
         let view = self.store_limits(name, &mut file, options, stored.without_old_defaults())?;
@@ -140,17 +144,20 @@ impl Consumers {
     ///
     /// As [`open_with`](Self::open_with).
     pub fn set(&self, name: &str, options: ConsumerOptions) -> Result<()> {
-        let mut file = self.lock_or_create(name, options)?;
+        may_block()?;
+        self.require_log()?;
+        let mut file = self.load_or_create(name, self.0.dir.lock(name, true)?, options)?;
         let stored = file.current();
         self.store_limits(name, &mut file, options, stored).map(drop)
     }
 
-    /// Locks and loads a consumer, and creates it if it is new.
-    fn lock_or_create(&self, name: &str, options: ConsumerOptions) -> Result<CursorFile> {
-        may_block()?;
-        // First, so that no lock file is created in a directory that is not a log.
-        self.require_log()?;
-        let mut file = self.0.dir.lock(name, true)?;
+    /// Loads a consumer that is locked, and creates it if it is new.
+    fn load_or_create(
+        &self,
+        name: &str,
+        mut file: CursorFile,
+        options: ConsumerOptions,
+    ) -> Result<CursorFile> {
         if file.load()?.is_none() {
             let cursor = Cursor { role: CursorRole::Consumer, ..options.applied_to(None) };
             let placed = self

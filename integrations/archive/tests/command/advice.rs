@@ -88,6 +88,8 @@ fn a_backup_or_a_restore_takes_over_or_gets_another_prefix() {
             let advice = "choose another prefix, or start once with --take-over";
             it.advises(2, &format!("run {name} URL --once"), advice);
             it.continues(name, &format!("URL-{name}"), &[1, 2]);
+            it.advises(2, &format!("run {name} URL --once --take-over"), "--remove archive");
+            it.log(name).consumers().remove("archive").unwrap();
             it.take_over(name);
             it.continues(name, "URL", &[1, 2, 3]);
         }
