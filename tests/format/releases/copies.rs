@@ -86,7 +86,11 @@ fn append(root: &Path, name: &str, number: u64) {
             wal.append(SignalEvent { entity_id: number, ..events[0] }).unwrap();
         }
         "kv" => {
-            let store = DataWal::builder(dir).segment_bytes(segment_size).open().unwrap();
+            let store = DataWal::builder(dir)
+                .segment_bytes(segment_size)
+                .compact_above_percent(None)
+                .open()
+                .unwrap();
             for old in number - 3..number {
                 let value = store.get(format!("key {}", old % 3)).unwrap();
                 assert_eq!(value, Some(old.to_string().into_bytes()));
