@@ -51,7 +51,7 @@ impl Consumers {
         may_block()?;
         let bookmark = bookmark.into();
         self.require_log()?;
-        let mut file = self.0.dir.lock(name, true)?;
+        let mut file = self.lock_for(name, Claimant::Application)?;
         let stored = file.load_or_replace()?;
         if let Some(stored) = &stored {
             Claimant::Application.require_own(name, stored)?;
