@@ -57,7 +57,7 @@ impl fmt::Display for Error {
             ),
             Error::Unmatched { consumer, seq } => write!(
                 f,
-                "the log was restored, salvaged or replaced after record {seq} was read, and \
+                "the log was rewound, restored or salvaged after record {seq} was read, and \
                  cannot tell which of its records were processed; find the first one that was not \
                  by its content (`ringwal dump`), then {}",
                 match consumer {

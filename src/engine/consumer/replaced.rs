@@ -6,7 +6,6 @@
 //! Of two cursors with one name, the later commit or reset wins, even if the logs are unrelated. It
 //! alone says what the application has processed, and the earlier one could skip records silently.
 
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use crate::engine::consumer::cursor_file::{CursorDir, position_of};
@@ -132,18 +131,17 @@ fn replaces(old: &Cursor, new: &Cursor, is_related: bool) -> bool {
         (true, false) => return false,
         (false, false) => {}
     }
+    // Both have the same commit. A salvage has renumbered it, or a backup has moved it back to its
+    // own end.
+    if old.committed_nanos == new.committed_nanos {
+        return is_related && old.seq >= new.seq;
+    }
     // A service that was started on an empty directory has created its consumer last.
     if old.was_never_used() != new.was_never_used() {
         return new.was_never_used();
     }
     // The replaced log is not always the newer one: it may be that of a former leader.
-    match old.committed_nanos.cmp(&new.committed_nanos) {
-        Ordering::Greater => true,
-        Ordering::Less => false,
-        // Both have the same commit. A salvage has renumbered it, or a backup has moved it back to
-        // its own end.
-        Ordering::Equal => is_related && old.seq >= new.seq,
-    }
+    old.committed_nanos > new.committed_nanos
 }
 
 /// The cursor of an unrelated log in the log of `view`. It gets [`Error::Unmatched`] unless it is

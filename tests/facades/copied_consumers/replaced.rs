@@ -131,18 +131,18 @@ fn a_reset_in_a_salvaged_log_survives_the_restore_of_a_backup() {
 
 #[test]
 fn a_salvage_that_replaces_its_log_keeps_the_renumbered_cursors() {
-    for lost in [1, 4] {
+    for lost in [&[1][..], &[1, 2], &[4]] {
         let (_root, [dir, salvaged]) = paths(["log", "salvaged"]);
         let log = builder(&dir).open().unwrap();
         append(&log, 1..=5);
         (0..=5).for_each(|at| consume(&log.consumers(), &format!("at-{at}"), at));
         log.close().unwrap();
-        damage(&dir, label(lost));
+        lost.iter().for_each(|number| damage(&dir, label(*number)));
         builder(&dir).salvage().unwrap().write_to(&salvaged).unwrap();
         Log::restore(&salvaged, &dir).unwrap();
         for at in 0..=5 {
-            let survivors = Vec::from_iter((at + 1..=5).filter(|it| *it != lost));
-            assert_eq!(backlog(&dir, &format!("at-{at}")), survivors, "{lost}, {at}");
+            let survivors = Vec::from_iter((at + 1..=5).filter(|it| !lost.contains(it)));
+            assert_eq!(backlog(&dir, &format!("at-{at}")), survivors, "{lost:?}, {at}");
         }
     }
 }

@@ -32,6 +32,7 @@ fn has_mark(log: &Consumers) -> bool {
 impl World {
     /// Usually damages the log or the replica of machine `at`, and makes its salvage the leader.
     pub(super) fn salvage(&mut self, at: usize) {
+        self.run_sink();
         if self.machines[at].is_writer() {
             self.flush(at);
         }
@@ -139,8 +140,6 @@ impl World {
                 }
             }
         }
-        // The new log's history has no epoch of the old one.
-        self.faults.forgets = true;
         self.replace(self.leader, Machine::on(new, tip, cursors));
     }
 
