@@ -66,7 +66,7 @@ impl Consumers {
             self.make_durable(position)?;
             let cuts = view.state.cuts.count();
             let trail = view.trail();
-            let limits = options.applied_to(stored);
+            let limits = options.applied_to(stored.map(|it| it.without_old_defaults()));
             let mut cursor = Cursor { cuts, trail, ..limits };
             if stored.is_none_or(|it| it.is_of_copy() || position_of(&it) != position) {
                 // A move forwards is the commit that a crash has prevented. Any other is a reset,

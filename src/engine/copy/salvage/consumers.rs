@@ -35,23 +35,31 @@ impl Committed {
 }
 
 impl Salvage {
-    /// The consumers of the new log. `history` is the old log's.
+    /// The consumers of the new log. `history` is the old log's, and with `keeps_epochs` also the
+    /// new one's.
     pub(super) fn renumbered_consumers(
         &self,
         history: &History,
+        keeps_epochs: bool,
         committed: &Committed,
     ) -> ConsumerTable {
         let mut table = self.consumers.clone();
         for cursor in table.cursors.values_mut().flatten().filter(|it| !it.is_of_copy()) {
             // A lost consumer is before the new log's first record too, because no number falls.
             if cursor.seq.saturating_add(1) >= self.old_first_seq() {
-                *cursor = self.renumbered(cursor, history, committed.0[&cursor.seq]);
+                *cursor = self.renumbered(cursor, history, keeps_epochs, committed.0[&cursor.seq]);
             }
         }
         table
     }
 
-    fn renumbered(&self, cursor: &Cursor, history: &History, saved: Option<SavedRecord>) -> Cursor {
+    fn renumbered(
+        &self,
+        cursor: &Cursor,
+        history: &History,
+        keeps_epochs: bool,
+        saved: Option<SavedRecord>,
+    ) -> Cursor {
         let seq = Seq::new(cursor.seq);
         let saved = saved.filter(|_| cursor.time_nanos != 0);
         let record = match saved {
@@ -68,6 +76,10 @@ impl Salvage {
         let new_seq = |seq| if self.is_unbroken { seq } else { self.new_seq(seq) };
         match old.last_common(cursor, record) {
             None => return cursor.parted_after(Seq::NONE),
+            // The new log can make the same comparison, and a backup may bring the record back.
+            Some(common) if common < seq && keeps_epochs && new_seq(common) == common => {
+                return *cursor;
+            }
             Some(common) if common < seq => return cursor.parted_after(new_seq(common)),
             Some(_) => {}
         }

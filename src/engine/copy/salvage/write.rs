@@ -175,10 +175,12 @@ impl Salvage {
             new.set_checkpoint(moved.map(|(last, seq)| Checkpoint { seq: seq.get(), ..last }));
             new.save_vote(&state.vote)?;
         }
-        new.keep_consumers(self.renumbered_consumers(&history, &committed));
         // With the old epochs, a sink that is past the new end learns what to undo. Without `state`,
         // nothing proves that they are those of these records.
-        if is_unchanged && self.keeps_numbers() && self.state.is_some() && rest == Rest::Nothing {
+        let keeps_epochs =
+            is_unchanged && self.keeps_numbers() && self.state.is_some() && rest == Rest::Nothing;
+        new.keep_consumers(self.renumbered_consumers(&history, keeps_epochs, &committed));
+        if keeps_epochs {
             new.keep_epochs(history);
         }
         Ok(new)

@@ -278,9 +278,10 @@ impl World {
             }
             // The replica's checkpoint, or its last compaction, is on another path.
             Error::OutOfRange { op: "rewind", .. } if faults.may_fork() => {}
-            // A restore has another id, so only the histories relate it to the replica.
+            // A restore has another id, so only the histories relate it to the replica. A salvage
+            // has another origin too.
             Error::Replication(ReplicationError::OtherLog)
-                if faults.losses && (faults.forgets || is_empty) => {}
+                if faults.losses && (faults.forgets || faults.salvages || is_empty) => {}
             error => panic!("a follower: {error}"),
         }
         // Nobody discards records for the sake of a stray.
