@@ -98,6 +98,17 @@ impl Writer {
     /// Checks the store and the archive, and writes a begin entry. A replica that
     /// [must wait](Source::must_wait) gets [`Error::Fenced`].
     pub(crate) async fn start(archive: Archive, source: Source, take_over: bool) -> Result<Writer> {
+        match Writer::try_start(archive.clone(), source.clone(), take_over).await {
+            // The archive was read before the cursor. Meanwhile the old leader may have begun it,
+            // and a promotion may have brought its cursor here.
+            Err(Error::Log(ringwal::Error::Consumer(ringwal::ConsumerError::Taken { .. }))) => {
+                Writer::try_start(archive, source, take_over).await
+            }
+            started => started,
+        }
+    }
+
+    async fn try_start(archive: Archive, source: Source, take_over: bool) -> Result<Writer> {
         let committed = source.info()?.and_then(|info| info.committed);
         let exists = archive.exists().await?;
         let mut last = if exists { archive.bounds().await?.1 } else { 0 };
