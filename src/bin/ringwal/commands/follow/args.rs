@@ -21,9 +21,10 @@ The position and the lag are printed when they change, at most once a second. SI
 stop the follower with exit code 0.
 
 With --start-anew, a replica is replaced if it is damaged, has diverged, lacks records that the \
-leader has freed, or is a copy of another log. Both replicas must fit on the disk. The new one \
-confirms nothing until it has caught up and is in place. Give the option to a single run, and not \
-to a service: it also replaces a sound replica if COMMAND reaches the wrong leader.
+leader has freed, or is a copy of another log. The first contact with the leader decides that. \
+Both replicas must fit on the disk. The new one confirms nothing until it has caught up and is in \
+place. Give the option to a single run, and not to a service: it also replaces a sound replica if \
+COMMAND reaches the wrong leader.
 
 The replica can be read like any log. It can be written after `ringwal promote`.")]
 pub(crate) struct FollowArgs {
