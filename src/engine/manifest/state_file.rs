@@ -363,8 +363,8 @@ pub(crate) fn read_guard(storage: &dyn Storage, shard: ShardId) -> Result<Option
     }
 }
 
-/// `error`, unless the shard is being replaced. Its other files, such as a replica's marker, are then
-/// on their way in or out, and say nothing.
+/// `error`, unless the shard is being replaced. Its other files, such as a replica's marker, are
+/// then on their way in or out, and say nothing.
 pub(crate) fn unless_replacing(storage: &dyn Storage, shard: ShardId, error: Error) -> Error {
     match read_guard(storage, shard) {
         Ok(Some(Guard { command, .. })) => Error::Replacing { path: storage.dir().into(), command },

@@ -155,7 +155,7 @@ fn every_command_names_the_one_that_finishes_a_new_replica() {
             "demote log",
             "append log --generate 1",
             "recover log",
-            "ship log",
+            "follow third --name db3 --once -- ringwal ship log",
             "history log",
             "consumers log",
             "export log",

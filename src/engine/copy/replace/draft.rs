@@ -12,9 +12,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::engine::copy::replace::locks::Locks;
+use crate::engine::copy::replace::locks::{Locks, consumers};
+use crate::engine::copy::replace::request::{NewLog, Replaced};
 use crate::engine::copy::replace::swap::{NEW, Swap};
-use crate::engine::copy::replace::{NewLog, Replaced, consumers};
 #[cfg(unix)]
 use crate::engine::copy::replica::access::keep_private;
 use crate::engine::dir::log_dir::{create_all, find_log_dir};

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use crate::engine::consumer::handover::Cursors;
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::dir::log_dir::create_all;
 use crate::engine::dir::look::exists;
 use crate::engine::dir::shard_files::ShardFiles;
@@ -12,8 +14,6 @@ use crate::error::Result;
 use crate::io::{Access, LockGuard, StdStorage, Storage};
 use crate::segment::name::{lock_name, state_name};
 use crate::shard::ShardId;
-
-use super::consumers;
 
 #[derive(Debug)]
 pub(super) struct Locks {
@@ -77,4 +77,8 @@ impl Drop for Locks {
             let _removed = fs::remove_dir(&self.dir);
         }
     }
+}
+
+pub(super) fn consumers(files: &ShardFiles, shard: ShardId) -> Consumers {
+    Consumers::of_files(Arc::new(files.storage(shard)), shard)
 }

@@ -14,6 +14,7 @@
 //!
 //! | file | job |
 //! |---|---|
+//! | `request` | what a caller asks for, and what it gets |
 //! | `draft` | the new log, from its empty directory to the exchange |
 //! | `locks` | keeps writers and followers out, and finds open consumers |
 //! | `swap` | the order of an exchange, which survives a crash |
@@ -27,76 +28,29 @@ mod draft;
 mod locks;
 pub(crate) mod maker;
 pub(crate) mod old_logs;
+mod request;
 mod step;
 mod swap;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use crate::engine::Log;
-use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::replace::draft::Draft;
 use crate::engine::copy::replace::locks::Locks;
 use crate::engine::copy::replace::maker::Maker;
 use crate::engine::copy::replace::swap::Swap;
 use crate::engine::dir::log_dir::find_log_dir;
 use crate::engine::dir::look::{exists, is_directory};
-use crate::engine::dir::shard_files::ShardFiles;
-use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::options::Builder;
 use crate::error::{Error, Result};
 use crate::io::{StdStorage, Storage};
-use crate::kind::Kind;
 use crate::segment::name::{is_harmless, is_replacement, lock_name};
 use crate::shard::ShardId;
 use crate::wakers::block_on;
 
-/// What [`Log::restore`](crate::Log::restore) has done.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Replaced {
-    /// The directory that has the log's files.
-    pub dir: PathBuf,
-    /// The shards that have a new log, ascending.
-    pub shards: Vec<ShardId>,
-    /// The subdirectory that has the old files, unless there were none. It opens as a log, and
-    /// stays until you delete it.
-    pub old_dir: Option<PathBuf>,
-}
-
-impl Replaced {
-    fn of(dir: &Path, shards: &BTreeSet<ShardId>, aside: Option<PathBuf>) -> Replaced {
-        // The work is done, so a failed look must not make it fail, nor hide the old log.
-        let old_dir = aside.filter(|aside| exists(aside).unwrap_or(true));
-        Replaced { dir: dir.to_path_buf(), shards: shards.iter().copied().collect(), old_dir }
-    }
-}
-
-/// What is known of a new log before it is made.
-#[derive(Clone, Debug, Default)]
-pub struct NewLog {
-    pub(crate) shards: BTreeSet<ShardId>,
-    pub(crate) kind: Option<Kind>,
-    pub(crate) identities: Vec<LogIdentity>,
-    /// Whether its files get the rights of a source other than the replaced log.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix has modes"))]
-    pub(crate) has_rights: bool,
-}
-
-impl From<ShardId> for NewLog {
-    fn from(shard: ShardId) -> NewLog {
-        NewLog { shards: BTreeSet::from([shard]), ..NewLog::default() }
-    }
-}
-
-impl From<LogIdentity> for NewLog {
-    fn from(identity: LogIdentity) -> NewLog {
-        NewLog { kind: identity.kind, identities: vec![identity], ..identity.shard.into() }
-    }
-}
+pub use request::{NewLog, Replaced};
 
 /// The error of a call that makes a new log.
 pub trait MakeError: From<Error> {
@@ -291,8 +245,4 @@ fn explained<E: MakeError>(mut error: E, given: &Path) -> E {
         old_logs::name_in(error, given);
     }
     error
-}
-
-fn consumers(files: &ShardFiles, shard: ShardId) -> Consumers {
-    Consumers::of_files(Arc::new(files.storage(shard)), shard)
 }

@@ -70,7 +70,7 @@ impl MovedPermissions {
     }
 
     /// Applies the permissions to the files in `made` and to the new lock files, durably. The
-    /// directory `aside`, which gets the old files, admits the same users as the one that they leave.
+    /// directory `aside`, which gets the old files, admits the same users as their present one.
     pub(crate) fn apply(&self, made: &Path, aside: &Path, locks: &[PathBuf]) -> io::Result<()> {
         // The cursors of the replaced log were added after the copy had got its rights, so each
         // file takes those of its shard's `state`.

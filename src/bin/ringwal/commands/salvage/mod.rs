@@ -1,94 +1,22 @@
 //! `ringwal salvage`: copies the intact records of a damaged log to a new log.
 
+mod args;
 mod effects;
 mod machine;
 mod replace;
 mod report;
+mod steps;
 
-use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::ArgGroup;
-use ringwal::cli_support::ShardSet;
 use ringwal::replication::ShardId;
-use ringwal::wal::{WalConfig, WalHandle};
-use ringwal::{Kind, Log, Replaced, Salvage};
 
-use crate::commands::salvage::effects::Effects;
-use crate::commands::salvage::machine::{StateLeft, has_machine_records};
-use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
-use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
-use crate::options::old_kind::old_kind;
-use crate::output::advice::log_arguments;
-use crate::output::exit::{FAILED, Failure};
-use crate::output::losses::{
-    CopyKind, report_consumers, report_encryption, report_left_out, report_losses,
-};
+use crate::commands::salvage::steps::{conclude, print_report, refusal, search, write};
+use crate::options::log_dir::{log_dir, require_log};
+use crate::output::exit::Failure;
 use crate::output::new_dir;
-use crate::output::stdio::{print, say};
-use crate::util::text::count;
 
-/// At least one of these options is required.
-const WHAT: [&str; 3] = ["replace", "to", "dry_run"];
-
-/// `ringwal salvage`.
-#[derive(Debug, clap::Args)]
-#[command(group(ArgGroup::new("what").required(true).multiple(true).args(WHAT)), after_help = "\
-Examples:
-  ringwal salvage /srv/log --dry-run
-  ringwal salvage /srv/log --replace --up-to-damage --max-loss 100
-  ringwal salvage /srv/log --to /srv/log.saved
-
-If a backup has the lost records, restore that instead.
-
---replace makes the new log inside DIR, and then moves the damaged one to a subdirectory, which it
-names. It deletes nothing, and leaves other files and shards as they are. It refuses while a writer,
-a follower or a consumer runs, and it refuses a replica. If it is interrupted, repeat it. The other
-forms never change DIR.
-
-Sequence numbers have no gaps, so records before a gap get higher numbers, which the report lists.
-The consumers are kept, and move with their records. Damaged records that the last checkpoint covers
-count as lost only if a consumer still needs them.
-
-Each standby must then start anew, and each archive needs a new prefix. Keep the old ones, which may
-have the lost records.
-
-The exit code is 0 if nothing is lost, or if --replace has lost no more than a given --max-loss.
-Otherwise it is 1, even if the new log was written.")]
-pub(crate) struct SalvageArgs {
-    /// The log's directory. For an event log, the directory that contains `wal/`.
-    pub(crate) dir: PathBuf,
-    /// Put the new log in place of the damaged one.
-    #[arg(long, conflicts_with = "to")]
-    pub(crate) replace: bool,
-    /// The directory of the new log, which must be missing or empty.
-    #[arg(long, value_name = "NEWDIR")]
-    pub(crate) to: Option<PathBuf>,
-    /// Print the report and write nothing.
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Stop before the batch with the first lost record, and keep all sequence numbers. Use this if
-    /// the service replays the log into its state and must not skip a change.
-    #[arg(long)]
-    pub(crate) up_to_damage: bool,
-    /// Keep the records on both sides of a gap. A raw log that has lost records needs this or
-    /// --up-to-damage with --replace.
-    #[arg(long, conflicts_with = "up_to_damage")]
-    pub(crate) skip_damage: bool,
-    /// In a log of streams, write an empty record at each missing index. This keeps the intact
-    /// records after a gap; by default a stream ends before its first gap.
-    #[arg(long, conflicts_with = "up_to_damage")]
-    pub(crate) fill_gaps: bool,
-    /// Write nothing if more than N records are lost [default: no limit].
-    #[arg(long, value_name = "N")]
-    pub(crate) max_loss: Option<u64>,
-    /// Print the report as one JSON object.
-    #[arg(long)]
-    pub(crate) json: bool,
-    /// The shard, if the directory holds several logs.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    pub(crate) shard: u16,
-}
+pub(crate) use args::SalvageArgs;
 
 pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     if args.replace && !args.dry_run {
@@ -110,167 +38,4 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         write(&outcome, target)?;
     }
     conclude(args, &outcome, target, None)
-}
-
-/// Finds what can be saved of the log in `given`.
-fn search(args: &SalvageArgs, given: &Path) -> Result<Outcome, Failure> {
-    let (dir, shard) = (log_dir(given), ShardId::new(args.shard));
-    let mut found = if dir == given {
-        Log::builder(&dir).shard(shard).salvage()?
-    } else {
-        let config = WalConfig { dir: given.to_path_buf(), ..WalConfig::default() };
-        WalHandle::builder(config).shard(shard).salvage()?
-    };
-    found.recovery.kind = found.recovery.kind.or_else(|| old_kind(&dir, shard));
-    if found.recovery.kind.is_none() && found.is_state_lost && has_machine_records(&found)? {
-        found.recovery.kind = Some(Kind::Machine);
-    }
-    let kind = kind_of(&found)?;
-    if args.up_to_damage
-        && let Some(kind) = found.recovery.kind
-        && knows_what_it_needs(kind)
-        && let (Some(lost), Some(last)) = (found.lost.first(), found.islands.last())
-        && lost.first_seq <= last.first_seq
-    {
-        return Err(Failure::Request(format!(
-            "{} is {kind}, which copies old data to its end, so --up-to-damage would \
-             lose old data as well; omit that option",
-            dir.display()
-        )));
-    }
-    let found = if args.up_to_damage { found.up_to_first_loss() } else { found };
-    // Streams may have gaps even if nothing is lost now, if the log is an unmended salvage.
-    let has_streams = kind == Some(Kind::Streams);
-    let filled = if has_streams && args.fill_gaps { found.stream_gaps()? } else { Vec::new() };
-    let cut = if has_streams { found.cut_streams_filling(&filled)? } else { Vec::new() };
-    let machine = (kind == Some(Kind::Machine)).then(|| StateLeft::of(&found)).transpose()?;
-    let effects = Effects::of(&found, kind)?;
-    let has_others = ShardSet::of(&dir)?.expected().iter().any(|other| *other != shard);
-    let shard = has_others.then_some(shard);
-    Ok(Outcome { found, shard, kind, filled, cut, effects, machine })
-}
-
-/// Prints the text report. It comes before the new log is written, which can take long.
-fn print_report(args: &SalvageArgs, outcome: &Outcome) -> Result<(), Failure> {
-    if args.json { Ok(()) } else { print(Report { outcome, dir: &args.dir }) }
-}
-
-fn write(outcome: &Outcome, target: &Path) -> Result<(), Failure> {
-    let Outcome { found, kind, filled, machine, .. } = outcome;
-    match (kind, machine) {
-        (Some(Kind::Streams), _) => found.write_mended_to(target, filled)?,
-        (_, Some(left)) => found.write_replacing_to(target, &|record| left.discard(record))?,
-        _ => found.write_to(target)?,
-    };
-    Ok(())
-}
-
-/// Prints the rest of the report, and chooses the exit code. `target` has the new log, if any.
-fn conclude(
-    args: &SalvageArgs,
-    outcome: &Outcome,
-    target: Option<&Path>,
-    replaced: Option<&Replaced>,
-) -> Result<ExitCode, Failure> {
-    let found = &outcome.found;
-    match args.json {
-        true => print(to_json(outcome, target, replaced))?,
-        false => print(NextStep {
-            outcome,
-            dir: &args.dir,
-            target,
-            replaced,
-            command: to_write(args, outcome),
-        })?,
-    }
-    if args.json
-        && let Some(note) = outcome.needed_note()
-    {
-        say(format_args!("lost:     {note}"))?;
-    }
-    report_losses(&found.recovery)?;
-    if !args.replace {
-        report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;
-    }
-    if let Some(target) = target {
-        report_consumers(target, &[ShardId::new(args.shard)])?;
-        report_encryption(&log_dir(&args.dir), target)?;
-    }
-    // An interrupted run may have had a higher limit than this one.
-    let is_within_limit = match refusal(args, outcome) {
-        Some(refusal) if target.is_none() => return Err(refusal),
-        refusal => refusal.is_none(),
-    };
-    // Without `state`, or behind a bad block, nobody can count the loss.
-    let is_counted = !found.is_state_lost && found.bad_blocks.is_empty();
-    let is_accepted = args.replace && args.max_loss.is_some() && is_within_limit;
-    let is_whole = outcome.records_lost() == 0 && outcome.cut.is_empty();
-    Ok(if is_counted && (is_whole || is_accepted) {
-        ExitCode::SUCCESS
-    } else {
-        ExitCode::from(FAILED)
-    })
-}
-
-/// Why nothing may be written, if so.
-fn refusal(args: &SalvageArgs, outcome: &Outcome) -> Option<Failure> {
-    let lost = outcome.records_lost();
-    if let Some(most) = args.max_loss.filter(|most| lost > *most) {
-        let lost = count(lost, "record");
-        let message = format!("{lost} lost, more than --max-loss {most}: nothing was written");
-        return Some(Failure::Loss(message));
-    }
-    if outcome.machine.as_ref().is_some_and(StateLeft::is_gone) {
-        let message = "no state is left, so nothing was written; restore a copy of the log";
-        return Some(Failure::Loss(message.to_owned()));
-    }
-    if args.replace && needs_choice(args, outcome) {
-        return Some(Failure::Request(
-            "records are missing, and nothing was changed; add --up-to-damage if the service \
-             replays the log and must not skip a change, or --skip-damage to keep the later records"
-                .to_owned(),
-        ));
-    }
-    None
-}
-
-/// Whether the user has yet to say what a gap means. Only a raw log does not tell.
-fn needs_choice(args: &SalvageArgs, outcome: &Outcome) -> bool {
-    let is_raw = matches!(outcome.kind, None | Some(Kind::Raw));
-    is_raw && !outcome.found.lost.is_empty() && !args.up_to_damage && !args.skip_damage
-}
-
-/// The options that decide what the new log has.
-fn options(args: &SalvageArgs, max_loss: Option<u64>) -> String {
-    let mut options = String::new();
-    options.extend(args.up_to_damage.then_some(" --up-to-damage"));
-    options.extend(args.skip_damage.then_some(" --skip-damage"));
-    options.extend(args.fill_gaps.then_some(" --fill-gaps"));
-    options.extend(max_loss.map(|most| format!(" --max-loss {most}")));
-    options
-}
-
-/// The command that replaces the log with the one that the report describes.
-fn to_write(args: &SalvageArgs, outcome: &Outcome) -> String {
-    // A limit that the loss exceeds would only refuse again.
-    let limit = args.max_loss.filter(|most| outcome.records_lost() <= *most);
-    let choice = if needs_choice(args, outcome) { " --skip-damage" } else { "" };
-    let dir = log_arguments(&args.dir);
-    let place =
-        if matches!(replace::is_replica(args), Ok(true)) { "--to NEWDIR" } else { "--replace" };
-    format!("ringwal salvage {dir}{}{choice} {place}", options(args, limit))
-}
-
-/// The log's kind. If records and the `state` file are lost, the saved records decide.
-fn kind_of(found: &Salvage) -> Result<Option<Kind>, Failure> {
-    if found.recovery.kind.is_some() || found.lost.is_empty() || found.records() == 0 {
-        return Ok(found.recovery.kind);
-    }
-    let (mut is_kv, mut is_streams) = (true, true);
-    found.for_each_record(&mut |_, bytes| {
-        is_kv = is_kv && ringwal::kv::KvRecord::parse(bytes).is_some();
-        is_streams = is_streams && ringwal::streams::Step::of(bytes).is_some();
-        Ok(())
-    })?;
-    Ok(is_streams.then_some(Kind::Streams).or(is_kv.then_some(Kind::Kv)))
 }

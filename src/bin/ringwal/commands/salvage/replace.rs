@@ -7,7 +7,10 @@ use ringwal::cli_support::{Maker, NewLog, Replacement, absolute_word};
 use ringwal::replication::ShardId;
 use ringwal::{Error, Log};
 
-use super::{SalvageArgs, conclude, options, print_report, refusal, search, write};
+use crate::commands::salvage::args::SalvageArgs;
+use crate::commands::salvage::steps::{
+    conclude, is_replica, options, print_report, refusal, search, write,
+};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::advice::{log_arguments, shard_option};
 use crate::output::exit::Failure;
@@ -84,10 +87,6 @@ fn report_interrupted(
     )))
 }
 
-pub(super) fn is_replica(args: &SalvageArgs) -> ringwal::Result<bool> {
-    Log::builder(log_dir(&args.dir)).shard(ShardId::new(args.shard)).consumers().is_replica()
-}
-
 /// Fails for a replica. Its salvage is an ordinary log, which would take appends beside its leader.
 pub(super) fn refuse_replica(args: &SalvageArgs) -> Result<(), Failure> {
     if !is_replica(args)? {
@@ -101,8 +100,8 @@ pub(super) fn refuse_replica(args: &SalvageArgs) -> Result<(), Failure> {
     Err(Failure::Request(format!(
         "{} is a replica, and --replace would make it writable without a promotion, so nothing was \
          changed; if its leader or an archive has the log, run its follower once with \
-         --start-anew; if the leader is gone for good, run `ringwal salvage {dir} --to NEWDIR`, and \
-         then `ringwal restore NEWDIR {dir}`, which makes it the leader",
+         --start-anew; if the leader is gone for good, run `ringwal salvage {dir} --to NEWDIR`, \
+         and then `ringwal restore NEWDIR {dir}`, which makes it the leader",
         args.dir.display()
     )))
 }
