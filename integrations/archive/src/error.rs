@@ -145,9 +145,8 @@ impl fmt::Display for Error {
             Error::Damaged { entry, problem } => describe_damage(f, *entry, problem),
             Error::OtherLog { is_related: true } => write!(
                 f,
-                "the archive belongs to another log; choose another prefix for this log \
-                 {REMOVE_FIRST}, or start once with --take-over if this log was restored from the \
-                 archive",
+                "the archive belongs to another log; choose another prefix, or start once with \
+                 --take-over if this log was restored from the archive {REMOVE_FIRST}",
             ),
             Error::OtherLog { is_related: false } => write!(
                 f,
