@@ -99,6 +99,7 @@ pub use engine::consumer::bookmark::Bookmark;
 pub use engine::consumer::handle::Consumer;
 pub use engine::consumer::options::ConsumerOptions;
 pub use engine::consumer::registry::{ConsumerInfo, Consumers};
+pub use engine::consumer::replaced::DisplacedCursor;
 pub use engine::copy::backup::BackupReport;
 pub use engine::copy::rebuild::Rebuild;
 pub use engine::copy::replace::Replaced;

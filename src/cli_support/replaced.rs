@@ -1,7 +1,8 @@
 //! Words what a command has replaced, and what remains to do.
 
-use crate::Replaced;
 use crate::cli_support::left_out::list;
+use crate::shell::shell_word;
+use crate::{DisplacedCursor, Replaced};
 
 /// What the copies of a log need once it has gone back to an earlier state.
 pub const AFTER_RESTORE: &str = "\
@@ -15,7 +16,7 @@ next:     Give the archiver, your monitoring and any later restore a new prefix,
           archive. Run each standby's follower once with --start-anew. Then start the service.
           A sink keeps its bookmark, and needs no reset: `consumer_after` finds its record.";
 
-/// The lines that say where the new files and the old ones are.
+/// The lines that say where the new files and the old ones are, and which positions gave way.
 pub fn describe(done: &Replaced) -> String {
     let shards = match &done.shards[..] {
         [shard] if shard.get() == 0 => None,
@@ -26,6 +27,15 @@ pub fn describe(done: &Replaced) -> String {
     if let Some(old_dir) = &done.old_dir {
         let old_dir = old_dir.display();
         text += &format!("\nold log:  {old_dir}; delete it once you have checked the data");
+    }
+    for DisplacedCursor { shard, name, next_seq } in &done.displaced {
+        let option = if shard.get() == 0 { String::new() } else { format!(" --shard {shard}") };
+        text += &format!(
+            "\nwarning:  consumer {name} keeps its later position in the old log, which is unrelated. In\
+             \n          the new log, it was to continue at record {next_seq}. To go back to that:\
+             \n          ringwal consumers {}{option} --reset {name} --from {next_seq}",
+            shell_word(&done.dir)
+        );
     }
     text
 }

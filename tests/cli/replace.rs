@@ -48,6 +48,21 @@ fn records(dir: &Path) -> usize {
 }
 
 #[test]
+fn a_restore_names_the_position_that_the_cursor_of_an_unrelated_log_displaces() {
+    let (root, dir) = new_dir();
+    raw_log(&root.path().join("backup"), 3);
+    assert_eq!(paste("ringwal tail backup --consumer billing", root.path()), 0);
+    raw_log(&dir, 5);
+    assert_eq!(paste("ringwal tail log --consumer billing", root.path()), 0);
+    assert_eq!(paste(&format!("{RESTORE} 2> report"), root.path()), 0);
+    assert_exit(&run(&["consumers"], &dir), 1);
+    let report = fs::read_to_string(root.path().join("report")).unwrap();
+    let advice = report.lines().find(|line| line.ends_with("--reset billing --from 4"));
+    assert_eq!(paste(advice.expect(&report), root.path()), 0);
+    assert_exit(&run(&["consumers"], &dir), 0);
+}
+
+#[test]
 fn nothing_is_replaced_while_a_writer_or_a_consumer_runs() {
     for command in [RESTORE, SALVAGE, ANEW] {
         let (root, dir) = new_dir();

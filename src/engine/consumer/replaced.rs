@@ -26,13 +26,13 @@ use crate::shard::ShardId;
 /// replaced took its place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub(crate) struct DisplacedCursor {
+pub struct DisplacedCursor {
     /// The consumer's shard.
-    pub(crate) shard: ShardId,
+    pub shard: ShardId,
     /// The consumer's name.
-    pub(crate) name: String,
+    pub name: String,
     /// The record at which it would have continued.
-    pub(crate) next_seq: Seq,
+    pub next_seq: Seq,
 }
 
 impl Consumers {

@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::engine::consumer::replaced::DisplacedCursor;
 use crate::engine::copy::replace::locks::{Locks, consumers};
 use crate::engine::copy::replace::request::{NewLog, Replaced};
 use crate::engine::copy::replace::swap::{NEW, Swap};
@@ -45,6 +46,7 @@ pub(super) struct Draft<'a> {
     /// Dropped before the locks, because the directory may be removed with those.
     partial: PartialDir,
     locks: Locks,
+    displaced: Vec<DisplacedCursor>,
 }
 
 impl<'a> Draft<'a> {
@@ -65,7 +67,7 @@ impl<'a> Draft<'a> {
             prepare_like(given, &dir).map_err(permissions_of(&dir))?;
         }
         let partial = PartialDir::beside(&dir, dir.join(REPLACEMENT))?;
-        let draft = Draft { given, new, partial, locks };
+        let draft = Draft { given, new, partial, locks, displaced: Vec::new() };
         create_all(&draft.dir())?;
         #[cfg(unix)]
         prepare_like(&dir, &draft.dir()).map_err(permissions_of(&draft.dir()))?;
@@ -93,14 +95,15 @@ impl<'a> Draft<'a> {
             Ok(())
         })?;
         self.locks.keep_files();
-        Ok(Replaced::of(&self.locks.dir, &self.new.shards, Some(aside)))
+        let done = Replaced::of(&self.locks.dir, &self.new.shards, Some(aside));
+        Ok(Replaced { displaced: self.displaced, ..done })
     }
 
     /// Completes the new files, and moves them to where a later call would find them.
-    pub(super) fn stage(&self, command: &str) -> Result<Swap> {
+    pub(super) fn stage(&mut self, command: &str) -> Result<Swap> {
         let dir = &self.locks.dir;
         let made = find_log_dir(&self.dir())?;
-        self.keep_consumers(&made)?;
+        self.displaced = self.keep_consumers(&made)?;
         let storage = StdStorage::new(&made);
         let (names, others): (Vec<_>, Vec<_>) =
             storage.list()?.into_iter().partition(|name| is_replaced_with_log(name));
@@ -118,8 +121,9 @@ impl<'a> Draft<'a> {
     }
 
     /// Checks each shard in `made`, and adds the consumers of the one that it replaces.
-    fn keep_consumers(&self, made: &Path) -> Result<()> {
+    fn keep_consumers(&self, made: &Path) -> Result<Vec<DisplacedCursor>> {
         let dir = &self.locks.dir;
+        let mut displaced = Vec::new();
         let (new_files, old_files) = (ShardFiles::of(made)?, ShardFiles::of(dir)?);
         for &shard in &self.new.shards {
             if !exists(&made.join(state_name(shard)))? {
@@ -127,13 +131,13 @@ impl<'a> Draft<'a> {
             }
             let new = consumers(&new_files, shard);
             require_fit(dir, new.identity()?)?;
-            new.keep_those_of(&consumers(&old_files, shard))?;
+            displaced.extend(new.keep_those_of(&consumers(&old_files, shard))?);
             #[cfg(unix)]
             if new.is_replica()? {
                 keep_private(&self.dir(), self.given)?;
             }
         }
-        Ok(())
+        Ok(displaced)
     }
 
     #[cfg(unix)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use crate::engine::consumer::replaced::DisplacedCursor;
 use crate::engine::dir::look::exists;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::kind::Kind;
@@ -19,13 +20,17 @@ pub struct Replaced {
     /// The subdirectory that has the old files, unless there were none. It opens as a log, and
     /// stays until you delete it.
     pub old_dir: Option<PathBuf>,
+    /// The positions in the new log that gave way to later ones of an unrelated old log. It is empty
+    /// if the call has only finished an interrupted one.
+    pub displaced: Vec<DisplacedCursor>,
 }
 
 impl Replaced {
     pub(super) fn of(dir: &Path, shards: &BTreeSet<ShardId>, aside: Option<PathBuf>) -> Replaced {
         // The work is done, so a failed look must not make it fail, nor hide the old log.
         let old_dir = aside.filter(|aside| exists(aside).unwrap_or(true));
-        Replaced { dir: dir.to_path_buf(), shards: shards.iter().copied().collect(), old_dir }
+        let shards = shards.iter().copied().collect();
+        Replaced { dir: dir.to_path_buf(), shards, old_dir, displaced: Vec::new() }
     }
 }
 

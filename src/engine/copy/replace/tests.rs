@@ -85,7 +85,7 @@ fn copy_backup(backup: &Path, target: &Path) {
 fn prepared(parent: &Path) -> (PathBuf, Vec<Step>) {
     let (dir, backup) = log_and_backup(parent);
     let new = new_log();
-    let draft = Draft::begin(&dir, &new).unwrap();
+    let mut draft = Draft::begin(&dir, &new).unwrap();
     copy_backup(&backup, &draft.dir());
     let mut swap = draft.stage(COMMAND).unwrap();
     drop(draft);
