@@ -9,6 +9,7 @@
 //! history      history                         s00007-history
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
 //! torn tail    torn-{time}-{segment}.bin       s00007-torn-{time}-{segment}.bin
+//! damaged      damaged-{segment}-{count}.bin   s00007-damaged-{segment}-{count}.bin
 //! consumer     consumer-{name}.cursor          s00007-consumer-{name}.cursor
 //! replica      replica, replica.incomplete     s00007-replica, s00007-replica.incomplete
 //! promoted     replica.promoted                s00007-replica.promoted
@@ -224,6 +225,17 @@ fn parse_torn(shard: ShardId, name: &str) -> Option<(u64, u64)> {
     Some((parse_number(time_nanos)?, parse_number(segment)?))
 }
 
+/// The name under which a repair keeps the old file of a segment.
+pub(crate) fn damaged_name(shard: ShardId, segment: u64, count: u32) -> String {
+    format!("{}damaged-{segment:020}-{count:03}.bin", prefix(shard))
+}
+
+fn parse_damaged(shard: ShardId, name: &str) -> Option<(u64, u32)> {
+    let numbers = own_part(shard, name)?.strip_prefix("damaged-")?.strip_suffix(".bin")?;
+    let (segment, count) = numbers.split_once('-')?;
+    Some((parse_number(segment)?, count.parse().ok()?))
+}
+
 /// The temporary name of a new lost file or torn tail.
 pub(crate) fn lost_temp_name(shard: ShardId) -> String {
     format!("{}lost.tmp", prefix(shard))
@@ -298,6 +310,7 @@ pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
     fixed.iter().any(|own| own(shard) == name)
         || LostName::parse(shard, name).is_some()
         || is_torn(shard, name)
+        || parse_damaged(shard, name).is_some()
         || of_consumers.iter().any(|file| file.parse(shard, name).is_some())
 }
 

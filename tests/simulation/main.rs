@@ -19,6 +19,7 @@ mod needed;
 mod page_cache;
 mod ranges;
 mod recycling_replica;
+mod repair;
 mod returned;
 mod seeds;
 mod shipping;

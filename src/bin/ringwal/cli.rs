@@ -17,6 +17,7 @@ use crate::commands::import::ImportArgs;
 use crate::commands::inspect::InspectArgs;
 use crate::commands::promote::PromoteArgs;
 use crate::commands::recover::RecoverArgs;
+use crate::commands::repair::RepairArgs;
 use crate::commands::restore::RestoreArgs;
 use crate::commands::salvage::SalvageArgs;
 use crate::commands::shell_files::{CompletionsArgs, ManArgs};
@@ -27,7 +28,7 @@ use crate::commands::truncate::TruncateArgs;
 use crate::commands::verify::VerifyArgs;
 use crate::commands::{
     append, backup, checkpoint, consumers, demote, dump, export, follow, history, import, inspect,
-    promote, recover, restore, salvage, shell_files, ship, stat, tail, truncate, verify,
+    promote, recover, repair, restore, salvage, shell_files, ship, stat, tail, truncate, verify,
 };
 use crate::lab::bench::BenchArgs;
 use crate::lab::probe::ProbeArgs;
@@ -50,6 +51,7 @@ Exit codes, the same for every command:
   1  Failure: a damaged log; a failing or full disk; an unavailable backend; a log in use;
      unreadable, malformed or oversized input; a write error on standard output or error; the
      reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;
+     repair refused its copy or left damage; import refused a part of a log;
      salvage lost records, even if it created the new log; a consumer is in use or cannot resume;
      a replica is incomplete or cannot follow its leader; a peer refused or broke the protocol;
      history found that two logs differ; a disk missed a requirement of probe --require; the
@@ -87,6 +89,8 @@ pub(crate) enum Command {
     Stat(StatArgs),
     /// Decode one batch, diagnose damage, or summarize the workload (read-only).
     Inspect(InspectArgs),
+    /// Refill a damaged log from a backup, a replica or an export, in place.
+    Repair(RepairArgs),
     /// Copy the intact records of a damaged log into a new log, which can replace it.
     Salvage(SalvageArgs),
     /// Print records as JSON lines, for `import` and other programs (read-only).
@@ -152,6 +156,7 @@ impl Command {
             Command::Verify(args) => verify::run(args),
             Command::Stat(args) => stat::run(args),
             Command::Inspect(args) => inspect::run(args),
+            Command::Repair(args) => repair::run(args),
             Command::Salvage(args) => salvage::run(args),
             Command::Export(args) => export::run(args),
             Command::Import(args) => import::run(args),

@@ -1,10 +1,11 @@
-//! Reads the consumers of a log for an export, which may be older than their positions.
+//! Reads the consumers and the history of a log for an export, whose records may be older.
 
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::read::position::Position;
 use crate::engine::recovery::{Recovery, Verdict};
 use crate::error::Result;
 use crate::format::consumer_table::ConsumerTable;
+use crate::format::{History, State};
 
 impl Consumers {
     /// The [`table`](Self::table) for an export of the log as `found` describes it. Only for the
@@ -19,5 +20,13 @@ impl Consumers {
             table.clamp(end.unwrap_or(Position::unidentified(found.last_seq)), &self.history()?);
         }
         Ok(table)
+    }
+
+    /// The history of the records that were found since the log had the state `since`. `None` if an
+    /// epoch has begun meanwhile, because the records may be from before or after it. Only for the
+    /// commands.
+    #[doc(hidden)]
+    pub fn history_for_export(&self, since: &State) -> Result<Option<History>> {
+        Ok(Some(self.history()?).filter(|history| history.id() == since.epoch()))
     }
 }

@@ -7,9 +7,9 @@
 //! | `shard_set` | which shards a directory has, and which it should have |
 //! | `restore` | puts a copy of a backup in place of a log |
 //! | `replace` | exchanges a log for a new one inside its directory |
-//! | `salvage` | copies the intact records of a damaged log, or truncates its damage away |
+//! | `salvage` | copies the intact records of a damaged log, truncates it, or repairs it |
 //! | `rebuild` | a log from records that already have sequence numbers and times |
-//! | `exported` | the consumers that an export takes |
+//! | `exported` | what an export takes besides the records |
 //! | `replica` | a log that takes another log's batches |
 //! | `new_log` | completes and verifies the new directory |
 

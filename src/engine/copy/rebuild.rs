@@ -328,8 +328,10 @@ impl Rebuild {
     }
 
     /// Continues the `history` of a log whose records these are, with their numbers. Unlike a
-    /// restore, the new log is its own origin, so call this once its id is final.
-    pub(crate) fn keep_epochs(&mut self, history: History) {
+    /// restore, the new log is its own origin, so call this once its id is final. Only for the
+    /// commands.
+    #[doc(hidden)]
+    pub fn keep_epochs(&mut self, history: History) {
         let id = self.state.log_id;
         self.source = Some((EpochReason::Open, id, history.with_origin(id)));
     }

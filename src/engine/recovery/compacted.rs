@@ -30,7 +30,8 @@ pub(super) fn policy_for(
 pub(super) fn not_tolerated(damage: Corruption) -> Corruption {
     let remedy = format!(
         "the damage is not tolerated, because records {} to {} may be the only copy of older data; \
-         nothing was changed: restore a backup, or salvage the rest into a new log",
+         nothing was changed: take the records from a copy with `ringwal repair`, or salvage the \
+         rest into a new log",
         damage.first_seq, damage.last_seq
     );
     Corruption { remedy: Some(Arc::new(remedy)), ..damage }

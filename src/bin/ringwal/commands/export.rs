@@ -5,7 +5,12 @@
 //! would break programs that take every line after the header for a record.
 //!
 //! A new minor version adds fields that an earlier release may ignore. Version 2.1 has added
-//! `marked` and `consumers_b64` to the header, and `export_digest` to the last line.
+//! `marked` and `consumers_b64` to the header, and `export_digest` to the last line. Version 2.2 has
+//! added `log_id_b64`, `history_b64` and `first_seq` to the header, and the bounds of batches.
+//!
+//! Consecutive records with the same time are one batch. A record has `starts_batch` or
+//! `ends_batch` only where that rule would be wrong: between two batches of the same time, and
+//! where a range divides a batch. So nearly every line is what an earlier release expects.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -15,8 +20,8 @@ use base64::Engine;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use ringwal::format::newest;
-use ringwal::replication::{ConsumerTable, ShardId};
-use ringwal::{Log, Recovery};
+use ringwal::replication::{ConsumerTable, History, ShardId};
+use ringwal::{Log, Reader, Record, RecordRef, Recovery, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log, state_path};
@@ -32,7 +37,7 @@ use crate::output::view::View;
 use crate::util::records_digest::RecordsDigest;
 
 const FORMAT_VERSION: u64 = 2;
-const MINOR_VERSION: u64 = 1;
+const MINOR_VERSION: u64 = 2;
 
 /// `ringwal export`.
 #[derive(Debug, clap::Args)]
@@ -44,8 +49,8 @@ Examples:
   # Create the same log again.
   ringwal import --from jsonl log.jsonl /srv/copy
 
-The first line describes the log: its kind, label, shard, last checkpoint, vote, consumers and next
-sequence number, and whether a salvage has marked it. Every other line is a record, such as
+The first line describes the log: its id, history, kind, label, shard, last checkpoint, vote,
+consumers and bounds, and whether a salvage has marked it. Every other line is a record, such as
 {\"seq\":1,\"time_nanos\":\"1766026800000000000\",\"data_b64\":\"b25l\"}. Integers from 2^53 on are
 strings, because many JSON readers would round them. The last line also has the field
 export_records, without which `import` refuses the export as incomplete, and export_digest, by which
@@ -79,6 +84,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     restrict_output(&dir);
     // This can read the whole log, so it comes while the view can still move on.
     let kind = view.recovery().kind.or_else(|| old_kind(&dir, shard));
+    let state = view.state().cloned();
+    let mut batches = Batches { lookup: args.range.is_part().then(|| view.reader.forked()), last: None };
     let log = Reading::begin(view, &args.range, None)?;
     let mut found = log.recovery().clone();
     found.kind = kind;
@@ -91,7 +98,9 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
         .table_for_export(&found)
         .inspect_err(|error| say_also(format_args!("left out: the consumers: {error}")))
         .ok();
-    let header = header(&found, is_marked, consumers.as_ref(), &dir, shard)?;
+    let history = state.as_ref().map(|state| source.history_for_export(state)).transpose()?;
+    let origin = Origin { log_id: state.map(|it| it.log_id), history: history.flatten(), is_marked };
+    let header = header(&found, &origin, consumers.as_ref(), &dir, shard)?;
     if !args.range.is_whole() {
         warn_of_part(found.kind)?;
     }
@@ -104,9 +113,13 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
         let data = Base64Display::new(record.data(), &STANDARD);
         let header = std::mem::take(&mut unprinted);
         records += 1;
-        Ok(write!(out, "{header}}}\n{{\"seq\":{seq},\"time_nanos\":{time},\"data_b64\":\"{data}\""))
+        let mark = batches.mark_of(record);
+        Ok(write!(
+            out,
+            "{header}}}\n{{\"seq\":{seq},\"time_nanos\":{time},\"data_b64\":\"{data}\"{mark}"
+        ))
     });
-    let end = format!("{unprinted},\"export_digest\":\"{}\"", digest.to_hex());
+    let end = format!("{unprinted}{},\"export_digest\":\"{}\"", batches.end_mark(), digest.to_hex());
     let ended = match printed {
         Ok(_) | Err(Failure::Messages(_)) => {
             print(format_args!("{end},\"export_records\":{}}}\n", Integer(records)))
@@ -128,9 +141,58 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Marks the bounds of batches that the times of their records do not show.
+struct Batches {
+    /// Finds the batches at the ends of a range. `None` if the whole log is exported.
+    lookup: Option<Reader>,
+    /// The location and the time of the last record.
+    last: Option<(RecordRef, u64)>,
+}
+
+impl Batches {
+    /// The field for the next record's line, if it needs one.
+    fn mark_of(&mut self, record: &Record) -> &'static str {
+        let at = record.record_ref();
+        let (is_assumed, starts_batch) = match self.last.replace((at, record.time_nanos())) {
+            Some((last, time_nanos)) => {
+                let is_next = last.seq().next() == at.seq();
+                (!is_next || time_nanos != record.time_nanos(), last.next(at.bytes()) != at)
+            }
+            None => (true, self.bounds(at.seq()).0),
+        };
+        match (is_assumed, starts_batch) {
+            (false, true) => ",\"starts_batch\":true",
+            (true, false) => ",\"starts_batch\":false",
+            _ => "",
+        }
+    }
+
+    /// The field for the last line, if it needs one.
+    fn end_mark(&mut self) -> &'static str {
+        let Some((last, _)) = self.last else { return "" };
+        if self.bounds(last.seq()).1 { "" } else { ",\"ends_batch\":false" }
+    }
+
+    /// Whether a record at an end of the export is known to start its batch, and to end it. A
+    /// writer may have freed it by now.
+    fn bounds(&mut self, seq: Seq) -> (bool, bool) {
+        let Some(lookup) = &mut self.lookup else { return (true, true) };
+        let batch = lookup.batch_of(seq);
+        batch.map_or((false, false), |seqs| (*seqs.start() == seq, *seqs.end() == seq))
+    }
+}
+
+/// What shows whose records an export has.
+struct Origin {
+    /// `None` if the log has lost its `state`.
+    log_id: Option<[u8; 16]>,
+    history: Option<History>,
+    is_marked: bool,
+}
+
 fn header(
     found: &Recovery,
-    is_marked: bool,
+    origin: &Origin,
     consumers: Option<&ConsumerTable>,
     dir: &Path,
     shard: ShardId,
@@ -145,7 +207,10 @@ fn header(
     let value = json!({
         "format_version": FORMAT_VERSION,
         "minor_version": MINOR_VERSION,
-        "marked": is_marked,
+        "marked": origin.is_marked,
+        "log_id_b64": origin.log_id.map(|id| STANDARD.encode(id)),
+        "history_b64": origin.history.as_ref().map(|history| STANDARD.encode(history.to_bytes())),
+        "first_seq": found.first_seq.get(),
         "consumers_b64": consumers.map(|table| STANDARD.encode(table.to_bytes())),
         "kind": found.kind.and_then(kind_name),
         "label_b64": found.label.map(|label| STANDARD.encode(label)),

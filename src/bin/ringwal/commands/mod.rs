@@ -13,6 +13,7 @@ pub(crate) mod import;
 pub(crate) mod inspect;
 pub(crate) mod promote;
 pub(crate) mod recover;
+pub(crate) mod repair;
 pub(crate) mod restore;
 pub(crate) mod salvage;
 pub(crate) mod shell_files;

@@ -12,12 +12,12 @@ use ringwal::cli_support::left_out::list;
 use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamsStats};
-use ringwal::{Error, Kind, Log, Loss, Recovery, Verdict};
+use ringwal::{CorruptionKind, Error, Kind, Log, Loss, Recovery, Verdict};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log};
-use crate::output::advice::set_shard;
-use crate::output::damage::{damage_to_json, hint_if_covered};
+use crate::output::advice::{log_arguments, set_shard, shard_option};
+use crate::output::damage::{ExportRange, damage_to_json, has_two_writers, hint_if_covered};
 use crate::output::exit::{FAILED, Failure, USAGE};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};
 use crate::output::machine::MachineStats;
@@ -36,8 +36,8 @@ Examples:
   ringwal verify /srv/log --rate 20MiB
 
 Exit code 1 means that the log is damaged, a shard is missing or the disk is failing.
-`ringwal inspect --damage` shows the damage, and `ringwal salvage` copies the intact records to a
-new log.")]
+`ringwal repair` takes the lost records from a copy. `ringwal inspect --damage` shows the damage, and
+`ringwal salvage` copies the intact records to a new log.")]
 pub(crate) struct VerifyArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
@@ -167,7 +167,7 @@ fn report(
         }
         print_json(json)?;
     } else {
-        found.print()?;
+        found.print(&args.dir)?;
     }
     if let Some(damage) = &found.report.corruption {
         hint_if_covered(damage, &args.dir, shard);
@@ -186,6 +186,8 @@ struct Findings {
     /// The streams with gaps in a damaged one.
     cut: Option<Vec<CutStream>>,
     machine: Option<MachineStats>,
+    /// What a repair needs, if one can mend the damage.
+    to_export: Option<ExportRange>,
 }
 
 impl Findings {
@@ -194,7 +196,8 @@ impl Findings {
         let cut = streams_with_gaps(dir, shard, &report);
         let has_machine = report.kind == Some(Kind::Machine) && report.verdict != Verdict::Corrupt;
         let machine = (has_machine && rate.is_none()).then(|| MachineStats::of(dir, shard));
-        Ok(Findings { machine: machine.transpose()?, report, streams, cut })
+        let to_export = range_to_export(dir, shard, &report, rate);
+        Ok(Findings { machine: machine.transpose()?, report, streams, cut, to_export })
     }
 
     fn is_sound(&self) -> bool {
@@ -203,17 +206,18 @@ impl Findings {
     }
 
     fn to_json(&self) -> serde_json::Value {
-        let Findings { report, streams, cut, machine } = self;
+        let Findings { report, streams, cut, machine, to_export } = self;
         let mut json = to_json(report);
         json["streams"] = json!(streams.as_ref().map(|found| found.streams.len()));
         let cut = cut.as_ref().map(|cut| cut.iter().map(cut_stream_to_json).collect::<Vec<_>>());
         json["streams_cut"] = json!(cut);
         json["machine"] = json!(machine.as_ref().map(MachineStats::to_json));
+        json["export_range"] = json!(to_export.as_ref().map(ExportRange::to_json));
         json
     }
 
-    fn print(&self) -> Result<(), Failure> {
-        let Findings { report, streams, cut, machine } = self;
+    fn print(&self, dir: &Path) -> Result<(), Failure> {
+        let Findings { report, streams, cut, machine, to_export } = self;
         print(format_args!("{report}{}\n", Speed(report)))?;
         if let Some(found) = streams {
             let (count, live, all) = (found.streams.len(), found.live_bytes, found.log_bytes);
@@ -225,6 +229,14 @@ impl Findings {
         if let Some(cut) = cut {
             cut.iter().try_for_each(print_cut)?;
             print("any stream may also have lost its last records, or a truncation\n")?;
+        }
+        if let Some(range) = to_export {
+            let repair = format!("ringwal repair {} --from", log_arguments(dir));
+            let export = format!("ringwal export COPY{} {range}", shard_option());
+            print(format_args!(
+                "repair:   if a backup, a replica or the archive has the records, take them from \
+                 there:\n          {repair} COPY\n          {export} | {repair} -\n"
+            ))?;
         }
         Ok(())
     }
@@ -257,6 +269,28 @@ fn verify_log(
     let streams =
         (has_streams && rate.is_none()).then(|| StreamsStats::of(Log::builder(dir).shard(shard)));
     Ok((report, streams.transpose()?))
+}
+
+/// The range that covers all lost records, or only those of the first damage in a scrub, because
+/// the search would read the log at full speed. `None` unless a repair can mend the damage.
+fn range_to_export(
+    dir: &Path,
+    shard: ShardId,
+    report: &Recovery,
+    rate: Option<u64>,
+) -> Option<ExportRange> {
+    let damage = report.corruption.as_ref()?;
+    let is_of_state =
+        matches!(damage.kind, CorruptionKind::StateUnreadable | CorruptionKind::OlderState);
+    if is_of_state || has_two_writers(report) {
+        return None;
+    }
+    let (first, last) = match rate {
+        Some(_) => (damage.first_seq, Some(damage.last_seq)),
+        // The verdict stands without this advice.
+        None => Log::builder(dir).shard(shard).begin_repair(true).ok()?.lost()?,
+    };
+    Some(ExportRange::around(dir, shard, first, last))
 }
 
 /// Returns the streams with gaps if this is a damaged log of streams. A failure to find them is

@@ -1,5 +1,6 @@
 //! Reports damage in the same way from every command.
 
+use std::fmt;
 use std::path::Path;
 
 use ringwal::replication::ShardId;
@@ -36,6 +37,34 @@ pub(crate) fn lost_to_json(lost: &LostRecords) -> Value {
         "after_nanos": lost.after_nanos,
         "before_nanos": lost.before_nanos,
     })
+}
+
+/// The records to export from a copy, for a repair.
+pub(crate) struct ExportRange {
+    from: Seq,
+    /// `None` for all later records.
+    to: Option<Seq>,
+}
+
+impl ExportRange {
+    /// These lost records of the log in `dir`, and one on each side for the comparison.
+    pub(crate) fn around(dir: &Path, shard: ShardId, first: Seq, last: Option<Seq>) -> ExportRange {
+        // An export fails if its first record is freed, as it is in a replica of this log.
+        let live = read_state(&log_dir(dir), shard).map_or(1, |state| state.first_seq);
+        ExportRange { from: first.prev().max(first.min(Seq::new(live))), to: last.map(Seq::next) }
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        json!({ "from": self.from.get(), "to": self.to.map(Seq::get) })
+    }
+}
+
+/// The options of `ringwal export`.
+impl fmt::Display for ExportRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "--from {}", self.from)?;
+        self.to.iter().try_for_each(|to| write!(f, " --to {to}"))
+    }
 }
 
 /// Returns `result`. If it is a corruption error, calls [`hint_if_covered`] first.

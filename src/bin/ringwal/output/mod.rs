@@ -5,6 +5,8 @@ pub(crate) mod consumers;
 pub(crate) mod damage;
 pub(crate) mod diverged;
 pub(crate) mod exit;
+pub(crate) mod export_file;
+pub(crate) mod export_line;
 pub(crate) mod json;
 pub(crate) mod losses;
 pub(crate) mod machine;

@@ -45,6 +45,11 @@ impl View {
         Log::builder(&self.dir).shard(self.shard)
     }
 
+    /// The log's `state` from just before the view was opened.
+    pub(crate) fn state(&self) -> Option<&State> {
+        self.state.as_ref()
+    }
+
     pub(crate) fn recovery(&self) -> &Recovery {
         self.reader.recovery().expect("a read-only open has a report")
     }

@@ -7,7 +7,8 @@
 //!    decides which of them belong to the log and what is lost ([`plan`]). Damaged batches in the
 //!    gaps may still have intact records ([`rescue`]).
 //! 3. An unreadable block is damage like any other ([`bad_sectors`]).
-//! 4. A salvage never changes the damaged log. Only [`Builder::truncate_damaged`] does.
+//! 4. A salvage never changes the damaged log. Only [`Builder::truncate_damaged`] and a
+//!    [`repair`], which share its search, do.
 //! 5. Sequence numbers have no gaps, so the records before a gap move up to close it, even if the
 //!    gap is at the end. No record gets a lower number, and no number that is known to be used is
 //!    reused. A consumer that resumes from a saved number may see records twice, but misses none.
@@ -21,6 +22,7 @@ mod consumers;
 mod needed;
 mod plan;
 mod read;
+pub(crate) mod repair;
 mod report;
 mod rescue;
 mod survey;

@@ -23,6 +23,7 @@ pub(super) struct Run {
     /// The first record of their segment. A misnamed file states another.
     pub(super) segment: u64,
     pub(super) salt: u64,
+    pub(super) unit_log2: u8,
     /// The offsets of the start of the first batch and the end of the last.
     pub(super) offset: u64,
     pub(super) end: u64,
@@ -176,6 +177,7 @@ mod tests {
             name: format!("{segment}"),
             segment,
             salt: 1 << 16,
+            unit_log2: 0,
             offset: 0,
             end: 0,
             batch_seq: first_seq,

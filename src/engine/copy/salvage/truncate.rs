@@ -140,7 +140,8 @@ impl Salvage {
         };
         let remedy = format!(
             "a truncation cannot repair {kind}, whose oldest records may still be needed; nothing \
-             was changed: restore a backup, or salvage the rest into a new log"
+             was changed: take the records from a copy with `ringwal repair`, or salvage the rest \
+             into a new log"
         );
         Error::Corrupt(Corruption { remedy: Some(Arc::new(remedy)), ..damage })
     }

@@ -1,7 +1,7 @@
 //! Imports JSON lines into a new log.
 //!
 //! 1. Sequence numbers in the input must be consecutive, as in a log.
-//! 2. Consecutive records with the same time become one batch.
+//! 2. Consecutive records with the same time become one batch, unless a line says otherwise.
 //! 3. A header may come first, and again where exports were concatenated.
 //! 4. An export whose header announces an end mark must have one, with the right record count.
 //!    One of version 1 has none, so it must reach the header's `next_seq`.
@@ -10,12 +10,13 @@
 //!    or is not that of all records up to its line. A standby of the exported log would otherwise
 //!    take one common record as proof of all earlier ones. Joined exports get the mark too, because
 //!    a cut or a restore may lie between them.
+//! 7. The new log continues the exported history only if a digest covers all its records. An epoch
+//!    must never claim a record that its writer did not write.
+//! 8. A part of a store, of streams or of a state machine is refused unless the user allows it. Such
+//!    a log moves old data to its end, so a part may open as a state that never existed.
 
 use std::collections::BTreeSet;
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
-use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::path::Path;
 
 use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
@@ -24,15 +25,16 @@ use ringwal::streams::StreamsStats;
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{BackupReport, Error, Kind, Log, Rebuild, Seq};
 
-use crate::commands::import::line::{Content, Header, Line, Record, parse};
+use crate::options::log_dir::knows_what_it_needs;
 use crate::output::exit::Failure;
+use crate::output::export_file::ExportFile;
+use crate::output::export_line::{Content, Header, Line, Record};
 use crate::output::losses::warn_of_part;
 use crate::output::machine::MachineStats;
-use crate::output::stdio::{say, stdin};
+use crate::output::stdio::say;
 use crate::util::records_digest::RecordsDigest;
 use crate::util::text::count;
 
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 /// The memory that one batch may take, in bytes. A larger batch is split.
 const BATCH_BYTES: usize = 64 << 20;
 /// The most names of ignored fields that are reported.
@@ -46,6 +48,7 @@ pub(super) struct Options<'a> {
     pub(super) shard: Option<u16>,
     pub(super) line_bytes_max: u64,
     pub(super) accepts_incomplete: bool,
+    pub(super) accepts_part: bool,
 }
 
 struct Importer<'a> {
@@ -54,7 +57,8 @@ struct Importer<'a> {
     header: Header,
     /// That header announced an end mark, which has not come yet.
     is_export_open: bool,
-    /// An export has ended without its end mark, or with another count of records.
+    /// An export has ended without its end mark or with another count of records, or the input
+    /// begins later than the exported log.
     is_part: bool,
     /// The number of records since the last header or end mark, or since the start of the input.
     records: u64,
@@ -62,6 +66,8 @@ struct Importer<'a> {
     digest: RecordsDigest,
     /// No digest has come since the last header, or since the start of the input.
     is_digest_due: bool,
+    /// A record has come since the last digest.
+    is_extended: bool,
     /// A digest has differed from that of the records before it.
     is_edited: bool,
     /// A header has said that its log had the mark of a salvage.
@@ -76,47 +82,15 @@ struct Importer<'a> {
 }
 
 pub(super) fn import(options: &Options<'_>) -> Result<BackupReport, Failure> {
-    let failed = |error| match options.file {
-        Some(path) => Failure::Raw(path.to_path_buf(), error),
-        None => Failure::Input(error),
-    };
-    let input: Box<dyn Read> = match options.file {
-        Some(path) => Box::new(File::open(path).map_err(failed)?),
-        None => Box::new(stdin()),
-    };
-    let path = options.file.map_or_else(|| PathBuf::from("standard input"), Path::to_path_buf);
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);
-    let (mut input, mut line, limit) = (BufReader::new(input), Vec::new(), options.line_bytes_max);
+    let mut input = ExportFile::open(options.file, options.line_bytes_max)?;
+    input.accepts_torn_line = options.accepts_incomplete;
     let (mut importer, mut is_empty) = (Importer::new(options), true);
-    for number in 1.. {
-        line.clear();
-        let read = input.by_ref().take(limit.saturating_add(1)).read_until(b'\n', &mut line);
-        if read.map_err(failed)? == 0 {
-            break;
-        }
-        let bad = |reason| Failure::Log(Error::Line { path: path.clone(), line: number, reason });
-        let has_newline = line.pop_if(|last| *last == b'\n').is_some();
-        if line.len() as u64 > limit {
-            return Err(bad(format!("it is longer than {limit} bytes (--line-bytes-max)")));
-        }
-        // Each of several concatenated files may start with a byte-order mark.
-        let text = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
-        if text.trim_ascii().is_empty() {
-            continue;
-        }
-        let parsed = match parse(text, now) {
-            Err(reason) if !has_newline && options.accepts_incomplete => {
-                say(format_args!("left out: line {number}: {reason}"))?;
-                break;
-            }
-            parsed => parsed.map_err(bad)?,
-        };
-        importer.check(&parsed).map_err(bad)?;
-        importer.add(parsed)?;
+    while let Some(line) = input.next_line()? {
+        importer.check(&line).map_err(|reason| input.bad_line(reason))?;
+        importer.add(line)?;
         is_empty = false;
     }
-    let path = path.display();
+    let path = input.path().display();
     if is_empty {
         return Err(Failure::Loss(format!(
             "{path} is empty, so nothing was imported; check that the export succeeded"
@@ -146,6 +120,7 @@ impl<'a> Importer<'a> {
             records: 0,
             digest: RecordsDigest::default(),
             is_digest_due: true,
+            is_extended: false,
             is_edited: false,
             was_marked: false,
             log: None,
@@ -212,16 +187,18 @@ impl<'a> Importer<'a> {
                 (self.is_export_open, self.records) = (header.marks_end, 0);
                 self.is_digest_due = true;
                 self.was_marked |= header.is_marked;
-                self.header = header;
+                self.header = *header;
             }
             Content::Record(record) => {
                 self.records += 1;
+                self.is_extended = true;
                 self.add_record(record)?;
             }
         }
         if let Some(stated) = line.digest {
             self.is_edited |= stated != self.digest.to_hex();
             self.is_digest_due = false;
+            self.is_extended = false;
         }
         if let Some(stated) = line.ends {
             self.is_part |= stated != self.records;
@@ -237,7 +214,8 @@ impl<'a> Importer<'a> {
         let seq = self.next_seq().expect("the log has been started");
         self.digest.add(seq, record.time_nanos, &record.data);
         let bytes = record.data.len() + size_of::<Vec<u8>>();
-        if record.time_nanos != self.time_nanos || self.bytes + bytes > BATCH_BYTES {
+        let starts_batch = record.time_nanos != self.time_nanos || record.starts_batch == Some(true);
+        if starts_batch || self.bytes + bytes > BATCH_BYTES {
             self.write_batch()?;
         }
         self.time_nanos = record.time_nanos;
@@ -267,10 +245,28 @@ impl<'a> Importer<'a> {
         ShardId::new(self.options.shard.or(header.shard).unwrap_or(0))
     }
 
-    fn start(&self, first_seq: Option<u64>) -> Result<Rebuild, Failure> {
-        let (header, dir) = (&self.header, self.options.new_dir);
+    /// Notes that the input lacks these records of the exported log: invariant 8.
+    fn lacks(&mut self, first: u64, last: u64) -> Result<(), Failure> {
+        self.is_part = true;
+        match self.header.kind {
+            Some(kind) if knows_what_it_needs(kind) && !self.options.accepts_part => {
+                Err(Failure::Loss(format!(
+                    "the input lacks records {first} to {last} of {kind}, so the new log could \
+                     have a wrong state; nothing was imported; export the whole log, or import \
+                     this part with --allow-partial"
+                )))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn start(&mut self, first_seq: Option<u64>) -> Result<Rebuild, Failure> {
         let first_seq = first_seq.map_or(Seq::FIRST, Seq::new);
         let last = first_seq.get() - 1;
+        if let Some(first) = self.header.first_seq.filter(|first| *first <= last) {
+            self.lacks(first, last)?;
+        }
+        let (header, dir) = (&self.header, self.options.new_dir);
         if let Some((seq, ..)) = header.checkpoint.as_ref().filter(|(seq, ..)| *seq < last) {
             say(format_args!("missing:  records {} to {last}, after the checkpoint", seq + 1))?;
         }
@@ -301,13 +297,16 @@ impl<'a> Importer<'a> {
         if is_edited || self.was_marked {
             log.mark_salvaged();
         }
-        let (header, shard, next) =
-            (&self.header, self.shard_of(&self.header), log.next_seq().get());
-        let missing_end = header.next_seq.filter(|end| *end > next);
-        if let Some(end) = missing_end {
+        if !is_edited && !self.is_extended && !self.header.history.epochs().is_empty() {
+            log.keep_epochs(std::mem::take(&mut self.header.history));
+        }
+        let next = log.next_seq().get();
+        if let Some(end) = self.header.next_seq.filter(|end| *end > next) {
+            self.lacks(next, end - 1)?;
             say(format_args!("missing:  records {next} to {} of the exported log", end - 1))?;
         }
-        if self.is_part || self.is_export_open || missing_end.is_some() {
+        let (header, shard) = (&self.header, self.shard_of(&self.header));
+        if self.is_part || self.is_export_open {
             warn_of_part(header.kind)?;
         }
         match &header.checkpoint {

@@ -1,7 +1,6 @@
 //! `ringwal import`: creates a log from JSON lines or from a datawal directory.
 
 mod jsonl;
-mod line;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -36,8 +35,9 @@ Examples:
   ringwal import --from datawal /srv/old /srv/new
 
 The output of `ringwal export` recreates the log with its sequence numbers, times, kind, label,
-shard, last checkpoint, vote and consumers. An incomplete export and empty input are errors. If the
-records were changed or came from a salvage, the old log's standbys and archives refuse the new one.
+shard, last checkpoint, vote, consumers and history. An incomplete export, empty input, and a part of
+a store, of streams or of a state machine are errors. If the records were changed or came from a
+salvage, the old log's standbys and archives refuse the new one.
 
 In your own lines, a record needs data_b64 or text; seq defaults to the next number and time_nanos
 to the current time. Such a log takes the kind of the first program that opens it.
@@ -61,6 +61,10 @@ pub(crate) struct ImportArgs {
     /// directory.
     #[arg(long)]
     pub(crate) up_to_damage: bool,
+    /// Import a range of a key-value store, of streams or of a state machine, although the new log
+    /// may have a wrong state. --up-to-damage allows that too.
+    #[arg(long)]
+    pub(crate) allow_partial: bool,
     /// The shard of a log imported from JSON lines [default: that of the export, or 0].
     #[arg(long, value_name = "N")]
     pub(crate) shard: Option<u16>,
@@ -80,6 +84,7 @@ pub(crate) fn run(args: &ImportArgs) -> Result<ExitCode, Failure> {
             shard: args.shard,
             line_bytes_max: args.line_bytes_max,
             accepts_incomplete: args.up_to_damage,
+            accepts_part: args.allow_partial || args.up_to_damage,
         })?)?;
         if let Some(note) = mode.note() {
             say(format_args!("mode:     {note}"))?;

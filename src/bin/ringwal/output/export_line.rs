@@ -1,10 +1,10 @@
-//! Parses one line of an import: the header of an export, or a record.
+//! Parses one line of an export or of a user's own input: a header, or a record.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ringwal::format::machine::Entry;
 use ringwal::kv::KvRecord;
-use ringwal::replication::ConsumerTable;
+use ringwal::replication::{ConsumerTable, History};
 use ringwal::streams::Step;
 use ringwal::wal::format::EVENT_SIZE;
 use ringwal::{Checkpoint, Kind, LABEL_BYTES, Log, datawal};
@@ -19,58 +19,76 @@ const VALUES_MAX: usize = 1 << 16;
 /// The most characters of a user's value that an error message quotes.
 const QUOTED_MAX: usize = 40;
 /// The fields of a record that are imported, or that follow from those.
-const RECORD_FIELDS: [&str; 7] =
-    ["seq", "time_nanos", "data_b64", "text", "bytes", END_FIELD, DIGEST_FIELD];
+const RECORD_FIELDS: [&str; 9] = [
+    "seq",
+    "time_nanos",
+    "data_b64",
+    "text",
+    "bytes",
+    "starts_batch",
+    "ends_batch",
+    END_FIELD,
+    DIGEST_FIELD,
+];
 /// The field that marks the last line of an export.
 const END_FIELD: &str = "export_records";
 /// The field with the digest of an export's records. Even an export that stops at damage has it.
 const DIGEST_FIELD: &str = "export_digest";
 
 #[derive(Debug)]
-pub(super) struct Line {
-    pub(super) content: Content,
+pub(crate) struct Line {
+    pub(crate) content: Content,
     /// The number of records in the export, if this is its last line.
-    pub(super) ends: Option<u64>,
-    pub(super) digest: Option<String>,
+    pub(crate) ends: Option<u64>,
+    pub(crate) digest: Option<String>,
 }
 
 #[derive(Debug)]
-pub(super) enum Content {
-    Header(Header),
+pub(crate) enum Content {
+    Header(Box<Header>),
     Record(Record),
 }
 
 /// The first line of an export.
 #[derive(Debug, Default)]
-pub(super) struct Header {
+pub(crate) struct Header {
     /// Whether the export marks its last line, which version 1 does not.
-    pub(super) marks_end: bool,
+    pub(crate) marks_end: bool,
     /// Whether the exported log has the mark of a salvage.
-    pub(super) is_marked: bool,
-    pub(super) consumers: Option<ConsumerTable>,
-    pub(super) kind: Option<Kind>,
-    pub(super) label: Option<[u8; LABEL_BYTES]>,
-    pub(super) shard: Option<u16>,
-    pub(super) next_seq: Option<u64>,
+    pub(crate) is_marked: bool,
+    /// Versions before 2.2 have no id, history or `first_seq`.
+    pub(crate) log_id: Option<[u8; 16]>,
+    pub(crate) history: History,
+    /// The first record of the log, whatever part of it was exported.
+    pub(crate) first_seq: Option<u64>,
+    pub(crate) consumers: Option<ConsumerTable>,
+    pub(crate) kind: Option<Kind>,
+    pub(crate) label: Option<[u8; LABEL_BYTES]>,
+    pub(crate) shard: Option<u16>,
+    pub(crate) next_seq: Option<u64>,
     /// The sequence number, the time and the payload of the last checkpoint.
-    pub(super) checkpoint: Option<(u64, u64, Vec<u8>)>,
-    pub(super) vote: Vec<u8>,
+    pub(crate) checkpoint: Option<(u64, u64, Vec<u8>)>,
+    pub(crate) vote: Vec<u8>,
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Record {
-    pub(super) seq: Option<u64>,
-    pub(super) time_nanos: u64,
-    pub(super) data: Vec<u8>,
+pub(crate) struct Record {
+    pub(crate) seq: Option<u64>,
+    pub(crate) time_nanos: u64,
+    pub(crate) data: Vec<u8>,
+    /// Given only where the times do not show it.
+    pub(crate) starts_batch: Option<bool>,
+    /// False only if the export ends inside the record's batch.
+    pub(crate) ends_batch: bool,
     /// Whether the line had `text`; an export has `data_b64`.
     is_text: bool,
     /// The names of the fields that are not imported, quoted.
-    pub(super) ignored: Vec<String>,
+    pub(crate) ignored: Vec<String>,
 }
 
 impl Record {
     /// Whether a log of this kind may contain the record.
-    pub(super) fn fits(&self, kind: Kind) -> bool {
+    pub(crate) fn fits(&self, kind: Kind) -> bool {
         match kind {
             Kind::Events => self.data.len() == EVENT_SIZE,
             // A log of `ringwal::datawal` has this kind, but more record types.
@@ -84,10 +102,10 @@ impl Record {
 }
 
 /// Parses a line. A record without a time gets `now`. The error says what is wrong.
-pub(super) fn parse(line: &[u8], now: u64) -> Result<Line, String> {
+pub(crate) fn parse(line: &[u8], now: u64) -> Result<Line, String> {
     let line = object(line)?;
     let content = match line.get("next_seq") {
-        Some(_) => Content::Header(header(&line)?),
+        Some(_) => Content::Header(Box::new(header(&line)?)),
         None => Content::Record(record(&line, now)?),
     };
     let digest = line.get(DIGEST_FIELD).and_then(Value::as_str).map(str::to_owned);
@@ -149,6 +167,8 @@ fn record(line: &Value, now: u64) -> Result<Record, String> {
         seq: seq(line, "seq")?,
         time_nanos: integer(line, "time_nanos")?.unwrap_or(now),
         data,
+        starts_batch: flag(line, "starts_batch")?,
+        ends_batch: flag(line, "ends_batch")?.unwrap_or(true),
         is_text,
         ignored: ignored.map(|name| quoted(&name.as_str().into())).collect(),
     })
@@ -179,10 +199,14 @@ fn header(line: &Value) -> Result<Header, String> {
             Some((field("seq")?, field("time_nanos")?, payload))
         }
     };
-    let is_marked = line.get("marked").map_or(Some(false), Value::as_bool);
+    let log_id = bytes(line, "log_id_b64")?.map(TryInto::try_into).transpose();
     Ok(Header {
         marks_end: version >= 2,
-        is_marked: is_marked.ok_or("field marked: expected true or false")?,
+        is_marked: flag(line, "marked")?.unwrap_or(false),
+        log_id: log_id.map_err(|_| "field log_id_b64: expected 16 bytes")?,
+        history: history(line)
+            .map_err(|reason| format!("{reason}; to do without the history, remove that field"))?,
+        first_seq: seq(line, "first_seq")?,
         consumers: consumers(line).map_err(|reason| {
             format!("{reason}; to import the records without their consumers, remove that field")
         })?,
@@ -198,6 +222,16 @@ fn header(line: &Value) -> Result<Header, String> {
 fn consumers(line: &Value) -> Result<Option<ConsumerTable>, String> {
     let table = bytes(line, "consumers_b64")?.map(|bytes| ConsumerTable::from_bytes(&bytes));
     table.transpose().map_err(|error| format!("field consumers_b64: {error}"))
+}
+
+fn history(line: &Value) -> Result<History, String> {
+    let history = History::from_bytes(&bytes(line, "history_b64")?.unwrap_or_default());
+    history.ok_or_else(|| "field history_b64: it is damaged, or from a newer ringwal".to_owned())
+}
+
+fn flag(line: &Value, name: &str) -> Result<Option<bool>, String> {
+    let Some(value) = line.get(name) else { return Ok(None) };
+    value.as_bool().map(Some).ok_or_else(|| format!("field {name}: expected true or false"))
 }
 
 fn seq(line: &Value, name: &str) -> Result<Option<u64>, String> {
@@ -249,7 +283,7 @@ mod tests {
     fn a_line_has_data_as_base64_or_as_text_and_integers_also_as_strings() {
         let line = r#"{"seq":7,"time_nanos":"1766026800000000001","data_b64":"b25l"}"#;
         let (data, time_nanos) = (b"one".to_vec(), 1_766_026_800_000_000_001);
-        let whole = Record { seq: Some(7), time_nanos, data, is_text: false, ignored: Vec::new() };
+        let whole = Record { seq: Some(7), time_nanos, data, starts_batch: None, ends_batch: true, is_text: false, ignored: Vec::new() };
         assert_eq!(parse_record(line), whole);
         let bare = Record { seq: None, time_nanos: 5, is_text: true, ..whole };
         assert_eq!(parse_record(r#"{"text":"one","bytes":3}"#), bare);
@@ -270,6 +304,9 @@ mod tests {
             (r#"{"next_seq":1,"shard":65536}"#, "field shard"),
             (r#"{"next_seq":1,"checkpoint":{"seq":1}}"#, "checkpoint: no time_nanos"),
             (r#"{"next_seq":1,"marked":"no"}"#, "field marked"),
+            (r#"{"next_seq":1,"log_id_b64":"YQ=="}"#, "expected 16 bytes"),
+            (r#"{"next_seq":1,"history_b64":"YQ=="}"#, "to do without the history"),
+            (r#"{"text":"a","starts_batch":1}"#, "field starts_batch"),
             (r#"{"next_seq":1,"consumers_b64":"YQ=="}"#, "damaged; to import the records without"),
         ] {
             let refused = parse(line.as_bytes(), 0).err().unwrap();

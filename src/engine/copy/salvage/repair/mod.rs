@@ -1,0 +1,439 @@
+//! Repair: refills a damaged log from a copy, in place.
+//!
+//! | file | job |
+//! |---|---|
+//! | `files` | reads the intact batches of the log and of the copy |
+//! | `holes` | finds the lost records, and where they were |
+//! | `taken` | collects the copy's batches, and proves that they are the lost ones |
+//! | `spool` | holds them until then |
+//! | `place`, `gaps` | give each batch its segment and its offset |
+//! | `write` | replaces a segment, in an order that survives a crash |
+//!
+//! 1. Only segments change. `state`, the history and the cursors stay as they are, so the log's
+//!    copies and consumers cannot tell that it was ever damaged.
+//! 2. A refusal comes before the first change of a segment.
+//! 3. Each segment is replaced atomically, so a repair can be interrupted and repeated.
+//!
+//! Threading: one thread, which holds the writer's locks unless it only plans.
+
+mod files;
+mod gaps;
+mod holes;
+mod place;
+mod report;
+mod spool;
+mod taken;
+mod write;
+
+use std::ops::RangeInclusive;
+use std::path::Path;
+use std::sync::Arc;
+
+use crate::engine::copy::salvage::repair::files::LogFiles;
+use crate::engine::copy::salvage::repair::holes::{Damage, has_any_of};
+use crate::engine::copy::salvage::repair::place::{Patch, Placer};
+use crate::engine::copy::salvage::repair::report::joined;
+use crate::engine::copy::salvage::repair::spool::Spool;
+use crate::engine::copy::salvage::repair::taken::{Source, Stored, Taken};
+use crate::engine::copy::salvage::repair::write::Writer;
+use crate::engine::dir::log_dir::log_dir;
+use crate::engine::manifest::history_file;
+use crate::engine::manifest::identity::{Identity, Mode};
+use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
+use crate::engine::options::{Builder, LogOptions};
+use crate::engine::recovery::live::{changes_all_the_time, read_state, retry_until_stable};
+use crate::engine::recovery::snapshot::DirSnapshot;
+use crate::engine::recovery::{self, RecoveryOptions, RecoveryPolicy, Skip, list, older_state};
+use crate::error::{Corruption, CorruptionKind, Error, Result};
+use crate::filesystem::encryption::no_log_in;
+use crate::format::{History, Lineage, State};
+use crate::io::{Access, LockGuard, StdStorage, Storage, UNSHARE_SUFFIX};
+use crate::segment::name::{
+    has_log, incomplete_name, lock_name, parse_segment, replica_name, segment_filename,
+};
+use crate::seq::Seq;
+use crate::shard::ShardId;
+
+pub use report::Repair;
+pub use taken::CopiedRecord;
+
+/// How often a copy is read whose writer keeps cutting or reopening it.
+const TRIES_MAX: u32 = 10;
+
+impl Builder {
+    /// Refills the damaged batches and the missing or shortened segments of the log from `copy`: the
+    /// directory of a backup, a replica, a restore from the archive or an import. The copy may be in
+    /// use, and damaged elsewhere. Only the part that the log lacks is read from it.
+    ///
+    /// This works for every kind of log, and for a replica. The log keeps its id, its numbers, its
+    /// history and its consumers, and a sound log is left alone. Whatever the copy lacks
+    /// [remains](Repair::remaining) lost, for another copy or a [salvage](Self::salvage). See the
+    /// [manual](crate::manual::recovery#repairing-from-a-copy).
+    ///
+    /// ```
+    /// use ringwal::Log;
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// let (path, backup) = (dir.path().join("log"), dir.path().join("monday"));
+    /// let log = Log::open(&path)?;
+    /// log.append("one")?;
+    /// log.backup_to(&backup)?;
+    /// log.close()?;
+    /// Log::open(&path)?.append("two")?;
+    /// std::fs::remove_file(path.join("wal-00000000000000000001.seg"))?;
+    ///
+    /// assert!(Log::builder(&path).repair_from(&backup)?.is_sound());
+    /// assert_eq!(Log::open(&path)?.reader()?.count(), 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// - [`Error::WrongCopy`] unless the copy's records are provably the lost ones.
+    /// - [`Error::Corrupt`] for damage that no copy mends, such as a lost `state` file.
+    /// - [`Error::Locked`] while a writer or a follower runs; [`Error::NotALog`],
+    ///   [`Error::UnsupportedVersion`].
+    ///
+    /// These change no segment. After [`Error::NoSpace`] or [`Error::Io`], some segments may be
+    /// repaired; call it again.
+    pub fn repair_from(self, copy: impl AsRef<Path>) -> Result<Repair> {
+        self.begin_repair(false)?.finish_from_dir(copy.as_ref())
+    }
+
+    /// What [`repair_from`](Self::repair_from) would do. Changes nothing and takes no lock.
+    ///
+    /// # Errors
+    ///
+    /// As [`repair_from`](Self::repair_from).
+    pub fn plan_repair_from(self, copy: impl AsRef<Path>) -> Result<Repair> {
+        self.begin_repair(true)?.finish_from_dir(copy.as_ref())
+    }
+
+    /// [`repair_from`](Self::repair_from) for a log and a copy on simulated disks.
+    ///
+    /// # Errors
+    ///
+    /// As [`repair_from`](Self::repair_from).
+    #[cfg(any(test, feature = "sim"))]
+    pub fn repair_sim(self, disk: &crate::io::SimDisk, copy: &crate::io::SimDisk) -> Result<Repair> {
+        self.begin_repair_sim(disk)?.finish_from(Arc::new(copy.clone()))
+    }
+
+    /// [`begin_repair`](Self::begin_repair) on a simulated disk. Unstable.
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn begin_repair_sim(self, disk: &crate::io::SimDisk) -> Result<Repairing> {
+        Repairing::begin(Arc::new(disk.clone()), self.options, false)
+    }
+
+    /// Finds the damage, for a repair whose records come from elsewhere than a directory. Only for
+    /// the commands.
+    #[doc(hidden)]
+    pub fn begin_repair(self, is_dry_run: bool) -> Result<Repairing> {
+        let storage = Arc::new(StdStorage::new(log_dir(&self.options.dir)));
+        Repairing::begin(storage, self.options, is_dry_run)
+    }
+}
+
+/// A repair that has found the damage, and waits for a copy. Only for the commands.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct Repairing {
+    /// Before the locks, because its spool must be removed while they are held.
+    taken: Option<Taken>,
+    storage: Arc<dyn Storage>,
+    options: LogOptions,
+    /// `None` if no record is lost.
+    log: Option<DamagedLog>,
+    /// `None` in a dry run.
+    locks: Option<(StateOnDisk, Box<dyn LockGuard>)>,
+}
+
+#[derive(Debug)]
+struct DamagedLog {
+    files: LogFiles,
+    damage: Damage,
+    history: History,
+    is_replica: bool,
+}
+
+impl Repairing {
+    fn begin(storage: Arc<dyn Storage>, options: LogOptions, is_dry_run: bool) -> Result<Self> {
+        let shard = options.shard;
+        require_log(&*storage, shard)?;
+        let mut repair = Repairing { taken: None, storage, options, log: None, locks: None };
+        let mut view = Arc::clone(&repair.storage);
+        let mut lock = None;
+        if is_dry_run {
+            view = Arc::new(DirSnapshot::of(view, shard)?);
+        } else {
+            lock = Some(view.lock(&lock_name(shard))?);
+        }
+        let names = list(&*view)?;
+        let on_disk = StateFile::open(&*view, shard, &names, !is_dry_run)?;
+        let state = valid(&on_disk);
+        if let Some(lock) = lock {
+            lock.sign()?;
+            repair.locks = Some((on_disk, lock));
+        }
+        if let Some(state) = state {
+            repair.options.identity.check(view.dir(), &state, Mode::ReadOnly)?;
+            repair.log = DamagedLog::find(view, &state, &names)?;
+        }
+        // A running writer can make a sound log look damaged, until a second look.
+        if repair.log.is_none() || is_dry_run && repair.may_be_mistaken()? {
+            match repair.verdict(Skip::Nothing)? {
+                Some(damage) if repair.log.is_none() => return Err(Error::Corrupt(damage)),
+                Some(_) => {}
+                None => repair.log = None,
+            }
+        }
+        Ok(repair)
+    }
+
+    /// Whether a writer may have caused the holes: by a cut, or by writing the newest segment.
+    fn may_be_mistaken(&self) -> Result<bool> {
+        let Some(DamagedLog { files, damage, .. }) = &self.log else { return Ok(false) };
+        let now = valid(&read_state(&*self.storage, files.shard(), &list(&*self.storage)?)?);
+        let newest = files.segments.last().map(|(segment, _)| *segment);
+        Ok(now.is_none_or(|now| now.generation != files.state.generation)
+            || damage.holes.iter().any(|hole| Some(hole.segment) == newest))
+    }
+
+    /// The first damage that an open would find, with the advice for what no copy mends.
+    fn verdict(&self, skip: Skip) -> Result<Option<Corruption>> {
+        let shard = self.options.shard;
+        let identity = &Identity { is_replica: true, ..Identity::default() };
+        let found = retry_until_stable(&*self.storage, shard, || {
+            let policy = RecoveryPolicy::Strict;
+            let how = RecoveryOptions { shard, policy, identity, mode: Mode::ReadOnly, skip };
+            let found =
+                recovery::recover_showing(&*self.storage, how, &mut |_| Ok(()), &mut |_| Ok(()))?;
+            Ok((found.report.corruption.clone(), found.report.corruption))
+        })?;
+        Ok(found.map(|mut damage| {
+            if damage.kind != CorruptionKind::StateUnreadable {
+                let remedy = "no copy repairs this: salvage the log, or restore a backup";
+                damage.remedy.get_or_insert_with(|| Arc::new(remedy.to_owned()));
+            }
+            damage
+        }))
+    }
+
+    /// The first and the last lost record, if any is lost. The last one is not known if the end of
+    /// the log is lost.
+    pub fn lost(&self) -> Option<(Seq, Option<Seq>)> {
+        let damage = &self.log.as_ref()?.damage;
+        let first = Seq::new(*damage.holes.first()?.seqs.start());
+        let last = Seq::new(*damage.holes.last()?.seqs.end());
+        Some((first, (!damage.is_end_lost).then_some(last)))
+    }
+
+    /// Begins to take the records of the copy at `path`, which has this id and this history.
+    pub fn use_copy(&mut self, path: &Path, log_id: [u8; 16], history: History) -> Result<()> {
+        self.taken = None;
+        let Some(log) = &self.log else { return Ok(()) };
+        let path = path.to_path_buf();
+        let own_id = log.files.state.log_id;
+        let lineage = Lineage::new(own_id, log.history.origin());
+        if lineage.excludes(Lineage::new(log_id, history.origin())) {
+            let reason = "a salvage or an edited import lies between the two, so the same numbers \
+                          may belong to other records";
+            return Err(Error::WrongCopy { path, reason: reason.to_owned() });
+        }
+        let copy = Source { path, history, has_same_id: log_id == own_id };
+        let storage = self.locks.as_ref().map(|_| Arc::clone(&self.storage));
+        let spool = Spool::new(storage, self.options.shard);
+        let mut taken = Taken::new(copy, &log.damage, log.damage.witnesses(&log.files)?, spool);
+        if log.damage.is_end_lost {
+            taken.reach_past_end(&log.history, log.is_replica);
+        }
+        self.taken = Some(taken);
+        Ok(())
+    }
+
+    /// Offers the next record of the copy.
+    pub fn push(&mut self, record: CopiedRecord<'_>) -> Result<()> {
+        match &mut self.taken {
+            Some(taken) => taken.push(record, None),
+            None => Ok(()),
+        }
+    }
+
+    /// Repairs the log from the directory `copy`.
+    pub fn finish_from_dir(self, copy: &Path) -> Result<Repair> {
+        self.finish_from(Arc::new(StdStorage::new(log_dir(copy))))
+    }
+
+    fn finish_from(mut self, copy: Arc<dyn Storage>) -> Result<Repair> {
+        require_log(&*copy, self.options.shard)?;
+        for _ in 0..TRIES_MAX {
+            if self.log.is_none() || self.read_copy(&copy)? {
+                return self.finish();
+            }
+        }
+        Err(changes_all_the_time(copy.dir()))
+    }
+
+    /// Takes the records of a copy that may be in use. Returns false if its writer has begun an
+    /// epoch meanwhile, because the history that was read may then not be that of the records.
+    fn read_copy(&mut self, copy: &Arc<dyn Storage>) -> Result<bool> {
+        let shard = self.options.shard;
+        let refusal = |reason: &str| Error::WrongCopy {
+            path: copy.dir().to_path_buf(),
+            reason: format!("its `state` file is {reason}, so nothing shows whose records it has"),
+        };
+        let state_of = |storage: &dyn Storage| {
+            let state = valid(&read_state(storage, shard, &list(storage)?)?);
+            state.ok_or_else(|| refusal("missing or damaged"))
+        };
+        let snapshot: Arc<dyn Storage> = Arc::new(DirSnapshot::of(Arc::clone(copy), shard)?);
+        let state = state_of(&*snapshot)?;
+        let files = LogFiles::new(Arc::clone(&snapshot), &state)?;
+        let is_older = older_state(&files.storage, &state, &files.segments)?.is_some();
+        self.use_copy(copy.dir(), state.log_id, history_file::load(&*snapshot, &state)?)?;
+        let taken = self.taken.as_mut().expect("the log is damaged");
+        let read = files.read(&taken.ranges(), &mut |batch, segment, live| {
+            let header = batch.header();
+            let stored = Stored {
+                segment,
+                offset: batch.offset(),
+                salt: header.salt,
+                durable_seq: header.durable_seq,
+                unit_log2: header.unit_log2,
+            };
+            for record in batch.records().filter(|record| live.contains(&record.seq)) {
+                let record = CopiedRecord {
+                    seq: record.seq,
+                    time_nanos: header.time_nanos,
+                    data: record.bytes,
+                    starts_batch: record.seq == header.first_seq,
+                    ends_batch: record.seq == *live.end(),
+                };
+                taken.push(record, Some(stored))?;
+            }
+            Ok(())
+        });
+        let mark = |state: &State| (state.log_id, state.epoch(), state.cuts.count());
+        match read {
+            // The writer has freed a segment that the snapshot could not hold open.
+            Err(error) if error.is_missing() => Ok(false),
+            Err(error) => Err(error),
+            Ok(()) if mark(&state_of(&**copy)?) != mark(&state) => Ok(false),
+            Ok(()) if is_older => Err(refusal("older than its segments")),
+            Ok(()) => Ok(true),
+        }
+    }
+
+    /// Writes what the copy has given.
+    pub fn finish(self) -> Result<Repair> {
+        let Some(log) = &self.log else { return Ok(Repair::default()) };
+        let taken = self.taken.as_ref().expect("a damaged log is repaired from a copy");
+        taken.prove(&log.history)?;
+        let placer = Placer {
+            files: &log.files,
+            damage: &log.damage,
+            taken,
+            history: &log.history,
+            is_replica: log.is_replica,
+            block_bytes: self.storage.block_bytes(),
+            segment_bytes: self.options.segment_bytes,
+        };
+        let mut patches = placer.patches()?;
+        // A patch may overwrite a misdirected batch, of which a salvage could have made use.
+        let lost = remaining(&log.damage, &patches);
+        for stray in log.damage.strays.iter().filter(|stray| has_any_of(&lost, stray)) {
+            patches.retain(|patch| {
+                let is_in_file = stray.name == segment_filename(log.files.shard(), patch.target.segment);
+                !is_in_file || stray.end <= patch.from || stray.offset >= patch.to && !patch.ends_file
+            });
+        }
+        let mut report = Repair {
+            repaired: joined(patches.iter().map(Patch::seqs)),
+            moved: joined(patches.iter().flat_map(Patch::moved)),
+            remaining: joined(remaining(&log.damage, &patches)),
+            ..Repair::default()
+        };
+        let writer = Writer { storage: &self.storage, placer: &placer };
+        // Newest first. If the end of the log is lost, only the name of a later segment tells the
+        // next attempt that the earlier ones are not all.
+        for patches in patches.chunk_by(|a, b| a.target.segment == b.target.segment).rev() {
+            let name = segment_filename(self.options.shard, patches[0].target.segment);
+            report.segments.push(self.storage.dir().join(name));
+            if self.locks.is_some() {
+                report.damaged_files.extend(writer.install(patches)?);
+            }
+        }
+        report.segments.reverse();
+        report.damaged_files.reverse();
+        if self.locks.is_some() && report.remaining.is_empty() {
+            // The search has verified the other segments.
+            let skip = if log.damage.is_unusual { Skip::Nothing } else { Skip::Everything };
+            report.corruption = self.verdict(skip)?;
+        }
+        Ok(report)
+    }
+}
+
+impl DamagedLog {
+    /// Returns `None` if the log has lost no records, or has damage that no copy mends.
+    fn find(storage: Arc<dyn Storage>, state: &State, names: &[String]) -> Result<Option<Self>> {
+        let shard = ShardId(state.shard);
+        let files = LogFiles::new(Arc::clone(&storage), state)?;
+        if older_state(&files.storage, state, &files.segments)?.is_some() {
+            return Ok(None);
+        }
+        let mut damage = Damage::of(&files)?;
+        if damage.holes.is_empty() {
+            // A scrub reads past the page cache, which may hide the damage that it has reported.
+            for (_, name) in &files.segments {
+                files.storage.open(name, Access::Read)?.drop_cache();
+            }
+            damage = Damage::of(&files)?;
+        }
+        // The next open would remove an orphaned copy of a segment, which may have more records.
+        let originals = names.iter().filter_map(|name| name.strip_suffix(UNSHARE_SUFFIX));
+        let has_orphan = originals.filter_map(|name| parse_segment(shard, name)).any(|segment| {
+            !files.has_segment(segment) && damage.holes.iter().any(|it| it.seqs.contains(&segment))
+        });
+        if damage.holes.is_empty() || damage.is_confused || has_orphan {
+            return Ok(None);
+        }
+        let history = history_file::load(&*storage, state)?;
+        let is_replica = [replica_name, incomplete_name].iter().any(|it| names.contains(&it(shard)));
+        Ok(Some(DamagedLog { files, damage, history, is_replica }))
+    }
+}
+
+fn require_log(storage: &dyn Storage, shard: ShardId) -> Result<()> {
+    if has_log(shard, &list(storage)?) {
+        return Ok(());
+    }
+    let reason = format!("it has neither a `state` file nor a segment of shard {shard}");
+    Err(no_log_in(storage.dir(), &reason))
+}
+
+fn valid(state: &StateOnDisk) -> Option<State> {
+    match state {
+        StateOnDisk::Valid(file) => Some(file.current().clone()),
+        StateOnDisk::Missing | StateOnDisk::Unreadable => None,
+    }
+}
+
+/// The lost records that no patch has, ascending. A patch beyond the last hole proves that the
+/// records before it were written too.
+fn remaining(damage: &Damage, patches: &[Patch<'_>]) -> Vec<RangeInclusive<u64>> {
+    let mut remaining = Vec::new();
+    let mut patched = patches.iter().map(Patch::seqs).peekable();
+    for (index, hole) in damage.holes.iter().enumerate() {
+        let is_last = index + 1 == damage.holes.len();
+        let mut next = *hole.seqs.start();
+        while let Some(seqs) = patched.next_if(|seqs| is_last || seqs.start() <= hole.seqs.end()) {
+            remaining.push(next..=seqs.start() - 1);
+            next = seqs.end() + 1;
+        }
+        remaining.push(next..=*hole.seqs.end());
+    }
+    remaining.retain(|seqs| !seqs.is_empty());
+    remaining
+}
