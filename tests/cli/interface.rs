@@ -187,7 +187,7 @@ impl Fields {
 }
 
 /// Commands that print JSON. `LOG` stands for each of [`LOGS`].
-const JSON_COMMANDS: [&str; 14] = [
+const JSON_COMMANDS: [&str; 15] = [
     "verify LOG --json",
     "verify LOG --all-shards --json",
     "stat LOG --json",
@@ -195,6 +195,7 @@ const JSON_COMMANDS: [&str; 14] = [
     "inspect LOG --seq 5 --json",
     "inspect LOG --damage --json",
     "inspect LOG --stats --json",
+    "repair LOG --from LOG --dry-run --json",
     "salvage LOG --dry-run --json",
     "truncate LOG --before 1 --json",
     "checkpoint LOG --json",

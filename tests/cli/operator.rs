@@ -24,6 +24,8 @@ mod permissions;
 #[cfg(unix)]
 pub(crate) mod procedures;
 mod records;
+#[cfg(unix)]
+mod repairing;
 mod salvaging;
 #[cfg(unix)]
 mod spools;

@@ -132,7 +132,9 @@ fn a_power_cut_or_a_failure_at_any_step_loses_nothing_more_and_the_repair_can_be
         disk.start_trace();
         let Ok(done) = world.repair(&disk) else { return };
         let trace = disk.trace();
-        let Some(first_change) = trace.iter().position(|call| call.contains("create")) else { return };
+        let Some(first_change) = trace.iter().position(|call| call.contains("create")) else {
+            return;
+        };
         let repaired = intact(&world, &disk);
         // What the call has reported is durable.
         assert_eq!(intact(&world, &disk.crash()), repaired);

@@ -14,6 +14,7 @@ use crate::command::{assert_exit, damage_the_middle, new_dir, run, run_with, std
 const VERSION_1: &str = include_str!("golden/export_v1.jsonl");
 const VERSION_2: &str = include_str!("golden/export_v2.jsonl");
 const VERSION_2_1: &str = include_str!("golden/export_v2_1.jsonl");
+const VERSION_2_2: &str = include_str!("golden/export_v2_2.jsonl");
 
 pub(super) fn import(new: &Path, options: &[&str], input: impl AsRef<[u8]>) -> Output {
     let args = [&["import", new.to_str().unwrap(), "--from", "jsonl"], options].concat();
@@ -27,6 +28,16 @@ fn assert_refused(options: &[&str], input: impl AsRef<[u8]>, reason: &str) {
     assert_exit(&done, 1);
     assert!(stderr(&done).contains(reason), "{}", stderr(&done));
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
+}
+
+/// An export without the two fields in which each import differs from its source.
+fn without_origin(export: &str) -> String {
+    let (header, records) = export.split_once('\n').unwrap();
+    let mut header: serde_json::Value = serde_json::from_str(header).unwrap();
+    for field in ["log_id_b64", "history_b64"] {
+        assert!(header[field].take().is_string(), "{field}");
+    }
+    format!("{header}\n{records}")
 }
 
 pub(super) fn streams(dir: &Path, records: u64) {
@@ -62,6 +73,40 @@ fn any_part_of_a_store_of_streams_or_of_a_state_machine_is_imported_with_that_wa
             let (_parent, new) = new_dir();
             let said = stderr(&import(&new, &["--up-to-damage"], input));
             assert_eq!(said.contains("may lack keys"), warns && *input != export, "{said}");
+        }
+    }
+}
+
+#[test]
+fn a_range_of_a_store_of_streams_or_of_a_state_machine_imports_only_on_request() {
+    type Make = fn(&Path, u64);
+    let machine: Make = |dir, _| super::machines::machine_log(dir);
+    let kinds: [(Make, bool); 5] =
+        [(raw_log, false), (event_log, false), (store, true), (streams, true), (machine, true)];
+    for (make, is_refused) in kinds {
+        let (_parent, dir) = new_dir();
+        make(&dir, 4);
+        let found = super::json(&run(&["verify", "--json"], &dir));
+        let first_seq = found["first_seq"].as_u64().unwrap();
+        let [first, second] = [first_seq, first_seq + 1].map(|seq| seq.to_string());
+        let export = |range: &[&str]| run(&[&["export"], range].concat(), &dir).stdout;
+        let parts =
+            [["--from", &second], ["--to", &first], ["--limit", "1"], ["--until", "2000-01-01"]];
+        for range in parts {
+            let (_parent, new) = new_dir();
+            if is_refused {
+                assert_refused(&[], export(&range), "--allow-partial");
+                let said = stderr(&import(&new, &["--allow-partial"], export(&range)));
+                assert!(said.contains("may lack keys") && new.exists(), "{range:?}: {said}");
+            } else {
+                assert_exit(&import(&new, &[], export(&range)), 0);
+            }
+        }
+        // These have every record.
+        for whole in [export(&["--from", &first]), [export(&parts[1]), export(&parts[0])].concat()]
+        {
+            let (_parent, new) = new_dir();
+            assert_exit(&import(&new, &[], whole), 0);
         }
     }
 }
@@ -111,18 +156,27 @@ fn the_export_of_a_damaged_log_imports_only_on_request() {
 
 #[test]
 fn all_versions_import_and_the_current_one_exports_byte_for_byte() {
-    let versions = [(VERSION_1, 0, ""), (VERSION_2, 7, "term 7"), (VERSION_2_1, 7, "term 7")];
+    let versions = [
+        (VERSION_1, 0, ""),
+        (VERSION_2, 7, "term 7"),
+        (VERSION_2_1, 7, "term 7"),
+        (VERSION_2_2, 7, "term 7"),
+    ];
     for (golden, shard, vote) in versions {
         let (_parent, new) = new_dir();
         let done = import(&new, &[], golden);
         assert_exit(&done, 0);
-        let (said, is_current) = (stderr(&done), golden == VERSION_2_1);
-        assert_eq!(said.contains("left out: any consumers"), !is_current, "{said}");
-        assert_eq!(said.contains("consumers of shard 7: billing"), is_current, "{said}");
-        assert_eq!(said.contains("marked"), !is_current, "{said}");
+        let (said, has_consumers) = (stderr(&done), golden.contains("minor_version"));
+        assert_eq!(said.contains("left out: any consumers"), !has_consumers, "{said}");
+        assert_eq!(said.contains("consumers of shard 7: billing"), has_consumers, "{said}");
+        assert_eq!(said.contains("marked"), !has_consumers, "{said}");
         assert!(!said.contains("left out: fields"), "{said}");
         let export = stdout(&run(&["export", "--shard", &shard.to_string()], &new));
-        assert!(!is_current || export == golden, "{export}");
+        if golden == VERSION_2_2 {
+            assert_eq!(without_origin(&export), without_origin(golden));
+            let history = Log::builder(&new).shard(ShardId::new(shard)).consumers().history();
+            assert_eq!(history.unwrap().epochs().len(), 2);
+        }
         let log = Log::builder(&new).shard(ShardId::new(shard)).open().unwrap();
         assert_eq!(support::contents(&log), [&b"one"[..], b"two", b""]);
         assert_eq!(log.last_checkpoint().unwrap().seq, Seq::new(5));
@@ -130,7 +184,7 @@ fn all_versions_import_and_the_current_one_exports_byte_for_byte() {
     }
     let newer = VERSION_2.replace("\"format_version\":2", "\"format_version\":3");
     assert_refused(&[], newer, "newer");
-    let later = VERSION_2_1.replace("\"minor_version\":1", "\"minor_version\":2,\"new\":0");
+    let later = VERSION_2_2.replace("\"minor_version\":2", "\"minor_version\":3,\"new\":0");
     let (_parent, new) = new_dir();
     assert_exit(&import(&new, &[], later), 0);
 }
@@ -162,7 +216,7 @@ fn exports_of_adjacent_ranges_import_as_one_log() {
     let new = parent.path().join("new");
     assert_exit(&import(&new, &[], parts.concat()), 0);
     let marked = stdout(&run(&["export"], &dir)).replace("\"marked\":false", "\"marked\":true");
-    assert_eq!(stdout(&run(&["export"], &new)), marked);
+    assert_eq!(without_origin(&stdout(&run(&["export"], &new))), without_origin(&marked));
 }
 
 #[test]

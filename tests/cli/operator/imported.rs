@@ -68,7 +68,10 @@ fn a_consumer_continues_in_a_part_that_has_its_next_record_and_fails_in_any_othe
     assert_eq!(part("at", &["--from", "5"]).unwrap(), 5);
     assert_eq!(part("up-to", &["--to", "4"]).unwrap(), 5);
     assert!(matches!(part("later", &["--from", "6"]), Err(Error::Consumer(_))));
-    assert!(matches!(part("earlier", &["--to", "3"]), Err(Error::Diverged { .. })));
+    let Err(Error::Diverged { last_common, .. }) = part("earlier", &["--to", "3"]) else {
+        panic!("the consumer has read a record that the part lacks");
+    };
+    assert_eq!(last_common, Seq::new(3));
 }
 
 #[test]

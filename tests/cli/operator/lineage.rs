@@ -95,6 +95,24 @@ fn a_standby_follows_an_import_only_if_it_has_the_records_of_the_old_log() {
 }
 
 #[test]
+fn an_import_continues_the_exported_history_only_if_it_has_no_other_record() {
+    let (parent, dir) = new_dir();
+    raw_log(&dir, 9);
+    let old = consumers(&dir).history().unwrap().epochs()[0];
+    let export = stdout(&run(&["export"], &dir));
+    let inputs = [
+        (export.clone(), true),
+        (edited(&export, |lines| lines[3]["data_b64"] = "b25l".into()), false),
+        (export + "{\"text\":\"ten\"}\n", false),
+    ];
+    for (case, (input, continues)) in inputs.into_iter().enumerate() {
+        let new = parent.path().join(case.to_string());
+        assert_exit(&import(&new, &[], input), 0);
+        assert_eq!(consumers(&new).history().unwrap().epochs().contains(&old), continues);
+    }
+}
+
+#[test]
 fn an_export_that_stops_at_damage_is_a_prefix_and_gets_no_mark() {
     let (parent, dir) = new_dir();
     raw_log(&dir, 9);
@@ -114,7 +132,7 @@ fn a_copy_from_before_the_first_open_of_a_salvage_or_an_import_is_known_to_be_it
         assert_eq!(paste(copy, root.path()), 0);
         for new in ["saved", "imported"].map(|name| root.path().join(name)) {
             let (first, last_seq) = consumers(&new).history_and_end().unwrap();
-            assert_eq!(Vec::from_iter(first.epochs().iter().map(|it| it.after)), [last_seq]);
+            assert_eq!(first.epochs().last().unwrap().after, last_seq);
             (0..2).for_each(|_| assert_exit(&run(&["recover"], &new), 0));
             let later = consumers(&new).history().unwrap();
             assert_eq!(later.compare(last_seq, &first, last_seq, None), Comparison::Prefix);

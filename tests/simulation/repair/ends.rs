@@ -94,7 +94,11 @@ fn a_clone_with_the_same_epoch_is_refused_by_a_neighbour_or_by_the_damaged_batch
         }
         let at = records(&disk)[2].record_ref().offset();
         let name = &segments(&disk)[0];
-        if zeroed { disk.damage(name, at - 64, &[0; 80]) } else { disk.damage(name, at + 8, b"?") }
+        if zeroed {
+            disk.damage(name, at - 64, &[0; 80])
+        } else {
+            disk.damage(name, at + 8, b"?")
+        }
         let refused = builder().repair_sim(&disk, &clone).unwrap_err();
         assert!(matches!(refused, Error::WrongCopy { .. }), "{refused}");
         assert!(refused.to_string().contains("is not the log's"), "{refused}");

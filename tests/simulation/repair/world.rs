@@ -108,11 +108,16 @@ fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mut Rng) -> b
     let steps = rng.between(5, 50);
     match kind {
         Kind::Events => {
-            let config = WalConfig { dir: "sim".into(), segment_size: SEGMENT_BYTES, ..WalConfig::default() };
+            let config = WalConfig {
+                dir: "sim".into(),
+                segment_size: SEGMENT_BYTES,
+                ..WalConfig::default()
+            };
             let (wal, _, _) = WalHandle::builder(config).open_sim(disk).unwrap();
             for _ in 0..steps {
                 let entity_id = rng.next_u64();
-                let event = SignalEvent { entity_id, signal_type: 1, weight: 1.0, timestamp_nanos: 1 };
+                let event =
+                    SignalEvent { entity_id, signal_type: 1, weight: 1.0, timestamp_nanos: 1 };
                 wal.append(event).unwrap();
             }
             wal.shutdown().unwrap();
@@ -209,7 +214,8 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(rng: &mut Rng) -> World {
         use CopyKind::{Backup, Leader, Replica, Restore};
-        let kinds = [Kind::Raw, Kind::Raw, Kind::Raw, Kind::Events, Kind::Kv, Kind::Streams, Kind::Machine];
+        let kinds =
+            [Kind::Raw, Kind::Raw, Kind::Raw, Kind::Events, Kind::Kv, Kind::Streams, Kind::Machine];
         let kind = rng.pick(&kinds);
         let layouts = [Durability::Synced, Durability::Written];
         let mut durability = rng.pick(&layouts);
@@ -219,7 +225,8 @@ impl World {
         copy.set_unit(rng.pick(&[512, 4096]));
 
         let rounds = rng.between(1, 3);
-        let copied = if copy_kind == Leader || rng.percent(60) { rounds } else { rng.between(1, rounds) };
+        let copied =
+            if copy_kind == Leader || rng.percent(60) { rounds } else { rng.between(1, rounds) };
         let mut may_differ = false;
         for round in 1..=rounds {
             if rng.percent(15) {
@@ -250,7 +257,9 @@ impl World {
             is_complete = false;
             let count = records(&copy).len() as u64;
             match &mut export {
-                Some(part) => *part = (rng.below(count / 2) as usize, rng.between(count / 2, count) as usize),
+                Some(part) => {
+                    *part = (rng.below(count / 2) as usize, rng.between(count / 2, count) as usize)
+                }
                 None => _ = damage(&copy, rng),
             }
         }
@@ -262,9 +271,19 @@ impl World {
         println!("{kind:?}, {copy_kind:?}, export {export:?}, segments {:?}", segments(&log));
         let mut is_misdirected = false;
         for _ in 0..rng.between(1, 3) {
- is_misdirected |= damage(&log, rng);
- }
-        World { log, original, whole, copy, copy_kind, export, may_differ, is_complete, is_misdirected }
+            is_misdirected |= damage(&log, rng);
+        }
+        World {
+            log,
+            original,
+            whole,
+            copy,
+            copy_kind,
+            export,
+            may_differ,
+            is_complete,
+            is_misdirected,
+        }
     }
 
     /// Repairs `disk`, which has the log, from the copy.

@@ -85,7 +85,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     // This can read the whole log, so it comes while the view can still move on.
     let kind = view.recovery().kind.or_else(|| old_kind(&dir, shard));
     let state = view.state().cloned();
-    let mut batches = Batches { lookup: args.range.is_part().then(|| view.reader.forked()), last: None };
+    let mut batches =
+        Batches { lookup: args.range.is_part().then(|| view.reader.forked()), last: None };
     let log = Reading::begin(view, &args.range, None)?;
     let mut found = log.recovery().clone();
     found.kind = kind;
@@ -99,7 +100,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
         .inspect_err(|error| say_also(format_args!("left out: the consumers: {error}")))
         .ok();
     let history = state.as_ref().map(|state| source.history_for_export(state)).transpose()?;
-    let origin = Origin { log_id: state.map(|it| it.log_id), history: history.flatten(), is_marked };
+    let origin =
+        Origin { log_id: state.map(|it| it.log_id), history: history.flatten(), is_marked };
     let header = header(&found, &origin, consumers.as_ref(), &dir, shard)?;
     if !args.range.is_whole() {
         warn_of_part(found.kind)?;
@@ -119,7 +121,8 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
             "{header}}}\n{{\"seq\":{seq},\"time_nanos\":{time},\"data_b64\":\"{data}\"{mark}"
         ))
     });
-    let end = format!("{unprinted}{},\"export_digest\":\"{}\"", batches.end_mark(), digest.to_hex());
+    let end =
+        format!("{unprinted}{},\"export_digest\":\"{}\"", batches.end_mark(), digest.to_hex());
     let ended = match printed {
         Ok(_) | Err(Failure::Messages(_)) => {
             print(format_args!("{end},\"export_records\":{}}}\n", Integer(records)))

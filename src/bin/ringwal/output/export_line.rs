@@ -283,7 +283,15 @@ mod tests {
     fn a_line_has_data_as_base64_or_as_text_and_integers_also_as_strings() {
         let line = r#"{"seq":7,"time_nanos":"1766026800000000001","data_b64":"b25l"}"#;
         let (data, time_nanos) = (b"one".to_vec(), 1_766_026_800_000_000_001);
-        let whole = Record { seq: Some(7), time_nanos, data, starts_batch: None, ends_batch: true, is_text: false, ignored: Vec::new() };
+        let whole = Record {
+            seq: Some(7),
+            time_nanos,
+            data,
+            starts_batch: None,
+            ends_batch: true,
+            is_text: false,
+            ignored: Vec::new(),
+        };
         assert_eq!(parse_record(line), whole);
         let bare = Record { seq: None, time_nanos: 5, is_text: true, ..whole };
         assert_eq!(parse_record(r#"{"text":"one","bytes":3}"#), bare);

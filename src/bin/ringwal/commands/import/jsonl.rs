@@ -214,7 +214,8 @@ impl<'a> Importer<'a> {
         let seq = self.next_seq().expect("the log has been started");
         self.digest.add(seq, record.time_nanos, &record.data);
         let bytes = record.data.len() + size_of::<Vec<u8>>();
-        let starts_batch = record.time_nanos != self.time_nanos || record.starts_batch == Some(true);
+        let starts_batch =
+            record.time_nanos != self.time_nanos || record.starts_batch == Some(true);
         if starts_batch || self.bytes + bytes > BATCH_BYTES {
             self.write_batch()?;
         }

@@ -125,7 +125,12 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
     }
     if let (Some(first), Some(last)) = (done.remaining.first(), done.remaining.last()) {
         let dir = log_arguments(&args.dir);
-        let range = ExportRange::around(&args.dir, ShardId::new(args.shard), *first.start(), Some(*last.end()));
+        let range = ExportRange::around(
+            &args.dir,
+            ShardId::new(args.shard),
+            *first.start(),
+            Some(*last.end()),
+        );
         print(format_args!(
             "next:     repair the rest from another copy, or from its export with {range}. If no \
              copy has it:\n          ringwal salvage {dir} --dry-run\n"
@@ -135,9 +140,7 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
 }
 
 fn to_json(done: &Repair, args: &RepairArgs) -> Value {
-    let range = |seqs: &RangeInclusive<Seq>| {
-        json!({ "first_seq": seqs.start().get(), "last_seq": seqs.end().get() })
-    };
+    let range = |seqs: &RangeInclusive<Seq>| json!({ "first_seq": seqs.start().get(), "last_seq": seqs.end().get() });
     let ranges = |ranges: &[RangeInclusive<Seq>]| Vec::from_iter(ranges.iter().map(range));
     let paths = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|it| it.display().to_string()));
     exact(json!({

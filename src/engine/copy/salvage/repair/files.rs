@@ -65,7 +65,8 @@ struct Stretch {
 }
 
 /// Receives a batch, the first record of its segment, and those of its records that are live.
-pub(super) type OnBatch<'f> = dyn FnMut(&ScannedBatch<'_>, u64, RangeInclusive<u64>) -> Result<()> + 'f;
+pub(super) type OnBatch<'f> =
+    dyn FnMut(&ScannedBatch<'_>, u64, RangeInclusive<u64>) -> Result<()> + 'f;
 
 impl LogFiles {
     pub(super) fn new(storage: Arc<dyn Storage>, state: &State) -> Result<LogFiles> {
@@ -102,7 +103,8 @@ impl LogFiles {
     }
 
     fn scanner(&self, file: Arc<dyn StorageFile>, segment: u64) -> Result<SegmentScanner> {
-        let scanner = SegmentScanner::new(file, self.state.shard, Origin::of(&self.state), segment)?;
+        let scanner =
+            SegmentScanner::new(file, self.state.shard, Origin::of(&self.state), segment)?;
         Ok(scanner.with_cuts(&self.state.cuts))
     }
 

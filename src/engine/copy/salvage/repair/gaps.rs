@@ -30,7 +30,12 @@ pub(super) struct Spot {
 
 /// Places frames of these sizes from the offset `from` on. `block_bytes` is given if they are dense.
 /// Returns `None` if they cannot be what was there.
-pub(super) fn fit(frames: &[u64], from: u64, goal: Goal, block_bytes: Option<u64>) -> Option<Vec<Spot>> {
+pub(super) fn fit(
+    frames: &[u64],
+    from: u64,
+    goal: Goal,
+    block_bytes: Option<u64>,
+) -> Option<Vec<Spot>> {
     let tight_end = from + frames.iter().sum::<u64>();
     let (floor, ceiling) = match goal {
         Goal::Batch(offset) if tight_end <= offset => (offset, offset),
@@ -99,7 +104,8 @@ mod tests {
         let mut certain = 0;
         for from in [0, 64, 4032] {
             for syncs in 0..1 << (frames.len() + 1) {
-                let next = |at, nth: usize| if syncs >> nth & 1 == 1 { ended(at, 4096) } else { at };
+                let next =
+                    |at, nth: usize| if syncs >> nth & 1 == 1 { ended(at, 4096) } else { at };
                 let mut old = Vec::new();
                 let mut at = from;
                 for (nth, bytes) in frames.iter().enumerate() {

@@ -75,7 +75,9 @@ impl Damage {
         let first_live = runs.iter().find(|run| run.last_seq >= state.first_seq);
         let first_seq = first_live.map_or(state.first_seq, |run| run.segment.min(state.first_seq));
         let mut bounds = Bounds { first_seq, cuts: &state.cuts, proven_seq };
-        for batch in files.survey(&files.segments).damaged_batches(&Plan::of(runs.clone(), &bounds))? {
+        for batch in
+            files.survey(&files.segments).damaged_batches(&Plan::of(runs.clone(), &bounds))?
+        {
             // A batch becomes durable as a whole.
             let cut = state.cuts.end_of(batch.segment).unwrap_or(u64::MAX);
             bounds.proven_seq = bounds.proven_seq.max(batch.header.last_seq().min(cut));

@@ -115,7 +115,11 @@ impl Builder {
     ///
     /// As [`repair_from`](Self::repair_from).
     #[cfg(any(test, feature = "sim"))]
-    pub fn repair_sim(self, disk: &crate::io::SimDisk, copy: &crate::io::SimDisk) -> Result<Repair> {
+    pub fn repair_sim(
+        self,
+        disk: &crate::io::SimDisk,
+        copy: &crate::io::SimDisk,
+    ) -> Result<Repair> {
         self.begin_repair_sim(disk)?.finish_from(Arc::new(copy.clone()))
     }
 
@@ -344,8 +348,11 @@ impl Repairing {
         let lost = remaining(&log.damage, &patches);
         for stray in log.damage.strays.iter().filter(|stray| has_any_of(&lost, stray)) {
             patches.retain(|patch| {
-                let is_in_file = stray.name == segment_filename(log.files.shard(), patch.target.segment);
-                !is_in_file || stray.end <= patch.from || stray.offset >= patch.to && !patch.ends_file
+                let is_in_file =
+                    stray.name == segment_filename(log.files.shard(), patch.target.segment);
+                !is_in_file
+                    || stray.end <= patch.from
+                    || stray.offset >= patch.to && !patch.ends_file
             });
         }
         let mut report = Repair {
@@ -400,7 +407,8 @@ impl DamagedLog {
             return Ok(None);
         }
         let history = history_file::load(&*storage, state)?;
-        let is_replica = [replica_name, incomplete_name].iter().any(|it| names.contains(&it(shard)));
+        let is_replica =
+            [replica_name, incomplete_name].iter().any(|it| names.contains(&it(shard)));
         Ok(Some(DamagedLog { files, damage, history, is_replica }))
     }
 }

@@ -252,8 +252,10 @@ impl<'a> Placer<'a> {
             return Ok(is_other.then_some(Target { segment, salt, unit_log2, is_certain: true }));
         }
         let seq = batch.first_seq;
-        let begins_in_copy = batch.stored.filter(|_| self.taken.has_same_id).map(|it| it.offset == 0);
-        let is_cut = |it: Target| self.files.state.cuts.end_of(it.segment).is_some_and(|end| end < seq);
+        let begins_in_copy =
+            batch.stored.filter(|_| self.taken.has_same_id).map(|it| it.offset == 0);
+        let is_cut =
+            |it: Target| self.files.state.cuts.end_of(it.segment).is_some_and(|end| end < seq);
         let begins = match (filling.target, at) {
             _ if hole.end.is_some() => false,
             (Some(target), _) if is_cut(target) => true,
@@ -276,7 +278,8 @@ impl<'a> Placer<'a> {
         if !begins {
             return Ok(None);
         }
-        let is_named = self.files.has_segment(seq) || filling.target.is_some_and(is_cut) && at.is_some();
+        let is_named =
+            self.files.has_segment(seq) || filling.target.is_some_and(is_cut) && at.is_some();
         self.new_target(hole, batch, is_named || filling.is_confirmed).map(Some)
     }
 
@@ -291,7 +294,8 @@ impl<'a> Placer<'a> {
             units.reverse();
         }
         let is_certain = is_known_start && units[0].is_some() && units[0] == units[1];
-        let usual = if state.is_dense() { dense::UNIT_LOG2 } else { self.block_bytes.ilog2() as u8 };
+        let usual =
+            if state.is_dense() { dense::UNIT_LOG2 } else { self.block_bytes.ilog2() as u8 };
         let unit_log2 = units.into_iter().flatten().find(may_use).unwrap_or(usual);
         let count = match state.cuts.count_in_salt(segment) {
             Some(count) => count.into(),
@@ -318,7 +322,9 @@ impl<'a> Placer<'a> {
         let frames = Vec::from_iter(batches.iter().map(|batch| target.frame_bytes(batch)));
         let from = match (from.or_else(|| self.anchor(&target, &batches[0])), goal) {
             (Some(from), _) => from,
-            (None, Goal::Batch(end)) if !target.is_dense() => end.checked_sub(frames.iter().sum())?,
+            (None, Goal::Batch(end)) if !target.is_dense() => {
+                end.checked_sub(frames.iter().sum())?
+            }
             (None, _) => return None,
         };
         let block_bytes = target.is_dense().then_some(self.block_bytes);
@@ -326,7 +332,12 @@ impl<'a> Placer<'a> {
         let mut at = from;
         for (index, batch) in batches.iter().enumerate() {
             if let Some(offset) = self.anchor(&target, batch) {
-                spots.extend(fit(&frames[spots.len()..index], at, Goal::Batch(offset), block_bytes)?);
+                spots.extend(fit(
+                    &frames[spots.len()..index],
+                    at,
+                    Goal::Batch(offset),
+                    block_bytes,
+                )?);
                 spots.push(Spot { offset, is_certain: true });
                 at = offset + frames[index];
             }

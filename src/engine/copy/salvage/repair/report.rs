@@ -37,7 +37,9 @@ impl Repair {
 }
 
 /// Joins those of these ascending, disjoint ranges that touch.
-pub(super) fn joined(ranges: impl IntoIterator<Item = RangeInclusive<u64>>) -> Vec<RangeInclusive<Seq>> {
+pub(super) fn joined(
+    ranges: impl IntoIterator<Item = RangeInclusive<u64>>,
+) -> Vec<RangeInclusive<Seq>> {
     let mut joined: Vec<RangeInclusive<Seq>> = Vec::new();
     for range in ranges {
         let (first, last) = range.into_inner();

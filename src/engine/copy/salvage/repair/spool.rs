@@ -33,7 +33,8 @@ impl TempFile {
         if storage.dir_file().is_some() {
             let path = storage.real_path(&temp.name);
             let state = storage.real_path(&crate::segment::name::state_name(shard));
-            copy_rights(&state, &path).map_err(|it| Error::io("set the mode", storage.dir(), it))?;
+            copy_rights(&state, &path)
+                .map_err(|it| Error::io("set the mode", storage.dir(), it))?;
         }
         Ok(temp)
     }

@@ -164,7 +164,8 @@ impl Taken {
         let is_next = std::mem::replace(&mut self.next_seq, seq.saturating_add(1)) == seq;
         let open = self.open.take().filter(|it| is_next && it.time_nanos == time_nanos);
         if let Some(witness) = self.witnesses.get(&seq) {
-            let is_same = witness.time_nanos == time_nanos && witness.crc == RecordHead::of(data).crc;
+            let is_same =
+                witness.time_nanos == time_nanos && witness.crc == RecordHead::of(data).crc;
             self.compared.insert(seq, Compared { is_same, salt: stored.map(|it| it.salt) });
         }
         let at = self.wanted.partition_point(|it| it.last_seq < seq);
@@ -175,19 +176,22 @@ impl Taken {
         // them, for example if the log has since been cut inside it.
         let mut batch = match open {
             Some(batch) if !starts_batch => batch,
-            _ if seq == wanted.first_seq || starts_batch && seq <= wanted.last_start => TakenBatch {
-                first_seq: seq,
-                records: 0,
-                payload_bytes: 0,
-                time_nanos,
-                spooled_at: self.spool.bytes(),
-                stored: stored.filter(|_| starts_batch),
-            },
+            _ if seq == wanted.first_seq || starts_batch && seq <= wanted.last_start => {
+                TakenBatch {
+                    first_seq: seq,
+                    records: 0,
+                    payload_bytes: 0,
+                    time_nanos,
+                    spooled_at: self.spool.bytes(),
+                    stored: stored.filter(|_| starts_batch),
+                }
+            }
             _ => return Ok(()),
         };
         let bytes = u64::from(batch.payload_bytes) + (RECORD_HEAD_SIZE + data.len()) as u64;
         let limit = u32::MAX.into();
-        batch.payload_bytes = bytes.try_into().map_err(|_| Error::BatchTooLarge { bytes, limit })?;
+        batch.payload_bytes =
+            bytes.try_into().map_err(|_| Error::BatchTooLarge { bytes, limit })?;
         batch.records += 1;
         self.spool.push(&RecordHead::of(data).to_bytes())?;
         self.spool.push(data)?;
@@ -212,7 +216,8 @@ impl Taken {
     pub(super) fn has_files_of(&self, hole: &Hole) -> bool {
         let before = hole.before.iter().map(|run| (run.last_seq, run.salt));
         let sides = before.chain(hole.after.iter().map(|run| (run.first_seq, run.salt)));
-        let is_shared = |(seq, salt)| Some(salt != 0 && self.compared.get(&seq)?.salt == Some(salt));
+        let is_shared =
+            |(seq, salt)| Some(salt != 0 && self.compared.get(&seq)?.salt == Some(salt));
         sides.filter_map(is_shared).min() == Some(true)
     }
 

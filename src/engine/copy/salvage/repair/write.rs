@@ -108,7 +108,11 @@ impl Writer<'_> {
                      check the disk, and repeat the repair"
                 );
                 let path = self.storage.dir().join(&new.name);
-                return Err(Error::io("read a repaired segment back", path, io::Error::other(what)));
+                return Err(Error::io(
+                    "read a repaired segment back",
+                    path,
+                    io::Error::other(what),
+                ));
             }
         }
         Ok(())
