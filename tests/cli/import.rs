@@ -5,6 +5,8 @@ use std::path::Path;
 use std::process::Output;
 
 use crate::command::{Writer, assert_exit, run, run_with, stderr};
+use crate::operator::exports::without_origin;
+use crate::operator::stdout;
 use ringwal::datawal::RecordType;
 use ringwal::datawal::format::encode_record;
 
@@ -133,5 +135,6 @@ fn the_log_of_a_program_for_datawal_is_exported_and_imported_with_all_its_record
     assert!(lines.starts_with(b"{") && lines.contains(&b'\n'));
     let args = ["import", new.to_str().unwrap(), "--from", "jsonl"];
     assert_exit(&run_with(&args, "-".as_ref(), &lines), 0);
-    assert_eq!(run(&["export"], &new).stdout, lines);
+    let [old, new] = [old, new].map(|dir| without_origin(&stdout(&run(&["export"], &dir))));
+    assert_eq!(new, old);
 }

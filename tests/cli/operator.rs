@@ -11,7 +11,7 @@ mod delivered;
 #[cfg(unix)]
 mod entries;
 mod examples;
-mod exports;
+pub(crate) mod exports;
 #[cfg(unix)]
 mod imported;
 mod large_batches;

@@ -27,6 +27,9 @@ impl Consumers {
     /// commands.
     #[doc(hidden)]
     pub fn history_for_export(&self, since: &State) -> Result<Option<History>> {
-        Ok(Some(self.history()?).filter(|history| history.id() == since.epoch()))
+        let history = self.history()?;
+        let now = self.state()?;
+        let is_same = (now.log_id, now.epoch()) == (since.log_id, since.epoch());
+        Ok(is_same.then_some(history))
     }
 }

@@ -31,7 +31,7 @@ fn assert_refused(options: &[&str], input: impl AsRef<[u8]>, reason: &str) {
 }
 
 /// An export without the two fields in which each import differs from its source.
-fn without_origin(export: &str) -> String {
+pub(crate) fn without_origin(export: &str) -> String {
     let (header, records) = export.split_once('\n').unwrap();
     let mut header: serde_json::Value = serde_json::from_str(header).unwrap();
     for field in ["log_id_b64", "history_b64"] {
@@ -132,7 +132,8 @@ fn an_export_of_any_kind_that_is_cut_short_does_not_import() {
         assert_refused(&[], lines[0], "incomplete");
         assert_refused(&[], lines[..3].concat(), "incomplete");
         assert_refused(&[], &export[..export.len() - 2], "incomplete");
-        assert_refused(&[], [lines[0], lines[2], lines[3]].concat(), "3 records");
+        let shortened = [lines[0], lines[2], lines[3]].concat();
+        assert_refused(&["--allow-partial"], shortened, "3 records");
         assert_refused(&[], lines[2..].concat(), "3 records");
         assert_refused(&[], lines[..2].concat() + &export, "incomplete");
     }

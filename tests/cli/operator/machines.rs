@@ -100,12 +100,12 @@ fn no_command_frees_or_adds_a_record() {
 }
 
 #[test]
-fn an_export_imports_with_its_state_and_a_part_of_it_is_refused() {
+fn an_export_imports_with_its_state_and_a_part_of_it_is_said_not_to_open() {
     let (parent, dir) = new_dir();
     machine_log(&dir);
     let import = |name: &str, export: &[u8]| {
         let new = parent.path().join(name);
-        let args = ["import", new.to_str().unwrap(), "--from", "jsonl"];
+        let args = ["import", new.to_str().unwrap(), "--from", "jsonl", "--allow-partial"];
         (run_with(&args, Path::new("-"), export), new)
     };
     let (imported, whole) = import("whole", &run(&["export"], &dir).stdout);

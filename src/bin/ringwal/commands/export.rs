@@ -21,7 +21,7 @@ use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use ringwal::format::newest;
 use ringwal::replication::{ConsumerTable, History, ShardId};
-use ringwal::{Log, Reader, Record, RecordRef, Recovery, Seq};
+use ringwal::{Kind, Log, Reader, Record, RecordRef, Recovery, Seq};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log, state_path};
@@ -33,7 +33,7 @@ use crate::output::json::{Integer, exact, kind_name};
 use crate::output::losses::{CopyKind, report_encryption, report_left_out, warn_of_part};
 use crate::output::reading::Reading;
 use crate::output::stdio::{print, say, say_also};
-use crate::output::view::View;
+use crate::output::view::{RESTARTS_MAX, View};
 use crate::util::records_digest::RecordsDigest;
 
 const FORMAT_VERSION: u64 = 2;
@@ -79,15 +79,11 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     args.range.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let view = View::open(&dir, shard, args.range.is_part())?;
+    let Begun { log, kind, origin } = begin(&dir, shard, &args.range)?;
     #[cfg(unix)]
     restrict_output(&dir);
-    // This can read the whole log, so it comes while the view can still move on.
-    let kind = view.recovery().kind.or_else(|| old_kind(&dir, shard));
-    let state = view.state().cloned();
-    let mut batches =
-        Batches { lookup: args.range.is_part().then(|| view.reader.forked()), last: None };
-    let log = Reading::begin(view, &args.range, None)?;
+    let lookup = args.range.is_part().then(|| log.view().reader.forked());
+    let mut batches = Batches { lookup, last: None };
     let mut found = log.recovery().clone();
     found.kind = kind;
     let source = Log::builder(&dir).shard(shard).consumers();
@@ -99,10 +95,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
         .table_for_export(&found)
         .inspect_err(|error| say_also(format_args!("left out: the consumers: {error}")))
         .ok();
-    let history = state.as_ref().map(|state| source.history_for_export(state)).transpose()?;
-    let origin =
-        Origin { log_id: state.map(|it| it.log_id), history: history.flatten(), is_marked };
-    let header = header(&found, &origin, consumers.as_ref(), &dir, shard)?;
+    let header = header(&found, origin.as_ref(), is_marked, consumers.as_ref(), &dir, shard)?;
     if !args.range.is_whole() {
         warn_of_part(found.kind)?;
     }
@@ -187,15 +180,40 @@ impl Batches {
 
 /// What shows whose records an export has.
 struct Origin {
-    /// `None` if the log has lost its `state`.
-    log_id: Option<[u8; 16]>,
-    history: Option<History>,
-    is_marked: bool,
+    log_id: [u8; 16],
+    history: History,
+}
+
+/// One state of the log.
+struct Begun<'a> {
+    log: Reading<'a>,
+    kind: Option<Kind>,
+    /// `None` if the log has lost its `state`, or keeps beginning epochs.
+    origin: Option<Origin>,
+}
+
+/// Takes a view, and another one if a writer has begun an epoch before the history was read.
+fn begin<'a>(dir: &Path, shard: ShardId, range: &'a RangeArgs) -> Result<Begun<'a>, Failure> {
+    let mut restarts = 0;
+    loop {
+        let view = View::open(dir, shard, range.is_part())?;
+        // This can read the whole log, so it comes while the view can still move on.
+        let kind = view.recovery().kind.or_else(|| old_kind(dir, shard));
+        let log = Reading::begin(view, range, None)?;
+        let Some(state) = log.view().state() else { return Ok(Begun { log, kind, origin: None }) };
+        let history = Log::builder(dir).shard(shard).consumers().history_for_export(state)?;
+        let origin = history.map(|history| Origin { log_id: state.log_id, history });
+        if origin.is_some() || restarts == RESTARTS_MAX {
+            return Ok(Begun { log, kind, origin });
+        }
+        restarts += 1;
+    }
 }
 
 fn header(
     found: &Recovery,
-    origin: &Origin,
+    origin: Option<&Origin>,
+    is_marked: bool,
     consumers: Option<&ConsumerTable>,
     dir: &Path,
     shard: ShardId,
@@ -210,9 +228,9 @@ fn header(
     let value = json!({
         "format_version": FORMAT_VERSION,
         "minor_version": MINOR_VERSION,
-        "marked": origin.is_marked,
-        "log_id_b64": origin.log_id.map(|id| STANDARD.encode(id)),
-        "history_b64": origin.history.as_ref().map(|history| STANDARD.encode(history.to_bytes())),
+        "marked": is_marked,
+        "log_id_b64": origin.map(|it| STANDARD.encode(it.log_id)),
+        "history_b64": origin.map(|it| STANDARD.encode(it.history.to_bytes())),
         "first_seq": found.first_seq.get(),
         "consumers_b64": consumers.map(|table| STANDARD.encode(table.to_bytes())),
         "kind": found.kind.and_then(kind_name),
