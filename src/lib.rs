@@ -103,6 +103,9 @@ pub use engine::consumer::replaced::DisplacedCursor;
 pub use engine::copy::backup::BackupReport;
 pub use engine::copy::rebuild::Rebuild;
 pub use engine::copy::replace::Replaced;
+pub use engine::copy::salvage::repair::Repair;
+#[doc(hidden)]
+pub use engine::copy::salvage::repair::{CopiedRecord, Repairing};
 pub use engine::copy::salvage::{BadBlock, Island, LostRecords, Salvage};
 #[cfg(feature = "internals")]
 #[doc(hidden)]

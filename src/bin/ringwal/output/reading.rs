@@ -67,6 +67,10 @@ impl<'a> Reading<'a> {
         }
     }
 
+    pub(crate) fn view(&self) -> &View {
+        &self.view
+    }
+
     pub(crate) fn recovery(&self) -> &Recovery {
         self.view.recovery()
     }
