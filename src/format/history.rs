@@ -39,7 +39,7 @@ const EPOCHS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EpochReason {
-    /// The log was opened for writing, or was made by an import or by a salvage that changed it.
+    /// The log was opened for writing, or was made by a salvage or an import that changed it.
     Open,
     /// [`truncate_after`](crate::Log::truncate_after) removed records. This is the only reason
     /// for which a copy removes them too.
@@ -48,7 +48,8 @@ pub enum EpochReason {
     Damage,
     /// The log was made as a backup of another.
     Backup,
-    /// The log was restored from an archive, or was made by a salvage that kept its numbers.
+    /// The log was restored from an archive, or made by a salvage or an import that did not change
+    /// it.
     Restore,
     /// A replica became the log.
     Promote,
@@ -103,8 +104,8 @@ pub(crate) struct EpochLink {
 /// - The file `history` has 32 KiB. If it is missing, damaged or cannot be written, the log still
 ///   opens, and begins a new history when it can. A promotion, however, fails if it cannot write
 ///   the file. An unrecognizable file of that name is renamed to `history.replaced`.
-/// - A salvaged or imported log begins a new history, whose first epoch inherits its records. But a
-///   salvage that changes no record and no number keeps the epochs, under a new origin.
+/// - A salvaged or imported log begins a new history, whose first epoch inherits its records. But
+///   one that has the old records with their numbers keeps the epochs, under a new origin.
 /// - A [`Position`](crate::Position) alone has no epochs. [`tail_after`](crate::Log::tail_after)
 ///   finds the last common record after a cut, but not after a restore.
 /// - A comparison is wrong between a [salvaged](crate::manual::recovery#after-a-salvage) log and a
