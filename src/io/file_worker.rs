@@ -129,12 +129,6 @@ impl<F: Send + 'static> FileWorker<F> {
         Ok(file_worker)
     }
 
-    /// One of the threads.
-    #[cfg(ringwal_uring)]
-    pub(crate) fn thread(&self) -> &JoinHandle<()> {
-        &self.threads[0]
-    }
-
     fn spawn(&mut self, name: &str, worker: WorkerThread<F>) -> Result<Sender<Job>> {
         let (sender, jobs) = unbounded();
         let dir = worker.storage.dir().to_path_buf();

@@ -41,21 +41,6 @@ impl Mask {
         Mask::of(Pid::this())
     }
 
-    /// The CPUs on which the thread of this handle may run.
-    #[cfg(ringwal_uring)]
-    pub(crate) fn of_thread(thread: &std::thread::JoinHandle<()>) -> io::Result<Mask> {
-        use std::os::unix::thread::JoinHandleExt;
-        let thread = thread.as_pthread_t() as libc::pthread_t;
-        let mut set = CpuSet::new();
-        let bytes = size_of_val(&set);
-        // SAFETY: the handle keeps the thread's id valid. A `CpuSet` is a transparent `cpu_set_t`,
-        // and the call writes at most the given size to it.
-        match unsafe { libc::pthread_getaffinity_np(thread, bytes, (&raw mut set).cast()) } {
-            0 => Ok(Mask(set)),
-            errno => Err(io::Error::from_raw_os_error(errno)),
-        }
-    }
-
     /// Keeps the calling thread on these CPUs. Threads that it starts afterwards inherit that.
     pub(crate) fn apply(self) -> io::Result<()> {
         self.apply_to(THIS_THREAD)

@@ -20,13 +20,12 @@ mod workers;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::{Duration, Instant};
-
-use nix::unistd::Pid;
 
 use crate::sys::cpus::{self, Mask, THIS_THREAD};
 use credit::Credit;
+use workers::{Mover, Order, free};
 
 /// `taskset --all-tasks` changes the main thread first, and needs time to reach the others.
 const TASKSET_TAKES: Duration = Duration::from_millis(2);
@@ -43,10 +42,13 @@ pub(super) struct Placement {
     main: Mask,
     schedstat: File,
     credit: Credit,
+    mover: Mover,
+    /// The mover stays after the end, because it may have yet to free the workers.
+    has_ended: bool,
 }
 
-/// The placement must end, with [`Placement::leave`].
-pub(super) struct Ended;
+/// The placement must end.
+struct Ended;
 
 impl From<io::Error> for Ended {
     fn from(_: io::Error) -> Ended {
@@ -55,33 +57,42 @@ impl From<io::Error> for Ended {
 }
 
 /// A wait on the disk's CPU that has begun.
-pub(super) struct Hold {
+struct Hold {
     since: Instant,
     delayed_before: Duration,
 }
 
 impl Placement {
-    /// Moves the workers of the calling thread to `cpu`. Fails if it has none, because a worker
-    /// that cannot be found could not be freed.
+    /// Moves the workers of the calling thread to `cpu`.
     pub(super) fn new(cpu: usize) -> io::Result<Placement> {
-        let placement = Placement {
+        Ok(Placement {
             disk: Mask::only(cpu),
             holds_left: HOLDS,
             own: Mask::of_this_thread()?,
             main: Mask::of_main_thread()?,
             schedstat: File::open("/proc/thread-self/schedstat")?,
             credit: Credit::default(),
-        };
-        let workers = workers::list()?;
-        if workers.is_empty() {
-            return Err(io::Error::other("none was found"));
+            mover: Mover::start(Mask::only(cpu))?,
+            has_ended: false,
+        })
+    }
+
+    /// Calls `wait`, which blocks until a commit completes, on the disk's CPU if that pays.
+    pub(super) fn around<T>(&mut self, wait: impl FnOnce() -> T) -> T {
+        if self.has_ended {
+            return wait();
         }
-        workers.into_iter().try_for_each(|worker| placement.disk.apply_to(worker))?;
-        Ok(placement)
+        let hold = self.begin();
+        let result = wait();
+        if hold.and_then(|hold| self.end(hold)).is_err() {
+            self.has_ended = true;
+            self.mover.order(Order::Free);
+        }
+        result
     }
 
     /// Precedes a wait for a commit. Returns `None` if the thread is not held.
-    pub(super) fn begin(&mut self) -> Result<Option<Hold>, Ended> {
+    fn begin(&mut self) -> Result<Option<Hold>, Ended> {
         let since = Instant::now();
         let resumes = self.credit.resumes(since);
         if self.credit.is_paused() {
@@ -94,7 +105,7 @@ impl Placement {
             return Err(Ended);
         }
         if resumes {
-            move_workers(self.disk)?;
+            self.mover.order(Order::Pin(self.disk));
         }
         if self.holds_left == 0 {
             return Ok(None);
@@ -105,12 +116,8 @@ impl Placement {
         Ok(Some(Hold { since, delayed_before }))
     }
 
-    /// Follows the wait. `sibling` is another thread of the log, which is never held.
-    pub(super) fn end(
-        &mut self,
-        hold: Option<Hold>,
-        sibling: &JoinHandle<()>,
-    ) -> Result<(), Ended> {
+    /// Follows the wait.
+    fn end(&mut self, hold: Option<Hold>) -> Result<(), Ended> {
         let Some(hold) = hold else {
             if !self.credit.is_paused() && Mask::only(cpus::current()?) != self.disk {
                 self.holds_left = HOLDS;
@@ -118,7 +125,14 @@ impl Placement {
             return Ok(());
         };
         // A thread that stays on the disk's CPU is better than a process that is killed.
-        if cpus::is_filtered() || Mask::of_this_thread()? != self.disk {
+        if cpus::is_filtered() {
+            return Err(Ended);
+        }
+        let changed = Mask::of_this_thread()?;
+        if changed != self.disk {
+            // A cpuset that loses the disk's CPU only hides the mask of the hold. That would
+            // confine the thread, and so the callbacks, once the CPU is back.
+            free(THIS_THREAD, changed)?;
             return Err(Ended);
         }
         Mask::ALL.apply()?;
@@ -127,27 +141,17 @@ impl Placement {
             #[allow(clippy::disallowed_methods, reason = "a taskset reports no end")]
             thread::sleep(TASKSET_TAKES);
         }
-        let wanted = Mask::of_thread(sibling)?;
+        let wanted = Mask::of(self.mover.id)?;
         if wanted != self.own {
-            narrow(THIS_THREAD, wanted)?;
+            free(THIS_THREAD, wanted)?;
             return Err(Ended);
         }
         let (delayed, now) = (self.delayed()?.saturating_sub(hold.delayed_before), Instant::now());
         self.credit.count(now - hold.since, delayed, now);
         if self.credit.is_paused() {
-            move_workers(Mask::ALL)?;
+            self.mover.order(Order::Free);
         }
         Ok(())
-    }
-
-    /// Gives the workers the CPUs of `sibling`.
-    pub(super) fn leave(self, sibling: &JoinHandle<()>) -> io::Result<()> {
-        if cpus::is_filtered() {
-            return Ok(());
-        }
-        let wanted = Mask::of_thread(sibling)?;
-        move_workers(Mask::ALL)?;
-        workers::list()?.into_iter().try_for_each(|worker| narrow(worker, wanted))
     }
 
     /// The time that this thread has spent in run queues.
@@ -158,17 +162,4 @@ impl Placement {
         let nanos = nanos.and_then(|it| it.parse().ok()).ok_or(io::ErrorKind::InvalidData)?;
         Ok(Duration::from_nanos(nanos))
     }
-}
-
-fn move_workers(mask: Mask) -> io::Result<()> {
-    for worker in workers::list()? {
-        // An idle worker can end at any time.
-        let _ended = mask.apply_to(worker);
-    }
-    Ok(())
-}
-
-/// Restricts a freed thread to `wanted`, unless its cpuset does that already.
-fn narrow(thread: Pid, wanted: Mask) -> io::Result<()> {
-    if Mask::of(thread)? == wanted { Ok(()) } else { wanted.apply_to(thread) }
 }

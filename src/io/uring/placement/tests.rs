@@ -1,8 +1,10 @@
 //! The masks of a thread that is held, also when something else changes them.
 
+use std::fs;
+use std::path::Path;
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, Sender, channel};
 
+use super::workers::Workers;
 use super::*;
 use crate::io::uring::UringQueue;
 use crate::io::{AlignedBuf, IoQueue, Op, StdStorage, Strategy};
@@ -11,21 +13,11 @@ struct Setting {
     all: Mask,
     disk: usize,
     other: usize,
-    sibling: JoinHandle<()>,
-    masks: Sender<Mask>,
-    applied: Receiver<io::Result<()>>,
 }
 
 impl Setting {
     fn placement(&self) -> Placement {
         Placement::new(self.disk).unwrap()
-    }
-
-    /// Does what `taskset --all-tasks` does to the log's threads.
-    fn taskset(&self, cpu: usize) {
-        Mask::only(cpu).apply().unwrap();
-        self.masks.send(Mask::only(cpu)).unwrap();
-        self.applied.recv().unwrap().unwrap();
     }
 }
 
@@ -33,9 +25,19 @@ fn mask() -> Mask {
     Mask::of_this_thread().unwrap()
 }
 
+/// Whether the workers get this mask.
 fn have_workers(wanted: Mask) -> bool {
-    let masks: Vec<Mask> = workers::list().unwrap().into_iter().flat_map(Mask::of).collect();
-    !masks.is_empty() && masks.iter().all(|mask| *mask == wanted)
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut workers = Workers::of_this_thread();
+    while Instant::now() < deadline {
+        workers.search(|| false).unwrap();
+        let masks: Vec<Mask> = workers.known.iter().copied().flat_map(Mask::of).collect();
+        if !masks.is_empty() && masks.iter().all(|mask| *mask == wanted) {
+            return true;
+        }
+        thread::yield_now();
+    }
+    false
 }
 
 fn commit(queue: &mut UringQueue) {
@@ -63,10 +65,7 @@ fn with_two_cpus(test: impl FnOnce(&Setting, &mut UringQueue) + Send + 'static) 
         if Placement::new(cpus[1]).is_err() {
             return skipped!("{name}: it needs Linux 6.3, and the first PID namespace");
         }
-        let ((masks, wanted), (done, applied)) = (channel::<Mask>(), channel());
-        let apply = move || wanted.iter().for_each(|it| done.send(it.apply()).unwrap());
-        let (other, disk, sibling) = (cpus[0], cpus[1], thread::spawn(apply));
-        test(&Setting { all: mask(), disk, other, sibling, masks, applied }, &mut queue);
+        test(&Setting { all: mask(), disk: cpus[1], other: cpus[0] }, &mut queue);
     };
     thread::spawn(run).join().unwrap();
 }
@@ -84,7 +83,7 @@ fn a_wait_is_on_the_disks_cpu_unless_delays_have_freed_the_thread_and_its_worker
             assert!(mask() == Mask::only(it.disk) && have_workers(mask()));
             let (nothing, delay, now) = (Duration::ZERO, Duration::from_secs(1), Instant::now());
             placement.credit.count(nothing, delay, now);
-            assert!(placement.end(hold, &it.sibling).is_ok());
+            assert!(placement.end(hold).is_ok());
             assert!(mask() == it.all && have_workers(it.all));
 
             placement.credit.count(nothing, delay, now + Duration::from_secs(3600));
@@ -101,7 +100,7 @@ fn the_thread_is_held_again_only_after_it_has_woken_on_another_cpu() {
             let mut placement = Placement { holds_left: 0, ..it.placement() };
             assert!(placement.begin().is_ok_and(|hold| hold.is_none()) && mask() == it.all);
             Mask::only(woken_on).apply().unwrap();
-            assert!(placement.end(None, &it.sibling).is_ok());
+            assert!(placement.end(None).is_ok());
             Mask::ALL.apply().unwrap();
             assert!(placement.begin().is_ok_and(|hold| hold.is_some() == is_held));
         }
@@ -115,13 +114,20 @@ fn a_taskset_ends_the_placement_and_stays_in_force() {
         with_two_cpus(move |it, _| {
             let cpu = if is_to_disk { it.disk } else { it.other };
             let mut placement = it.placement();
-            let waiting = is_during_wait.then(|| hold(&mut placement));
-            it.taskset(cpu);
-            match waiting {
-                Some(waiting) => assert!(placement.end(waiting, &it.sibling).is_err()),
-                None => assert!(placement.begin().is_err()),
+            let mover = placement.mover.id;
+            // What `taskset --all-tasks` does to the log's threads.
+            let taskset = || {
+                for thread in [THIS_THREAD, mover] {
+                    Mask::only(cpu).apply_to(thread).unwrap();
+                }
+            };
+            if is_during_wait {
+                placement.around(taskset);
+            } else {
+                taskset();
+                placement.around(|| ());
             }
-            placement.leave(&it.sibling).unwrap();
+            assert!(placement.has_ended);
             assert!(mask() == Mask::only(cpu) && have_workers(mask()));
         });
     }
@@ -155,7 +161,7 @@ fn no_mask_is_set_after_a_filter_is_installed() {
         let mut placement = it.placement();
         let waiting = hold(&mut placement);
         install_filter();
-        assert!(placement.end(waiting, &it.sibling).is_err());
+        assert!(placement.end(waiting).is_err());
         assert_eq!(mask(), Mask::only(it.disk));
     });
 }
@@ -163,14 +169,68 @@ fn no_mask_is_set_after_a_filter_is_installed() {
 #[test]
 fn a_queue_places_its_workers_until_its_thread_is_moved() {
     with_two_cpus(|it, queue| {
-        move_workers(Mask::ALL).unwrap();
+        let earlier = it.placement();
+        earlier.mover.order(Order::Free);
+        assert!(have_workers(it.all));
+        drop(earlier);
         queue.follow_disk(it.disk).unwrap();
         assert!(mask() == it.all && have_workers(Mask::only(it.disk)));
 
-        it.taskset(it.other);
+        Mask::only(it.other).apply().unwrap();
         commit(queue);
-        assert!(queue.placement.is_none());
+        assert!(queue.placement.as_ref().unwrap().has_ended);
         // The queue's other threads were not moved, and the workers follow those.
         assert!(mask() == Mask::only(it.other) && have_workers(it.all));
     });
+}
+
+#[test]
+fn a_cpuset_that_loses_the_disks_cpu_during_a_hold_does_not_confine_the_thread_later() {
+    with_two_cpus(|it, _| {
+        let root = Path::new("/sys/fs/cgroup/cpuset");
+        let Ok(set) = tempfile::tempdir_in(root) else {
+            return skipped!("a_cpuset_that_loses_the_disks_cpu: it needs root and cpusets v1");
+        };
+        let set = set.keep();
+        let write = |file: &str, text: &str| fs::write(set.join(file), text).unwrap();
+        let both = format!("{},{}", it.other, it.disk);
+        write("cpuset.mems", &fs::read_to_string(root.join("cpuset.mems")).unwrap());
+        write("cpuset.cpus", &both);
+        let home = fs::read_to_string("/proc/thread-self/cpuset").unwrap();
+        write("tasks", "0");
+        let before = mask();
+        let mut placement = it.placement();
+        placement.around(|| write("cpuset.cpus", &it.other.to_string()));
+        write("cpuset.cpus", &both);
+        let after = (placement.has_ended, mask());
+        drop(placement);
+        fs::write(root.join(home.trim().trim_start_matches('/')).join("tasks"), "0").unwrap();
+        // The mover can outlast its join for a moment.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while fs::remove_dir(&set).is_err() && Instant::now() < deadline {
+            thread::yield_now();
+        }
+        assert_eq!(after, (true, before));
+    });
+}
+
+#[test]
+fn freeing_the_workers_is_tried_again_until_it_succeeds() {
+    if cpus::is_filtered() {
+        return skipped!("freeing_the_workers_is_tried_again: it needs no seccomp filter");
+    }
+    let (orders, received) = crossbeam_channel::unbounded();
+    orders.send(Order::Free).unwrap();
+    let (done, successes) = crossbeam_channel::unbounded();
+    let mut failures = [libc::EMFILE, libc::ENOMEM].map(io::Error::from_raw_os_error).into_iter();
+    let mover = thread::spawn(move || {
+        workers::obey(&received, |order| match failures.next() {
+            Some(error) => Err(error),
+            None => done.send(order).map_err(io::Error::other),
+        });
+    });
+    assert!(matches!(successes.recv_timeout(Duration::from_secs(60)), Ok(Order::Free)));
+    drop(orders);
+    mover.join().unwrap();
+    assert_eq!(successes.len(), 0);
 }
