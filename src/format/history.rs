@@ -39,7 +39,7 @@ const EPOCHS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EpochReason {
-    /// The log was opened for writing, or was made by a salvage or an import that changed it.
+    /// The log was opened for writing, or was made by a salvage or an import.
     Open,
     /// [`truncate_after`](crate::Log::truncate_after) removed records. This is the only reason
     /// for which a copy removes them too.
@@ -48,8 +48,7 @@ pub enum EpochReason {
     Damage,
     /// The log was made as a backup of another.
     Backup,
-    /// The log was restored from an archive, or made by a salvage or an import that did not change
-    /// it.
+    /// The log was restored from an archive.
     Restore,
     /// A replica became the log.
     Promote,
