@@ -100,7 +100,8 @@ fn a_repair_from_any_copy_gives_exactly_the_original_records_or_refuses() {
         assert_loses_nothing(&world, &before, log);
 
         let rest = builder().repair_sim(log, &world.whole).unwrap();
-        // A batch that is left only at a wrong offset passes for intact, and nothing fits around it.
+        // A batch that is left only at a wrong offset passes for intact, and nothing fits around
+        // it.
         if world.is_misdirected && !rest.is_sound() {
             return assert_loses_nothing(&world, &before, log);
         }

@@ -166,7 +166,7 @@ fn write_raw(disk: &SimDisk, durability: Durability, steps: u64, rng: &mut Rng) 
                 log.truncate_after(Seq::new(last_seq - rng.between(1, 5))).unwrap();
                 has_cut = true;
             }
-            3..5 => drop(log.rotate().unwrap()),
+            3..5 => log.rotate().unwrap(),
             5 if last_seq > 20 => {
                 log.flush().unwrap();
                 log.checkpoint_and_truncate(Seq::new(last_seq - 10), "").unwrap();

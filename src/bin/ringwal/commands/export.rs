@@ -5,8 +5,8 @@
 //! would break programs that take every line after the header for a record.
 //!
 //! A new minor version adds fields that an earlier release may ignore. Version 2.1 has added
-//! `marked` and `consumers_b64` to the header, and `export_digest` to the last line. Version 2.2 has
-//! added `log_id_b64`, `history_b64` and `first_seq` to the header, and the bounds of batches.
+//! `marked` and `consumers_b64` to the header, and `export_digest` to the last line. Version 2.2
+//! has added `log_id_b64`, `history_b64` and `first_seq` to the header, and the bounds of batches.
 //!
 //! Consecutive records with the same time are one batch. A record has `starts_batch` or
 //! `ends_batch` only where that rule would be wrong: between two batches of the same time, and

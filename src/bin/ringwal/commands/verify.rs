@@ -36,8 +36,8 @@ Examples:
   ringwal verify /srv/log --rate 20MiB
 
 Exit code 1 means that the log is damaged, a shard is missing or the disk is failing.
-`ringwal repair` takes the lost records from a copy. `ringwal inspect --damage` shows the damage, and
-`ringwal salvage` copies the intact records to a new log.")]
+`ringwal repair` takes the lost records from a copy. `ringwal inspect --damage` shows the damage,
+and `ringwal salvage` copies the intact records to a new log.")]
 pub(crate) struct VerifyArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,

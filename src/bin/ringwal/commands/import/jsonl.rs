@@ -12,8 +12,8 @@
 //!    a cut or a restore may lie between them.
 //! 7. The new log continues the exported history only if a digest covers all its records. An epoch
 //!    must never claim a record that its writer did not write.
-//! 8. A part of a store, of streams or of a state machine is refused unless the user allows it. Such
-//!    a log moves old data to its end, so a part may open as a state that never existed.
+//! 8. A part of a store, of streams or of a state machine is refused unless the user allows it.
+//!    Such a log moves old data to its end, so a part may open as a state that never existed.
 
 use std::collections::BTreeSet;
 use std::path::Path;

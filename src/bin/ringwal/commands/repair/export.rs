@@ -35,7 +35,7 @@ fn offer_lines(input: &mut ExportFile, repair: &mut Repairing) -> Result<(), Fai
     let Some(log_id) = header.log_id else {
         return Err(refusal(
             "the export does not say which log it comes from, because its ringwal was older than \
-             this one, or that log had lost its `state`",
+             this one, or that log had no readable `state` or was being reopened",
         ));
     };
     if header.is_marked && !Lineage::new(log_id, header.history.origin()).has_mark() {

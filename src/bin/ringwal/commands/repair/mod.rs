@@ -132,8 +132,8 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
             Some(*last.end()),
         );
         print(format_args!(
-            "next:     repair the rest from another copy, or from its export with {range}. If no \
-             copy has it:\n          ringwal salvage {dir} --dry-run\n"
+            "next:     repair the rest from another copy, or from its export with {range}\n\
+             or else:  ringwal salvage {dir} --dry-run\n"
         ))?;
     }
     Ok(())

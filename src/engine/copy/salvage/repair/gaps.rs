@@ -28,8 +28,8 @@ pub(super) struct Spot {
     pub(super) is_certain: bool,
 }
 
-/// Places frames of these sizes from the offset `from` on. `block_bytes` is given if they are dense.
-/// Returns `None` if they cannot be what was there.
+/// Places frames of these sizes from the offset `from` on. `block_bytes` is given if they are
+/// dense. Returns `None` if they cannot be what was there.
 pub(super) fn fit(
     frames: &[u64],
     from: u64,

@@ -61,9 +61,9 @@ pub use taken::CopiedRecord;
 const TRIES_MAX: u32 = 10;
 
 impl Builder {
-    /// Refills the damaged batches and the missing or shortened segments of the log from `copy`: the
-    /// directory of a backup, a replica, a restore from the archive or an import. The copy may be in
-    /// use, and damaged elsewhere. Only the part that the log lacks is read from it.
+    /// Refills the damaged batches and the missing or shortened segments of the log from `copy`:
+    /// the directory of a backup, a replica, a restore from the archive or an import. The copy may
+    /// be in use, and damaged elsewhere. Only the part that the log lacks is read from it.
     ///
     /// This works for every kind of log, and for a replica. The log keeps its id, its numbers, its
     /// history and its consumers, and a sound log is left alone. Whatever the copy lacks
@@ -184,24 +184,28 @@ impl Repairing {
             repair.options.identity.check(view.dir(), &state, Mode::ReadOnly)?;
             repair.log = DamagedLog::find(view, &state, &names)?;
         }
-        // A running writer can make a sound log look damaged, until a second look.
-        if repair.log.is_none() || is_dry_run && repair.may_be_mistaken()? {
-            match repair.verdict(Skip::Nothing)? {
-                Some(damage) if repair.log.is_none() => return Err(Error::Corrupt(damage)),
-                Some(_) => {}
-                None => repair.log = None,
+        if repair.log.is_none() {
+            if let Some(damage) = repair.verdict(Skip::Nothing)? {
+                return Err(Error::Corrupt(damage));
             }
+        } else if let Some(skip) = repair.second_look()?
+            && repair.verdict(skip)?.is_none()
+        {
+            repair.log = None;
         }
         Ok(repair)
     }
 
-    /// Whether a writer may have caused the holes: by a cut, or by writing the newest segment.
-    fn may_be_mistaken(&self) -> Result<bool> {
-        let Some(DamagedLog { files, damage, .. }) = &self.log else { return Ok(false) };
+    /// What recovery must read to confirm the holes, if anything. Only it tells damage at the end
+    /// of the log from a torn tail. And in a dry run, a writer's cut can look like damage anywhere.
+    fn second_look(&self) -> Result<Option<Skip>> {
+        let Some(DamagedLog { files, damage, .. }) = &self.log else { return Ok(None) };
         let now = valid(&read_state(&*self.storage, files.shard(), &list(&*self.storage)?)?);
-        let newest = files.segments.last().map(|(segment, _)| *segment);
-        Ok(now.is_none_or(|now| now.generation != files.state.generation)
-            || damage.holes.iter().any(|hole| Some(hole.segment) == newest))
+        if now.is_none_or(|now| now.generation != files.state.generation) {
+            return Ok(Some(Skip::Nothing));
+        }
+        let is_at_end = files.segments.last().is_none_or(|it| it.0 <= damage.holes[0].segment);
+        Ok(is_at_end.then_some(Skip::Everything))
     }
 
     /// The first damage that an open would find, with the advice for what no copy mends.

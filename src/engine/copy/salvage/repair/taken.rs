@@ -211,8 +211,8 @@ impl Taken {
         &self.batches[from..to]
     }
 
-    /// Whether the copy has the log's own files around the hole, as a backup does. A salt is random,
-    /// so only a copy of the same file has the same one.
+    /// Whether the copy has the log's own files around the hole, as a backup does. A salt is
+    /// random, so only a copy of the same file has the same one.
     pub(super) fn has_files_of(&self, hole: &Hole) -> bool {
         let before = hole.before.iter().map(|run| (run.last_seq, run.salt));
         let sides = before.chain(hole.after.iter().map(|run| (run.first_seq, run.salt)));
