@@ -110,7 +110,7 @@ fn after_a_bad_line_nothing_was_imported() {
 /// Runs `import - new` in a directory.
 fn in_dir(dir: &Path, args: &[&str], input: &[u8]) -> std::process::Output {
     let new = dir.join(args[1]);
-    run_with(&[args[0], new.to_str().unwrap(), args[2], args[3]], "-".as_ref(), input)
+    run_with(&[&[args[0], new.to_str().unwrap()], &args[2..]].concat(), "-".as_ref(), input)
 }
 
 #[test]

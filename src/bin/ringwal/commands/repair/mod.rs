@@ -140,8 +140,7 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
 }
 
 fn to_json(done: &Repair, args: &RepairArgs) -> Value {
-    let range = |seqs: &RangeInclusive<Seq>| json!({ "first_seq": seqs.start().get(), "last_seq": seqs.end().get() });
-    let ranges = |ranges: &[RangeInclusive<Seq>]| Vec::from_iter(ranges.iter().map(range));
+    let ranges = |all: &[RangeInclusive<Seq>]| Vec::from_iter(all.iter().map(range_to_json));
     let paths = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|it| it.display().to_string()));
     exact(json!({
         "done": !args.dry_run,
@@ -153,4 +152,8 @@ fn to_json(done: &Repair, args: &RepairArgs) -> Value {
         "damaged_files": paths(&done.damaged_files),
         "corruption": done.corruption.as_ref().map(damage_to_json),
     }))
+}
+
+fn range_to_json(seqs: &RangeInclusive<Seq>) -> Value {
+    json!({ "first_seq": seqs.start().get(), "last_seq": seqs.end().get() })
 }
