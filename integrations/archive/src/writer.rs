@@ -12,7 +12,6 @@
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use ringwal::ConsumerError::Taken;
 use ringwal::replication::{
     ArchiveId, Batches, ConsumerTable, Feed, History, RetentionPoint, Update, WalShipper,
 };
@@ -111,18 +110,12 @@ impl Writer {
 
     async fn try_start(archive: Archive, source: Source, take_over: bool) -> Result<Writer> {
         let committed = source.info()?.and_then(|info| info.committed);
-        // Before the store is read, because a promotion can bring the cursor of an archiver that
-        // has begun this very archive since.
-        let may_begin = source.consumers.require_own_name(&source.name, ArchiveId::Empty);
         let exists = archive.exists().await?;
         let mut last = if exists { archive.bounds().await?.1 } else { 0 };
         // Before the store is changed, or a replica waits for a promotion that would end in this
         // error. For another archive's name, the errors that compare the log say more.
-        if last == 0 {
-            may_begin?;
-        } else {
-            source.consumers.require_own_name(&source.name, ArchiveId::Unknown)?;
-        }
+        let id = if last == 0 { ArchiveId::Empty } else { ArchiveId::Unknown };
+        source.consumers.require_own_name(&source.name, id)?;
         archive.prepare_to_write(exists).await?;
         if !exists {
             // The reply shows whether the store is a directory.
@@ -140,16 +133,7 @@ impl Writer {
             // first (invariant 2).
             archive.sync_entry(last).await?;
             let heard = (Instant::now(), SystemTime::now());
-            let begun = source.begin(&archive, head.as_ref(), take_over).await;
-            if last == 0 && matches!(begun, Err(Error::Log(ringwal::Error::Consumer(Taken { .. }))))
-            {
-                // The archive may no longer be empty, as above.
-                last = archive.last_after(LOG, 0).await?;
-                if last > 0 {
-                    continue;
-                }
-            }
-            let (mut feed, mut begin) = begun?;
+            let (mut feed, mut begin) = source.begin(&archive, head.as_ref(), take_over).await?;
             // A log that was demoted meanwhile may already have its new leader's history.
             if source.consumers.is_replica()? != is_replica {
                 continue;
