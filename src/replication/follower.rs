@@ -316,7 +316,7 @@ struct Latest {
 impl Session<'_> {
     /// Takes the step of each [`Phase`]. Without `on_progress`, it ends once it has caught up.
     fn run(&mut self, mut on_progress: Option<OnProgress<'_>>) -> Result<Progress> {
-        self.look_for_consumers()?;
+        self.link.has_consumers = self.telling.at_start(self.replica)?;
         self.resume()?;
         let mut phase = Phase::Confirmed;
         loop {
@@ -370,7 +370,7 @@ impl Session<'_> {
         let Update { end_seq, written_seq, .. } = update;
         self.latest = Latest { end_seq, written_seq, is_idle: update.batches.is_none() };
         self.goal = self.goal.min(end_seq);
-        self.look_for_consumers_again();
+        self.link.has_consumers = self.telling.after(self.link.has_consumers, self.replica);
         let event = self.classify(&update, last, waiting_since);
         // The request goes first, so that the leader reads while the replica writes. The update is
         // written even if the request fails, so that each connection makes progress.

@@ -17,9 +17,9 @@
 //!    other message. The leader sends one only in reply to the follower's, or once every update is
 //!    acknowledged, so neither end leaves while a message is on its way to it.
 //! 6. After the greeting, a message that cannot be read ends only the connection; see [`Stage`].
-//! 7. A follower offers *revision 2* with the id 3 for its greeting, which a leader up to 0.2.0 does
-//!    not notice. A later one accepts with a 2 in place of the welcome's 1. The follower then adds
-//!    64 to the type of each request while its replica has consumers of its own.
+//! 7. A follower offers *revision 2* with the id 3 for its greeting, which a leader up to 0.2.0
+//!    does not notice. A later one accepts with a 2 in place of the welcome's 1. The follower then
+//!    adds 64 to the type of each request while its replica has consumers of its own.
 
 use std::time::Duration;
 

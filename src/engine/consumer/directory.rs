@@ -4,6 +4,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
+use crate::engine::consumer::owner::{ArchiveId, Claimant, is_sink};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::read::position::Position;
@@ -87,6 +88,31 @@ impl Consumers {
     pub fn position(&self, seq: Seq) -> Result<Option<Position>> {
         let record = self.0.view(TailFrom::First)?.tail.record_at(seq)?;
         Ok(record.map(|record| record.position()))
+    }
+
+    /// Fails with `Taken` if an archiver of `archive` may not use the consumer
+    /// `name`, or with `InUse` if its owner also has it open. This changes
+    /// nothing. Only for the archive.
+    #[doc(hidden)]
+    pub fn require_own_name(&self, name: &str, archive: ArchiveId) -> Result<()> {
+        self.require_claim(name, Claimant::Archiver(archive))
+    }
+
+    /// Whether the log has a consumer other than the followers of replicas that have none. One
+    /// whose cursor cannot be read counts. A [recent](Self::recent) handle may overlook a new
+    /// consumer, but never counts a removed one.
+    pub(crate) fn have_sink(&self) -> Result<bool> {
+        if self.last_holder().is_some_and(|(_, cursor)| is_sink(&cursor)) {
+            return Ok(true);
+        }
+        for name in self.0.dir.names()? {
+            if let Some((_, read)) = self.0.dir.read_each(vec![name])?.pop()
+                && read.as_ref().ok().is_none_or(is_sink)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Whether the log is a [replica](crate::replication::Replica) now, complete or not.

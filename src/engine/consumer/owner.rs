@@ -13,9 +13,7 @@
 //!
 //! A copy of the log forgets which archive a cursor served, because it may need a new one.
 
-use crate::engine::consumer::cursor_file::CursorFile;
-use crate::engine::consumer::registry::Consumers;
-use crate::error::{ConsumerError, Error, Result};
+use crate::error::{ConsumerError, Result};
 use crate::format::{Copier, Cursor, CursorRole};
 
 /// What the content of an archive says about which one it is. Only for the archive.
@@ -94,54 +92,6 @@ fn is_free(cursor: &Cursor) -> bool {
 
 /// Whether the records that `cursor` has passed have reached anybody who needs them. A replica
 /// without consumers frees what its leader frees, so it keeps them for nobody.
-fn is_sink(cursor: &Cursor) -> bool {
+pub(super) fn is_sink(cursor: &Cursor) -> bool {
     cursor.copier != Some(Copier::Follower) || cursor.has_consumers
-}
-
-impl Consumers {
-    /// Fails with [`ConsumerError::Taken`] if an archiver of `archive` may not use the consumer
-    /// `name`, or with [`ConsumerError::InUse`] if its owner also has it open. This changes
-    /// nothing. Only for the archive.
-    #[doc(hidden)]
-    pub fn require_own_name(&self, name: &str, archive: ArchiveId) -> Result<()> {
-        self.require_claim(name, Claimant::Archiver(archive))
-    }
-
-    /// Locks the consumer `name`, which may be new, unless it is known to belong to another. The
-    /// caller checks the cursor again once it has loaded it.
-    pub(super) fn lock_for(&self, name: &str, claimant: Claimant) -> Result<CursorFile> {
-        // Before the lock, which changes its file.
-        self.require_claim(name, claimant)?;
-        self.0.dir.lock(name, true)
-    }
-
-    fn require_claim(&self, name: &str, claimant: Claimant) -> Result<()> {
-        let required = match self.cursor(name) {
-            Ok(Some(cursor)) => claimant.require_own(name, &cursor),
-            Ok(None) | Err(Error::Consumer(ConsumerError::Damaged { .. })) => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        if required.is_err() && self.0.dir.is_locked(name) {
-            // This error names the owner's process.
-            self.0.dir.lock(name, false)?;
-        }
-        required
-    }
-
-    /// Whether the log has a consumer other than the followers of replicas that have none. One
-    /// whose cursor cannot be read counts. A [recent](Self::recent) handle may overlook a new
-    /// consumer, but never counts a removed one.
-    pub(crate) fn have_sink(&self) -> Result<bool> {
-        if self.last_holder().is_some_and(|(_, cursor)| is_sink(&cursor)) {
-            return Ok(true);
-        }
-        for name in self.0.dir.names()? {
-            if let Some((_, read)) = self.0.dir.read_each(vec![name])?.pop()
-                && read.as_ref().ok().is_none_or(is_sink)
-            {
-                return Ok(true);
-            }
-        }
-        Ok(false)
-    }
 }

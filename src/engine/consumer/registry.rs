@@ -151,6 +151,27 @@ impl Consumers {
         self.store_limits(name, &mut file, options, stored).map(drop)
     }
 
+    /// Locks the consumer `name`, which may be new, unless it is known to belong to another. The
+    /// caller checks the cursor again once it has loaded it.
+    pub(super) fn lock_for(&self, name: &str, claimant: Claimant) -> Result<CursorFile> {
+        // Before the lock, which changes its file.
+        self.require_claim(name, claimant)?;
+        self.0.dir.lock(name, true)
+    }
+
+    pub(super) fn require_claim(&self, name: &str, claimant: Claimant) -> Result<()> {
+        let required = match self.cursor(name) {
+            Ok(Some(cursor)) => claimant.require_own(name, &cursor),
+            Ok(None) | Err(Error::Consumer(ConsumerError::Damaged { .. })) => return Ok(()),
+            Err(error) => return Err(error),
+        };
+        if required.is_err() && self.0.dir.is_locked(name) {
+            // This error names the owner's process.
+            self.0.dir.lock(name, false)?;
+        }
+        required
+    }
+
     /// Loads a consumer that is locked, and creates it if it is new.
     fn load_or_create(
         &self,

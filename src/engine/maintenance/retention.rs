@@ -204,8 +204,8 @@ impl Log {
         }
         match self.options().retention.beyond_checkpoint {
             true => {
-                "it has no consumer, and a follower counts only if its replica has one; create \
-                 one, and retry when it has committed records"
+                "it has no consumer; create one, and retry when it has committed records (a \
+                 follower counts only if its replica has a consumer)"
             }
             false => {
                 "no checkpoint covers the oldest records; set a later one, or if only consumers \

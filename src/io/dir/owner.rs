@@ -1,8 +1,8 @@
 //! Lets the log's owner open the files that others create in the log: root, and its consumers.
 
-use std::fs::{self, File, Metadata};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io;
-use std::os::unix::fs::{MetadataExt, fchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 
 use crate::io::dir::Dir;
 use crate::io::dir::rights::{READ, Rights};
@@ -12,14 +12,14 @@ use crate::io::dir::rights::{READ, Rights};
 /// has created it.
 ///
 /// Failures are ignored, because root in a container may lack the right to change owners.
-pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
+pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir, is_writer: impl Fn() -> bool) {
     let is_new = |found: &Metadata| found.len() == 0 && found.nlink() == 1;
     let Some(new) = file.metadata().ok().filter(is_new) else { return };
     // The names of shard 7 start with `s00007-`.
     let prefix = name.get(..7).filter(|it| it.starts_with('s') && it.ends_with('-')).unwrap_or("");
     let state_name = format!("{prefix}state");
     if name[prefix.len()..].starts_with("consumer-") || name[prefix.len()..] == *"leader.tmp" {
-        let _ = share_like(&state_name, file, name, dir);
+        let _ = share_like(&state_name, file, name, dir, is_writer());
     }
     if new.uid() != 0 {
         return;
@@ -44,11 +44,21 @@ pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir) {
 ///
 /// A cursor that the writer cannot read holds every record, so the consumer's umask must not decide
 /// that.
-fn share_like(state: &str, file: &File, name: &str, dir: &Dir) -> io::Result<()> {
+fn share_like(state: &str, file: &File, name: &str, dir: &Dir, is_writer: bool) -> io::Result<()> {
     let dir = dir.real_path();
     let (state, path) = (dir.join(state), dir.join(name));
     let model = fs::metadata(&state)?;
-    let creator = file.metadata()?.uid();
+    let new = file.metadata()?;
+    // A service's system call filter may kill the process for a call that it has never needed, such
+    // as reading a list. Its own file inherits the directory's default list, as `state` did.
+    if is_writer && (new.uid(), new.gid()) == (model.uid(), model.gid()) {
+        let mode = model.mode() & 0o066 | 0o600;
+        if new.mode() & 0o777 != mode {
+            file.set_permissions(Permissions::from_mode(mode))?;
+        }
+        return Ok(());
+    }
+    let creator = new.uid();
     try_set_owner(file, creator, model.gid());
     let rights = Rights::of(&state, &model)?.for_group(file.metadata()?.gid());
     // The writer reads `state` as its owner, and may be in no group that can read this file. Root

@@ -149,7 +149,7 @@ impl StdStorage {
         if is_new {
             self.note_created(name);
             #[cfg(unix)]
-            inherit_owner(&file, name, &self.dir);
+            inherit_owner(&file, name, &self.dir, || self.kept.lock().is_of_writer());
         }
         Ok(StdFile::new(file, self.dir.clone(), name, bytes, is_new))
     }
@@ -395,7 +395,7 @@ impl Storage for StdStorage {
             .map_err(|source| Error::io(calls::OPEN, &path, source))?;
         self.note_created(name);
         #[cfg(unix)]
-        inherit_owner(&file, name, &self.dir);
+        inherit_owner(&file, name, &self.dir, || self.kept.lock().is_of_writer());
         match FileLock::try_lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {

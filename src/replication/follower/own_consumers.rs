@@ -5,8 +5,8 @@
 
 use std::time::{Duration, Instant};
 
+use crate::engine::copy::replica::Replica;
 use crate::error::Result;
-use crate::replication::follower::Session;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,34 +30,32 @@ impl Telling {
             Telling::At(Instant::now() + LOOK_INTERVAL)
         }
     }
-}
 
-impl Session<'_> {
-    /// Looks before the first fetch, which sets the follower's limits on the leader.
-    pub(super) fn look_for_consumers(&mut self) -> Result<()> {
-        self.link.has_consumers = match self.telling {
+    /// What the first fetch tells, which sets the follower's limits on the leader.
+    pub(super) fn at_start(&self, replica: &Replica) -> Result<bool> {
+        Ok(match self {
             Telling::Never => false,
             Telling::Always => true,
-            Telling::At(_) => self.written.is_some() && self.replica.consumers().have_sink()?,
-        };
-        Ok(())
+            Telling::At(_) => replica.position().is_some() && replica.consumers().have_sink()?,
+        })
     }
 
-    /// Notices a consumer that was created or removed during the session.
-    pub(super) fn look_for_consumers_again(&mut self) {
-        let Telling::At(due) = &mut self.telling else { return };
+    /// What the requests after those that have `told` this say. A consumer may have been created or
+    /// removed meanwhile.
+    pub(super) fn after(&mut self, told: bool, replica: &Replica) -> bool {
+        let Telling::At(due) = self else { return told };
         let now = Instant::now();
-        if now < *due || !self.replica.has_clock() {
-            return;
+        if now < *due || !replica.has_clock() {
+            return told;
         }
         *due = now + LOOK_INTERVAL;
-        let consumers = self.replica.consumers();
+        let consumers = replica.consumers();
         // A recent listing is cheap, but only an exact one shows that the last consumer is gone.
         let found = match consumers.recent().have_sink() {
-            Ok(false) if self.link.has_consumers => consumers.have_sink(),
+            Ok(false) if told => consumers.have_sink(),
             found => found,
         };
         // After a failed look, the last answer stands until the next one.
-        self.link.has_consumers = found.unwrap_or(self.link.has_consumers);
+        found.unwrap_or(told)
     }
 }
