@@ -270,7 +270,7 @@ fn no_json_field_or_exit_code_is_gone() {
 }
 
 /// The steps of a switchover, in order. `RINGWAL` stands for the command itself.
-const SWITCHOVER: [&str; 14] = [
+const SWITCHOVER: [&str; 15] = [
     "consumers old --json --set billing",
     "follow new --json --name new --once -- RINGWAL ship old",
     "consumers old --json",
@@ -278,6 +278,7 @@ const SWITCHOVER: [&str; 14] = [
     "consumers missing --json",
     "follow new --json --rewind-to 4",
     "promote new --json",
+    "promote new --json --max-loss any",
     "promote old --json",
     "history new --json",
     "history old new --json",
