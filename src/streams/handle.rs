@@ -6,7 +6,6 @@ use std::sync::Arc;
 #[cfg(doc)]
 use crate::Log;
 use crate::compaction::{Mode, Pressure};
-use crate::engine::consumer::bookmark::Bookmark;
 use crate::streams::compact::Compacted;
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::open::OpenStreams;
@@ -269,7 +268,7 @@ impl Streams {
     pub fn consumer_after(
         &self,
         name: &str,
-        bookmark: impl Into<Bookmark>,
+        bookmark: impl Into<crate::Bookmark>,
     ) -> Result<crate::Consumer> {
         self.open.log.consumer_after(name, bookmark)
     }

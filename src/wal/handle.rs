@@ -4,7 +4,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::clock::Clock;
-use crate::engine::consumer::bookmark::Bookmark;
 use crate::wal::dedup::LiveWindow;
 use crate::wal::replay::EventReplay;
 use crate::wal::ticket::DUPLICATE;
@@ -321,7 +320,7 @@ impl WalHandle {
     pub fn consumer_after(
         &self,
         name: &str,
-        bookmark: impl Into<Bookmark>,
+        bookmark: impl Into<crate::Bookmark>,
     ) -> Result<crate::Consumer> {
         self.log.consumer_after(name, bookmark)
     }

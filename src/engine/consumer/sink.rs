@@ -1,4 +1,4 @@
-//! Opens a consumer after the [`Bookmark`] of its sink, and makes the bookmarks that no consumer can.
+//! Opens a consumer after the [`Bookmark`] of its sink, and makes bookmarks without a consumer.
 //!
 //! The stored cursor gives only its limits. It may be behind the sink, ahead of a sink that was
 //! restored, or on another branch of the history.
@@ -27,7 +27,7 @@ impl Consumers {
     ///
     /// If a salvage has renumbered the log since the bookmark was made, the call reads the salvaged
     /// records from the old number on, and looks for the one with the same time and checksum. It
-    /// cannot notice that this record was lost if exactly one identical record of its batch is left.
+    /// does not notice the loss of that record if exactly one identical one is left in its batch.
     ///
     /// # Errors
     ///

@@ -3,7 +3,6 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::engine::consumer::bookmark::Bookmark;
 use crate::kv::compact::Compacted;
 use crate::kv::copy::CopyStats;
 use crate::kv::damaged::DamagedRecord;
@@ -155,7 +154,7 @@ impl DataWal {
     pub fn consumer_after(
         &self,
         name: &str,
-        bookmark: impl Into<Bookmark>,
+        bookmark: impl Into<crate::Bookmark>,
     ) -> Result<crate::Consumer> {
         self.store.log.consumer_after(name, bookmark)
     }

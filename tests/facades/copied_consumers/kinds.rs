@@ -6,7 +6,7 @@ use ringwal::kv::DataWal;
 use ringwal::machine::{Durable, StateMachine};
 use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{Log, Record};
+use ringwal::{Bookmark, ConsumerOptions, Log, Record};
 use serde::{Deserialize, Serialize};
 
 use super::{consume, consumers, damage, paths, unread};
@@ -93,6 +93,25 @@ impl Facade {
         .unwrap();
     }
 
+    /// Opens the log, and moves its consumer to `bookmark`.
+    fn resume(self, dir: &Path, bookmark: &Bookmark) {
+        let name = "billing";
+        match self {
+            Facade::Raw => Log::open(dir).unwrap().consumer_after(name, bookmark),
+            Facade::Events => {
+                let (wal, ..) = WalHandle::builder(config(dir)).open().unwrap();
+                wal.consumer_after(name, bookmark)
+            }
+            Facade::Store => DataWal::open(dir).unwrap().consumer_after(name, bookmark),
+            Facade::Streams => Streams::builder(dir).open().unwrap().consumer_after(name, bookmark),
+            Facade::Machine => {
+                let machine = Durable::<Count>::open(dir).unwrap();
+                machine.consumers().open_after(name, bookmark, ConsumerOptions::new())
+            }
+        }
+        .unwrap();
+    }
+
     /// The numbers of the writes that the consumer has yet to read.
     fn backlog(self, dir: &Path) -> Vec<u64> {
         let records = unread(&self.log_dir(dir), "billing").unwrap();
@@ -111,15 +130,29 @@ fn each_kind_of_log_keeps_its_consumer_in_a_backup_a_restore_and_a_salvage() {
         let log_dir = kind.log_dir(&dir);
         kind.write(&dir, 1);
         consume(&consumers(&log_dir), "billing", unread(&log_dir, "billing").unwrap().len());
+        let billing = consumers(&log_dir).open("billing").unwrap();
+        let bookmark = billing.bookmark(billing.committed());
+        drop(billing);
         (2..=4).for_each(|number| kind.write(&dir, number));
 
         kind.back_up(&dir, &backup);
         Log::restore(&backup, &restored).unwrap();
         kind.write(&restored, 5);
         assert_eq!(kind.backlog(&restored), [2, 3, 4, 5], "{kind:?}");
+        consume(&consumers(&kind.log_dir(&restored)), "billing", 2);
+        kind.resume(&restored, &bookmark);
+        assert_eq!(kind.backlog(&restored), [2, 3, 4, 5], "{kind:?}");
 
         damage(&log_dir, tag(3));
         kind.salvage(&dir, &salvaged);
+        assert_eq!(kind.backlog(&salvaged), [2, 4], "{kind:?}");
+        let resumed = Log::builder(kind.log_dir(&salvaged)).consumer_after("billing", &bookmark);
+        if consumers(&log_dir).state().unwrap().first_seq > bookmark.position().seq().get() {
+            // Only the record itself can be found under its new number.
+            super::assert_unmatched(resumed);
+        } else {
+            drop(resumed.unwrap());
+        }
         assert_eq!(kind.backlog(&salvaged), [2, 4], "{kind:?}");
 
         Log::restore(&backup, &dir).unwrap();

@@ -1,7 +1,8 @@
 //! Moves the consumers of a damaged log to the numbers that their records have in the new one.
 //!
 //! The new log may share no history with the old one, so this is the last chance to compare a
-//! cursor with that history. A consumer that is lost, has diverged or is past the end keeps an error.
+//! cursor with that history. A consumer that is lost, has diverged or is past the end keeps an
+//! error.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +93,10 @@ impl Salvage {
             placed => new_seq(Seq::new(placed).prev()).next().get(),
         };
         let seq = new_seq(seq).get();
-        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail: Trail::in_new_log(), ..*cursor }
+        // The next open replaces the salvage's own epoch, unless that is the first.
+        let has_old_epochs = keeps_epochs && !history.epochs().is_empty();
+        let trail = if has_old_epochs { Trail::of(&history.links()) } else { Trail::in_new_log() };
+        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail, ..*cursor }
     }
 
     /// The first record that the old log had, or is known to have lost.

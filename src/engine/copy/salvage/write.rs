@@ -175,8 +175,8 @@ impl Salvage {
             new.set_checkpoint(moved.map(|(last, seq)| Checkpoint { seq: seq.get(), ..last }));
             new.save_vote(&state.vote)?;
         }
-        // With the old epochs, a sink that is past the new end learns what to undo. Without `state`,
-        // nothing proves that they are those of these records.
+        // With the old epochs, a sink that is past the new end learns what to undo. Without
+        // `state`, nothing proves that they are those of these records.
         let keeps_epochs =
             is_unchanged && self.keeps_numbers() && self.state.is_some() && rest == Rest::Nothing;
         new.keep_consumers(self.renumbered_consumers(&history, keeps_epochs, &committed));
