@@ -31,8 +31,8 @@ pub fn describe(done: &Replaced) -> String {
     for DisplacedCursor { shard, name, next_seq } in &done.displaced {
         let option = if shard.get() == 0 { String::new() } else { format!(" --shard {shard}") };
         text += &format!(
-            "\nwarning:  consumer {name} keeps its later position in the old log, which is unrelated. In\
-             \n          the new log, it was to continue at record {next_seq}. To go back to that:\
+            "\nwarning:  consumer {name} keeps its later position in the old log, which is\
+             \n          unrelated. The new log had it at record {next_seq}. To go back to that:\
              \n          ringwal consumers {}{option} --reset {name} --from {next_seq}",
             shell_word(&done.dir)
         );

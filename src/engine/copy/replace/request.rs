@@ -20,8 +20,8 @@ pub struct Replaced {
     /// The subdirectory that has the old files, unless there were none. It opens as a log, and
     /// stays until you delete it.
     pub old_dir: Option<PathBuf>,
-    /// The positions in the new log that gave way to later ones of an unrelated old log. It is empty
-    /// if the call has only finished an interrupted one.
+    /// The positions in the new log that gave way to later ones of an unrelated old log. It is
+    /// empty if the call has only finished an interrupted one.
     pub displaced: Vec<DisplacedCursor>,
 }
 
