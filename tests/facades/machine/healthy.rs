@@ -202,7 +202,12 @@ flat_row!(without_id, {}, { email: Option<u8> }, { role: Option<u8> });
 flat_row!(without_email, { id: u8, }, {}, { role: Option<u8> });
 flat_row!(without_role, { id: u8, }, { email: Option<u8> }, {});
 flat_row!(renamed, { id: u8, }, { mail: Option<u8> }, { role: Option<u8> });
-flat_row!(aliased, { id: u8, }, { #[serde(alias = "email")] mail: Option<u8> }, { role: Option<u8> });
+flat_row!(
+    aliased,
+    { id: u8, },
+    { #[serde(alias = "email")] mail: Option<u8> },
+    { role: Option<u8> }
+);
 flat_row!(extended, { id: u8, }, { email: Option<u8>, age: Option<u8> }, { role: Option<u8> });
 
 #[test]
