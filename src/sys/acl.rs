@@ -10,7 +10,7 @@ use std::path::Path;
 use nix::errno::Errno;
 
 use crate::sys::at::c_path;
-use crate::sys::os_error;
+use crate::sys::errno::os_error;
 
 /// The kernel's limit for the value of an extended attribute.
 const LIST_BYTES_MAX: usize = 64 << 10;

@@ -13,7 +13,7 @@ use nix::fcntl::{OFlag, openat, renameat};
 use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
-use crate::sys::os_error;
+use crate::sys::errno::os_error;
 use crate::sys::streams::above_standard_streams;
 
 /// Opens `path` relative to `dir` with these flags of `open(2)`, on a descriptor above 2.

@@ -5,7 +5,7 @@ use std::io;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-use crate::sys::os_error;
+use crate::sys::errno::os_error;
 
 pub(crate) const THIS_THREAD: Pid = Pid::from_raw(0);
 

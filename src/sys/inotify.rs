@@ -8,7 +8,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::inotify::{AddWatchFlags as Flags, InitFlags, InotifyEvent};
 pub(crate) use nix::sys::inotify::{Inotify as Events, WatchDescriptor as Watch};
 
-use crate::sys::os_error;
+use crate::sys::errno::os_error;
 use crate::sys::streams::above_standard_streams;
 
 /// What an inotify instance reports.
