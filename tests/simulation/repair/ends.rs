@@ -63,6 +63,21 @@ fn a_replica_takes_from_its_leader_only_what_it_has_lost() {
 }
 
 #[test]
+fn a_lost_segment_does_not_begin_in_the_filler_of_the_one_before() {
+    let [leader, replica] = [1, 2].map(SimDisk::new);
+    for word in ["first", "second", "third"] {
+        let log = builder().durability(Durability::Written).open_sim(&leader).unwrap();
+        append(&log, word, 3);
+        log.close().unwrap();
+    }
+    follow(&leader, &replica);
+    let names = segments(&leader);
+    remove(&leader, &names[1]);
+    assert!(builder().repair_sim(&leader, &replica).unwrap().is_sound());
+    assert_eq!(segments(&leader), names);
+}
+
+#[test]
 fn without_a_history_only_a_later_common_record_proves_a_copy() {
     let disk = SimDisk::new(1);
     add(&disk, "first", 3);

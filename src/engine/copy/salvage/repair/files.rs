@@ -49,7 +49,7 @@ pub(super) struct Content {
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct FileSize {
     pub(super) bytes: u64,
-    /// Without zeros or stale bytes after the last batch, which a segment may end in.
+    /// Without filler, zeros or stale bytes after the last batch, which a segment may end in.
     pub(super) used_bytes: u64,
 }
 
@@ -121,10 +121,11 @@ impl LogFiles {
             }
         };
         let bytes = scanner.file_bytes();
-        let is_unused = matches!(stop.kind, StopKind::Blank | StopKind::Stale);
+        let is_unused = has_nothing_after(&stop) || stop.kind == StopKind::Stale;
+        let used_bytes = if is_unused { run.as_ref().map_or(0, |run| run.end) } else { bytes };
         let mut content = Content {
             runs: Vec::from_iter(run),
-            size: FileSize { bytes, used_bytes: if is_unused { stop.offset } else { bytes } },
+            size: FileSize { bytes, used_bytes },
             is_foreign: matches!(stop.kind, StopKind::OtherLog(_)),
             ..Content::default()
         };
