@@ -149,8 +149,8 @@ fn a_sink_undoes_exactly_what_a_cut_a_restore_a_failover_or_a_salvage_has_lost()
         append(&builder(&copy).open().unwrap(), 14..=15);
         // The cursor is on the new branch, and says nothing about the sink.
         consume(&consumers(&copy), NAME, 5);
-        for at in 4..=6 {
-            assert_eq!(backlog_after(&copy, undone(&copy, &marks[at], 3)), [14, 15], "{event}");
+        for mark in &marks[4..] {
+            assert_eq!(backlog_after(&copy, undone(&copy, mark, 3)), [14, 15], "{event}");
         }
         assert_eq!(backlog_after(&copy, &marks[2]), [3, 14, 15], "{event}");
     }
