@@ -39,7 +39,7 @@ const EPOCHS_MAX: usize = 256;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EpochReason {
-    /// The log was opened for writing, or was made by a salvage or an import.
+    /// The log was opened for writing, or was made by a salvage or an import that changed it.
     Open,
     /// [`truncate_after`](crate::Log::truncate_after) removed records. This is the only reason
     /// for which a copy removes them too.
@@ -48,7 +48,8 @@ pub enum EpochReason {
     Damage,
     /// The log was made as a backup of another.
     Backup,
-    /// The log was restored from an archive.
+    /// The log was restored from an archive, or made by a salvage or an import that did not change
+    /// it.
     Restore,
     /// A replica became the log.
     Promote,

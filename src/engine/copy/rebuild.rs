@@ -76,7 +76,7 @@ pub struct Rebuild {
     /// The batch time of the last record.
     end_nanos: u64,
     /// The id and the history of the log that this one restores.
-    source: Option<(EpochReason, [u8; 16], History)>,
+    source: Option<([u8; 16], History)>,
     consumers: ConsumerTable,
 }
 
@@ -297,7 +297,7 @@ impl Rebuild {
             Some(_) => self.mark_salvaged(),
             None => {}
         }
-        self.source = Some((EpochReason::Restore, source.id, history));
+        self.source = Some((source.id, history));
     }
 
     /// Gives the new log the consumers of the log that its records come from, which must have the
@@ -333,7 +333,9 @@ impl Rebuild {
     #[doc(hidden)]
     pub fn keep_epochs(&mut self, history: History) {
         let id = self.state.log_id;
-        self.source = Some((EpochReason::Open, id, history.with_origin(id)));
+        // It gets the epoch of a restore. The original may still be in use, and without that epoch,
+        // an archiver of the new log would take the original's archive unasked.
+        self.source = Some((id, history.with_origin(id)));
     }
 
     /// Sets the checkpoint without checking it.
@@ -355,8 +357,10 @@ impl Rebuild {
         self.state.last_seq = last_seq;
         self.state.clean = true;
         self.state.set_whole_from(last_seq);
-        let own = (EpochReason::Open, self.state.log_id, History::default());
-        let (reason, origin, mut history) = self.source.take().unwrap_or(own);
+        let (reason, (origin, mut history)) = match self.source.take() {
+            Some(source) => (EpochReason::Restore, source),
+            None => (EpochReason::Open, (self.state.log_id, History::default())),
+        };
         history.begin(new_epoch(reason, Seq::new(last_seq), Some(self.end_nanos))?, origin);
         store_history(&*self.storage, &mut self.state, &history)?;
         self.consumers.write_into(&*self.storage, &self.state)?;

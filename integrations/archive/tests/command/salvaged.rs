@@ -99,6 +99,7 @@ fn a_salvage_without_a_loss_takes_over_and_the_standby_continues() {
     it.follow_archive("URL", "standby");
     it.salvage("log");
     it.append("log", 11..=12);
+    it.refuses(2, "run log URL --once", "--take-over");
     it.json("run log URL --once --take-over");
     it.follow_archive("URL", "standby");
     assert_eq!(it.contents("standby"), records(1..=12));

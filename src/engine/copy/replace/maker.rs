@@ -42,8 +42,14 @@ impl Maker {
             return Err(replaced(&swap.aside, "its new `state` file cannot be read"));
         };
         let history = history_file::load(&storage_of(history_name(shard)), &state)?;
+        // A salvage that keeps the old epochs adds that of a restore too. But it makes a new log
+        // that is its own origin. A restored log is one only if it keeps a marked id.
+        let old = current_state(&StdStorage::new(&swap.aside), shard);
+        let is_new_log = history.origin() == Some(state.log_id)
+            && old.is_some_and(|old| old.log_id != state.log_id);
         Ok(match history.epochs().last().map(|epoch| epoch.reason) {
-            Some(EpochReason::Backup | EpochReason::Restore) => Maker::Restore,
+            Some(EpochReason::Backup) => Maker::Restore,
+            Some(EpochReason::Restore) if !is_new_log => Maker::Restore,
             _ => Maker::Salvage,
         })
     }

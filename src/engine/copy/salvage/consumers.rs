@@ -93,10 +93,7 @@ impl Salvage {
             placed => new_seq(Seq::new(placed).prev()).next().get(),
         };
         let seq = new_seq(seq).get();
-        // The next open replaces the salvage's own epoch, unless that is the first.
-        let has_old_epochs = keeps_epochs && !history.epochs().is_empty();
-        let trail = if has_old_epochs { Trail::of(&history.links()) } else { Trail::in_new_log() };
-        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail, ..*cursor }
+        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail: Trail::in_new_log(), ..*cursor }
     }
 
     /// The first record that the old log had, or is known to have lost.

@@ -62,7 +62,9 @@ impl Mover {
     /// Returns at once. The order cuts short the search for an earlier one.
     pub(super) fn order(&self, order: Order) {
         // The thread has ended if it has found a seccomp filter.
-        let _ended = self.orders.as_ref().map(|orders| orders.send(order));
+        if let Some(orders) = &self.orders {
+            let _ended = orders.send(order);
+        }
     }
 }
 
@@ -163,8 +165,8 @@ fn has_ended(error: &io::Error) -> bool {
     error.kind() == ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH)
 }
 
-/// Lets `thread` run on the CPUs `wanted`. It keeps no mask of its own if its cpuset has just those,
-/// so that it gains the CPUs that the cpuset gains later.
+/// Lets `thread` run on the CPUs `wanted`. It keeps no mask of its own if its cpuset has just
+/// those, so that it gains the CPUs that the cpuset gains later.
 pub(super) fn free(thread: Pid, wanted: Mask) -> io::Result<()> {
     Mask::ALL.apply_to(thread)?;
     if Mask::of(thread)? == wanted { Ok(()) } else { wanted.apply_to(thread) }
