@@ -319,10 +319,18 @@ fn an_overtaken_output_fails_and_the_advised_backup_can_be_read() {
 
         let backup = advised(&failed, &dir)[0].replace("NEWDIR", copy.to_str().unwrap());
         assert_exit(&run(&words(&backup), &dir), 0);
-        let expected = run(&words(line), &dir).stdout;
+        let expected = stdout(&run(&words(line), &dir));
         let of_copy = blocked(line, &copy, overtake);
         assert_exit(&of_copy, 0);
-        assert!(of_copy.stdout == expected);
+        assert!(without_history(&stdout(&of_copy)) == without_history(&expected));
+    }
+}
+
+/// The text around the history in an export, which has one more epoch in a backup.
+fn without_history(output: &str) -> (&str, &str) {
+    match output.split_once("\"history_b64\":\"") {
+        Some((before, rest)) => (before, rest.split_once('"').unwrap().1),
+        None => (output, ""),
     }
 }
 

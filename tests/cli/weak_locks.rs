@@ -100,7 +100,7 @@ fn no_command_locks_through_the_descriptor_that_created_the_file() {
     locks("tail log --consumer audit");
     locks("backup log backup");
     locks("salvage log --to saved");
-    locks("follow replica --name standby --once -- RINGWAL ship log");
+    locks("follow replica --name standby --once -- RINGWAL ship log --shard 0");
     locks("promote replica");
     // These replace locked files with copies.
     locks("append log --generate 3 --durability written");

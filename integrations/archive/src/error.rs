@@ -15,7 +15,8 @@ const RAISE_THREADS: &str = "raise the limit on processes and threads, as with `
 const NEW_REPLICA: &str = "run `restore --follow` once with --start-anew, which makes a new \
     replica and keeps the old files";
 /// The consumer stays with the archive that it has served, so any advice of a new prefix has this.
-const REMOVE_FIRST: &str = "(if the log's consumer has served another prefix, first run `ringwal consumers DIR --remove NAME`)";
+const REMOVE_FIRST: &str = "(if the log's consumer has served another prefix, first run \
+    `ringwal consumers DIR --remove NAME`)";
 
 /// The result of an operation on an archive.
 pub type Result<T, E = Error> = std::result::Result<T, E>;

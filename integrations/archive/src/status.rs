@@ -72,8 +72,7 @@ pub struct Lag {
 
 impl Archive {
     /// Reads the archive's state from a few headers, and at most one entry of each timeline.
-    /// Only [`verify`](Self::verify) finds damage in
-    /// the other entries.
+    /// Only [`verify`](Self::verify) finds damage in the other entries.
     ///
     /// # Errors
     ///

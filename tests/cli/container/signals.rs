@@ -16,7 +16,7 @@ use crate::command::{assert_exit, memory_dir, run, signal};
 use crate::daemons::{Running, stalled};
 
 /// The commands that a signal kills. Each waits for its input, or for the reader of its output.
-const KILLED: [&str; 22] = [
+const KILLED: [&str; 23] = [
     "backup log new",
     "checkpoint log",
     "completions bash",
@@ -31,6 +31,7 @@ const KILLED: [&str; 22] = [
     "man log/state",
     "promote log",
     "recover log --backend std",
+    "repair log --from log",
     "restore log new",
     "salvage log --to new",
     "ship log --timeout 1h",

@@ -180,7 +180,7 @@ fn a_command_that_creates_a_log_says_so_and_recover_does_not_call_it_clean() {
         let said = stderr(&run(&["append"], &appended));
         assert_eq!(said.contains("a new log"), is_new, "{said}");
         let mut follow = ringwal(&["follow", "--name", "standby", "--once"], &replica);
-        follow.args(["--", env!("CARGO_BIN_EXE_ringwal"), "ship"]).arg(&dir);
+        follow.args(["--", env!("CARGO_BIN_EXE_ringwal"), "ship", "--shard", "0"]).arg(&dir);
         let said = stderr(&follow.output().unwrap());
         assert_eq!(said.contains("a new replica"), is_new, "{said}");
     }
