@@ -75,8 +75,11 @@ fn two_cuts_are_remembered_after_their_records_are_freed() {
     log.rotate().unwrap();
     assert_eq!(log.truncate_before(Seq::new(6)).unwrap().first_seq.get(), 4);
     assert_eq!(replicate(&log, &replica).unwrap().durable_seq.get(), 5);
-    assert_eq!(log.truncate_before(Seq::new(6)).unwrap().first_seq.get(), 6);
     assert_consumer_diverged(&log, 3);
+    assert_eq!(log.truncate_before(Seq::new(6)).unwrap().first_seq.get(), 6);
+    // The log cannot deliver those records again, so it no longer advises to undo them.
+    let error = consume(&log, ConsumerOptions::new()).unwrap_err();
+    assert!(error.to_string().contains("missed records 4 to 5"), "{error}");
 }
 
 #[test]

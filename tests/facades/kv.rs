@@ -194,6 +194,7 @@ fn the_largest_value_is_put_read_compacted_and_found_again() {
     let store = DataWal::builder(&path)
         .durability(Durability::Written)
         .segment_bytes(1 << 20)
+        .compact_above_percent(None)
         .open()
         .unwrap();
     let (key, mut value) = (vec![9; KEY_BYTES_MAX], vec![1; VALUE_BYTES_MAX]);

@@ -42,7 +42,7 @@ fn assert_refused<T>(dir: &Path, why: &str, repair: impl FnOnce() -> Result<T>) 
     let error = repair().err().expect("a refusal");
     assert!(matches!(error, Error::Corrupt(_)), "{error}");
     let told = error.to_string();
-    assert!(told.contains(why) && told.contains("restore a backup, or salvage"), "{told}");
+    assert!(told.contains(why) && told.contains("`ringwal repair`, or salvage"), "{told}");
     assert!(data() == before);
 }
 

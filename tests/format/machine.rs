@@ -166,7 +166,9 @@ const ENTRIES: [(&str, Body<'static>); 4] = [
     ),
 ];
 const NUMBER: u64 = 0x0807_0605_0403_0201;
-const LOG: &str = "v1-log.batch";
+const LOG: &str = "v1-marked-log.batch";
+/// The same log as releases up to 0.2.0 write it, without the mark of a flattened value.
+const UNMARKED_LOG: &str = "v1-log.batch";
 
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format/golden_machines").join(name)
@@ -212,8 +214,13 @@ fn each_type_of_record_is_parsed_for_ever() {
 }
 
 #[test]
-fn the_golden_log_opens_with_the_same_state_for_ever() {
-    let records = golden_records(LOG);
+fn the_golden_logs_open_with_the_same_state_for_ever() {
+    for name in [UNMARKED_LOG, LOG] {
+        assert_opens_with_all_items(golden_records(name));
+    }
+}
+
+fn assert_opens_with_all_items(records: Vec<Vec<u8>>) {
     let mut survey = Survey::default();
     for (seq, record) in (1..).zip(&records) {
         survey.add(Seq::new(seq), Entry::parse(record).unwrap());
