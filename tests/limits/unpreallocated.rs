@@ -137,8 +137,9 @@ fn unsynced_writes_are_refused_and_do_not_poison_once_another_program_fills_btrf
 }
 
 fn open_store_frees_space(dir: &Path, backend: BackendKind) {
-    let store =
-        DataWal::builder(dir).durability(Durability::Written).backend(backend).open().unwrap();
+    // With background compaction, thousands of puts would each wait for one before any is refused.
+    let builder = DataWal::builder(dir).compact_above_percent(None);
+    let store = builder.durability(Durability::Written).backend(backend).open().unwrap();
     let put = |key: u32| store.put(key.to_string(), [7; 100]);
     (0..100).for_each(|key| put(key).unwrap());
     store.fsync().unwrap();
