@@ -255,11 +255,12 @@ fn only_a_record_that_can_never_fit_is_told_so_whatever_else_fills_the_log() {
     let log = builder(dir.path()).open().unwrap();
     let mut consumer = log.consumer("slow").unwrap();
     let huge = vec![7; LIMIT as usize];
-    assert_full(log.append(&huge), "never");
+    let is_too_large = |error: Error| matches!(error, Error::RecordTooLarge { .. });
+    assert!(log.append(&huge).is_err_and(is_too_large));
     fill(&log, "consumer slow");
-    assert_full(block_on(log.append_async(&huge)), "never");
-    assert_full(block_on(log.reserve(huge.len())), "never");
-    assert_full(decided(|| log.try_submit(&huge)), "never");
+    assert!(block_on(log.append_async(&huge)).is_err_and(is_too_large));
+    assert!(block_on(log.reserve(huge.len())).is_err_and(is_too_large));
+    assert!(decided(|| log.try_submit(&huge)).is_err_and(is_too_large));
     // This call takes the refusal of the spare that the last one has asked for.
     assert_full(decided(|| log.try_submit(RECORD)), "consumer slow");
     // No size is left that is refused forever without being told.
@@ -267,7 +268,7 @@ fn only_a_record_that_can_never_fit_is_told_so_whatever_else_fills_the_log() {
         catch_up(&log, &mut consumer);
         poll_until(|| match log.append(&huge[..huge.len() * percent / 100]) {
             Ok(_) => true,
-            Err(error) => error.to_string().contains("never"),
+            Err(error) => is_too_large(error),
         });
     }
     drop((consumer, log));
