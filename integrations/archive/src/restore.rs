@@ -355,6 +355,7 @@ async fn end_in(
     Ok(End { seq, time_nanos, points })
 }
 
+#[doc(hidden)]
 impl MakeError for Error {
     fn log_error(&mut self) -> Option<&mut ringwal::Error> {
         match self {
@@ -457,12 +458,12 @@ impl Plan {
         replacement: &Replacement,
         progress: impl FnMut(u64, u64),
     ) -> Result<(BackupReport, Replaced)> {
-        // The new files get the permissions of the directory, so this comes first.
-        close_unless_in_use(dir)?;
         let mut report = None;
         let written = &mut report;
-        let make = |dir: PathBuf| async move {
-            *written = Some(self.write(self.rebuild(&dir)?, progress).await?);
+        let make = |target: PathBuf| async move {
+            // Only now, because a directory that is refused may be anybody's.
+            close_unless_in_use(dir)?;
+            *written = Some(self.write(self.rebuild(&target)?, progress).await?);
             Ok::<_, Error>(true)
         };
         let replaced = replacement.run(&NewLog::from(self.identity), make).await?;

@@ -165,3 +165,14 @@ fn an_interrupted_restore_is_finished_under_another_path_and_only_the_same_one_i
         assert_eq!(names.iter().filter(|it| it.starts_with("replaced-")).count(), old_logs);
     }
 }
+
+#[cfg(unix)]
+#[test]
+fn a_refused_restore_does_not_close_the_directory() {
+    use std::os::unix::fs::PermissionsExt;
+    let it = Fixture::archived();
+    fs::create_dir_all(it.path("srv/www")).unwrap();
+    fs::set_permissions(it.path("srv"), fs::Permissions::from_mode(0o755)).unwrap();
+    it.refuses(2, "restore URL srv --replace", "other files");
+    assert_eq!(fs::metadata(it.path("srv")).unwrap().permissions().mode() & 0o777, 0o755);
+}

@@ -58,6 +58,7 @@ pub trait MakeError: From<Error> {
     fn log_error(&mut self) -> Option<&mut Error>;
 }
 
+#[doc(hidden)]
 impl MakeError for Error {
     fn log_error(&mut self) -> Option<&mut Error> {
         Some(self)

@@ -45,12 +45,14 @@ pub struct NewLog {
     pub(crate) has_rights: bool,
 }
 
+#[doc(hidden)]
 impl From<ShardId> for NewLog {
     fn from(shard: ShardId) -> NewLog {
         NewLog { shards: BTreeSet::from([shard]), ..NewLog::default() }
     }
 }
 
+#[doc(hidden)]
 impl From<LogIdentity> for NewLog {
     fn from(identity: LogIdentity) -> NewLog {
         NewLog { kind: identity.kind, identities: vec![identity], ..identity.shard.into() }
