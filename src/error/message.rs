@@ -143,8 +143,8 @@ impl fmt::Display for Error {
             }
             Error::Replacing { path, command } => write!(
                 f,
-                "the log in {} is being replaced; if that was interrupted, nothing is lost, and \
-                 this command finishes it, also with other paths: {command}",
+                "the log in {} is being replaced; if that was interrupted, nothing is lost: \
+                 repeat this command, with the paths that its directories have now: {command}",
                 path.display()
             ),
             Error::ReadOnly => write!(f, "the log was opened read-only"),

@@ -294,3 +294,29 @@ fn the_segments_of_every_earlier_format_are_repaired() {
         }
     }
 }
+
+#[test]
+fn an_old_backup_does_not_pass_for_complete_if_a_consumer_has_committed_later_records() {
+    let (root, running) = new_dir();
+    raw_log(&running, 3);
+    let old = backup(&running, "old");
+    // Its watermark stays at record 3, as in the second before a crash.
+    let log = Log::builder(&running).note_after(None).open().unwrap();
+    (4..=6).for_each(|_| _ = log.append("later").unwrap());
+    let mut consumer = log.consumer("billing").unwrap();
+    let last = (1..=6).map(|_| consumer.next().unwrap().unwrap()).last().unwrap();
+    consumer.commit(last.position()).unwrap();
+    let (new, dir) = (backup(&running, "new"), root.path().join("crashed"));
+    fs::create_dir(&dir).unwrap();
+    for name in ["state", "history", "consumer-billing.cursor"] {
+        fs::copy(running.join(name), dir.join(name)).unwrap();
+    }
+
+    let partly = repair(&dir, &old, &["--json"]);
+    assert_exit(&partly, 1);
+    let report: serde_json::Value = serde_json::from_slice(&partly.stdout).unwrap();
+    assert_eq!(report["remaining"], json!([{ "first_seq": 4, "last_seq": 6 }]));
+    assert_exit(&repair(&dir, &new, &[]), 0);
+    assert_eq!(Log::builder(&dir).verify().unwrap().records, 6);
+    assert_exit(&run(&["consumers"], &dir), 0);
+}

@@ -235,7 +235,8 @@ impl Findings {
             let export = format!("ringwal export COPY{} {range}", shard_option());
             print(format_args!(
                 "repair:   if a backup, a replica or the archive has the records, take them from \
-                 there:\n          {repair} COPY\n          {export} | {repair} -\n"
+                 there:\n          {repair} COPY\n          {export} | {repair} -\n          \
+                 If the copy lacks the first of these records, export from the next one.\n"
             ))?;
         }
         Ok(())

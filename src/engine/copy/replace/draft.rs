@@ -84,6 +84,8 @@ impl<'a> Draft<'a> {
     pub(super) fn finish(mut self, command: &str) -> Result<Replaced> {
         let cursors = self.locks.idle_cursors()?;
         let swap = self.stage(command)?;
+        // A kill during the exchange would leave it behind.
+        drop(self.partial);
         let aside = swap.aside.clone();
         swap.run(|| {
             for (before, now) in cursors.values().zip(self.locks.idle_cursors()?.values()) {

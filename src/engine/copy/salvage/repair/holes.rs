@@ -33,6 +33,8 @@ pub(super) struct Damage {
     pub(super) holes: Vec<Hole>,
     /// The last hole reaches the end of the log, so more records may be lost than it has.
     pub(super) is_end_lost: bool,
+    /// A consumer has committed records after the last intact one. Recovery does not know that.
+    pub(super) is_end_committed: bool,
     /// The intact batches, ascending.
     pub(super) runs: Vec<Run>,
     /// The valid batches that are not in place.
@@ -48,11 +50,13 @@ pub(super) struct Damage {
 }
 
 impl Damage {
-    /// Reads every live segment once, and a damaged one again.
-    pub(super) fn of(files: &LogFiles) -> Result<Damage> {
+    /// Reads every live segment once, and a damaged one again. A consumer has committed the records
+    /// up to `committed_seq`, so they were durable.
+    pub(super) fn of(files: &LogFiles, committed_seq: u64) -> Result<Damage> {
         let state = &files.state;
         let mut damage = Damage::default();
-        let mut proven_seq = state.last_seq.max(state.checkpoint.as_ref().map_or(0, |it| it.seq));
+        let checkpoint_seq = state.checkpoint.as_ref().map_or(0, |it| it.seq);
+        let mut proven_seq = state.last_seq.max(checkpoint_seq).max(committed_seq);
         let mut runs = Vec::new();
         let mut misnamed = Vec::new();
         let mut has_foreign = false;
@@ -89,6 +93,8 @@ impl Damage {
         damage.is_confused = has_two_writers
             || has_foreign_state
             || misnamed.iter().any(|run| has_any_of(&plan.lost, run));
+        let last_seq = plan.runs.last().map_or(state.first_seq - 1, |run| run.last_seq);
+        damage.is_end_committed = committed_seq > last_seq;
         damage.runs = plan.runs;
         for lost in plan.lost {
             damage.add(files, lost);

@@ -29,6 +29,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::salvage::repair::files::LogFiles;
 use crate::engine::copy::salvage::repair::holes::{Damage, has_any_of};
 use crate::engine::copy::salvage::repair::place::{Patch, Placer};
@@ -200,6 +201,10 @@ impl Repairing {
     /// of the log from a torn tail. And in a dry run, a writer's cut can look like damage anywhere.
     fn second_look(&self) -> Result<Option<Skip>> {
         let Some(DamagedLog { files, damage, .. }) = &self.log else { return Ok(None) };
+        // Without the locks, those records may be in a segment that the search has not listed.
+        if damage.is_end_committed && self.locks.is_some() {
+            return Ok(None);
+        }
         let now = valid(&read_state(&*self.storage, files.shard(), &list(&*self.storage)?)?);
         if now.is_none_or(|now| now.generation != files.state.generation) {
             return Ok(Some(Skip::Nothing));
@@ -394,13 +399,16 @@ impl DamagedLog {
         if older_state(&files.storage, state, &files.segments)?.is_some() {
             return Ok(None);
         }
-        let mut damage = Damage::of(&files)?;
+        // After a crash, the stored watermark lags. Without the cursors, an old backup would seem
+        // to repair a lost end in full, and the log would then take nothing from a newer copy.
+        let committed_seq = Consumers::of_files(Arc::clone(&storage), shard).proven_seq(state)?;
+        let mut damage = Damage::of(&files, committed_seq)?;
         if damage.holes.is_empty() {
             // A scrub reads past the page cache, which may hide the damage that it has reported.
             for (_, name) in &files.segments {
                 files.storage.open(name, Access::Read)?.drop_cache();
             }
-            damage = Damage::of(&files)?;
+            damage = Damage::of(&files, committed_seq)?;
         }
         // The next open would remove an orphaned copy of a segment, which may have more records.
         let originals = names.iter().filter_map(|name| name.strip_suffix(UNSHARE_SUFFIX));

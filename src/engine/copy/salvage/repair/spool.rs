@@ -23,12 +23,13 @@ pub(super) struct TempFile {
 impl TempFile {
     pub(super) fn create(storage: &Arc<dyn Storage>, shard: ShardId, number: u64) -> Result<Self> {
         let name = spare_name(shard, number);
-        if storage.list()?.contains(&name) {
-            storage.remove(&name)?;
+        match storage.remove(&name) {
+            Err(error) if error.is_missing() => {}
+            removed => removed?,
         }
         let mut temp = TempFile { storage: Arc::clone(storage), name, file: None };
-        let file = storage.open(&temp.name, Access::Create).map_err(|it| temp.no_space(it, 0))?;
-        temp.file = Some(file);
+        temp.file =
+            Some(create_private(&**storage, &temp.name).map_err(|it| temp.no_space(it, 0))?);
         #[cfg(unix)]
         if storage.dir_file().is_some() {
             let path = storage.real_path(&temp.name);
@@ -71,6 +72,21 @@ impl Drop for TempFile {
             let _removed = self.storage.remove(&self.name);
         }
     }
+}
+
+/// Creates a file that no other user can open. One who did would keep the descriptor, and read the
+/// records through it after the file has got the rights of a private log.
+fn create_private(storage: &dyn Storage, name: &str) -> Result<Box<dyn StorageFile>> {
+    #[cfg(unix)]
+    if storage.dir_file().is_some() {
+        use std::os::unix::fs::OpenOptionsExt;
+        let mut options = std::fs::File::options();
+        options.write(true).create_new(true).mode(0o600);
+        crate::sys::open_file(&options, &storage.real_path(name))
+            .map_err(|error| Error::io("create", storage.dir().join(name), error))?;
+        return storage.open(name, Access::Write);
+    }
+    storage.open(name, Access::Create)
 }
 
 /// Gives the file at `path` the rights of `model`. The operator's umask may be wider or narrower

@@ -121,9 +121,15 @@ impl Writer<'_> {
     /// Durably gives the old file a second name: invariant 3.
     fn keep(&self, segment: u64, name: &str) -> Result<PathBuf> {
         let shard = self.placer.files.shard();
-        let names = self.storage.list()?;
-        let mut candidates = (1..).map(|count| damaged_name(shard, segment, count));
-        let kept = candidates.find(|it| !names.contains(it)).expect("a directory is finite");
+        let mut count = 1;
+        let kept = loop {
+            let name = damaged_name(shard, segment, count);
+            match self.storage.open(&name, Access::Read) {
+                Err(error) if error.is_missing() => break name,
+                taken => drop(taken?),
+            }
+            count += 1;
+        };
         // A link needs neither time nor space, but not every file system has links.
         let is_linked = self.storage.dir_file().is_some()
             && fs::hard_link(self.storage.real_path(name), self.storage.real_path(&kept)).is_ok();
