@@ -218,9 +218,10 @@ fn a_closed_output_does_not_change_the_exit_code() {
 fn run_names_the_files_that_it_does_not_archive() {
     let it = Fixture::archived();
     Log::builder(it.path("log")).shard(ringwal::replication::ShardId::new(3)).open().unwrap();
+    assert!(it.exits(2, "run log URL --once").1.contains("run it for each, with --shard N"));
     assert!(!it.exits(0, "run log URL --once --shard 0").1.contains("left out"));
     fs::write(it.path("log/snapshot"), "").unwrap();
-    for line in ["run log URL --once", "run log URL --once --json"] {
+    for line in ["run log URL --once --shard 0", "run log URL --once --shard 0 --json"] {
         let (out, err) = it.exits(0, line);
         assert!(err.contains("left out") && !out.contains("left out"), "{out}{err}");
         assert_eq!(err.matches("snapshot").count(), 1, "{err}");
