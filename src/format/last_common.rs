@@ -1,7 +1,7 @@
 //! Compares a cursor with a log, of which the caller has read the facts. No I/O.
 //!
 //! An open log, a log's files and a salvage all decide here. The decision table of
-//! [`History::compare`] comes first. The count of cuts serves only where that cannot tell.
+//! [`History::compare`] comes first. The count of cuts serves only where that cannot decide.
 
 use super::cursor::{Cursor, Trail};
 use super::cuts::CutHistory;
@@ -61,7 +61,7 @@ impl LogFacts<'_> {
         if comparison == Comparison::Unknown && was_kept { Comparison::Prefix } else { comparison }
     }
 
-    /// The last record that `cursor` has in common with the log; `None` if nothing tells.
+    /// The last record that `cursor` has in common with the log; `None` if it is unknown.
     pub(crate) fn last_common(&self, cursor: &Cursor, record: RecordAtCursor) -> Option<Seq> {
         let seq = Seq::new(cursor.seq);
         let links = cursor.trail.links();

@@ -17,7 +17,7 @@ use crate::world::{Recording, World};
 
 const SHARDS: [ShardId; 2] = [ShardId::new(0), ShardId::new(1)];
 /// The records of each shard, one in each segment. The old log has more, so that a segment which
-/// stays behind would continue the new one.
+/// remains would continue the new one.
 const OLD: &str = "aaooo";
 const NEW: &str = "aa";
 const POINTS_PER_RECORDING: u64 = 60;
@@ -55,7 +55,7 @@ pub(crate) fn all<W: World>(world: &W, arguments: &Arguments) -> Result<(), Brok
     Ok(())
 }
 
-/// Records `action`, and tells one line when it has returned.
+/// Records `action`, and reports one line when it has returned.
 fn record<W: World>(
     world: &W,
     disk: &W::Disk,

@@ -15,7 +15,7 @@ use crate::format::{Cursor, Trail};
 use crate::seq::Seq;
 
 /// The last record that a sink has processed: its [`Position`], and the log's newest 24
-/// [epochs](crate::replication::History), which tell where two histories part.
+/// [epochs](crate::replication::History), which show where two histories part.
 ///
 /// Get one from [`Consumer::bookmark`](crate::Consumer::bookmark), store it in the transaction of
 /// the records' effects, and resume with [`Log::consumer_after`](crate::Log::consumer_after). The

@@ -36,7 +36,7 @@ impl Consumers {
     /// - [`Error::Diverged`] if the log has lost the record. Undo the effects of the records after
     ///   `last_common`, store the result of [`bookmark_past`](Self::bookmark_past) in the same
     ///   transaction, and call again.
-    /// - [`ConsumerError::Lost`] if a record that the sink needs was freed. To go on without it,
+    /// - [`ConsumerError::Lost`] if a record that the sink needs was freed. To skip it,
     ///   store the result of `bookmark_past`.
     /// - [`Error::Unmatched`] if the log cannot tell which of its records the sink has. Find that
     ///   out, and store the result of [`bookmark_before`](Self::bookmark_before).
@@ -115,7 +115,7 @@ impl Consumers {
         Ok(view.bookmark(position))
     }
 
-    /// The bookmark with which a sink goes on after [`open_after`](Self::open_after) has refused
+    /// The bookmark with which a sink resumes after [`open_after`](Self::open_after) has refused
     /// `bookmark` with `error`. After [`Error::Diverged`], it is that of the record `last_common`.
     /// After [`ConsumerError::Lost`], it is that of the last missed record.
     ///

@@ -179,7 +179,7 @@ impl View {
         self.decide(position, compare, Comparison::Unknown)
     }
 
-    /// The last record that `cursor` has in common with the log; `None` if nothing tells.
+    /// The last record that `cursor` has in common with the log; `None` if it is unknown.
     pub(super) fn common(&self, cursor: &Cursor) -> Result<Option<Seq>> {
         self.decide(position_of(cursor), |log, record| log.last_common(cursor, record), None)
     }

@@ -1,7 +1,7 @@
 //! Keeps a reader without a lock on one log while a restore replaces it.
 //!
 //! Such a reader opens segments by name. Those of a restored log have the same names and, as a
-//! backup has the log's id, valid batches. So the reader would go on in the other log unnoticed.
+//! backup has the log's id, valid batches. So the reader would continue in the other log unnoticed.
 //!
 //! A replacement puts a guard in place of `state` before it moves any segment. If `state` is still
 //! the same file after a segment was opened, that segment therefore belongs to the same log.

@@ -1,4 +1,4 @@
-//! Tells the leader whether the replica has consumers of its own.
+//! Reports to the leader whether the replica has consumers of its own.
 //!
 //! Those get their records only through the follower, so the leader must keep records for it as it
 //! does for a consumer. A follower of this replica counts if its own replica has consumers.
@@ -31,7 +31,7 @@ impl Telling {
         }
     }
 
-    /// What the first fetch tells, which sets the follower's limits on the leader.
+    /// What the first fetch reports, which sets the follower's limits on the leader.
     pub(super) fn at_start(&self, replica: &Replica) -> Result<bool> {
         Ok(match self {
             Telling::Never => false,

@@ -1,4 +1,4 @@
-//! A cursor has one owner, holds its records, and says so if it cannot go on.
+//! A cursor has one owner, holds its records, and says so if it cannot continue.
 
 use std::fs;
 use std::path::Path;

@@ -27,7 +27,7 @@
 //! 13. A backup, a salvage, a restore and a standby have their log's consumers, and a log that is
 //!     replaced in its directory keeps its own. None of them misses a record that the copy has.
 //! 14. A sink that stores a bookmark has the effect of each record of the surviving path exactly
-//!     once, unless an error says that the record is missed, or that the log cannot tell.
+//!     once, unless an error says that the record is missed, or that its fate is unknown.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
 //! prints its steps.
@@ -181,7 +181,7 @@ enum Event {
     SinkPutBack,
     /// The sink followed the advice of `Diverged`.
     SinkUndone,
-    /// The sink went on without freed records.
+    /// The sink continued without freed records.
     SinkLost,
     /// The sink continued after a record that a salvage had renumbered.
     SinkRenumbered,

@@ -76,7 +76,7 @@ impl<'a> Draft<'a> {
 
     /// The empty target for the call that makes the new log.
     pub(super) fn dir(&self) -> PathBuf {
-        // A copy makes its own temporary directory beside its target.
+        // A copy makes its own temporary directory next to its target.
         self.partial.content().join("log")
     }
 

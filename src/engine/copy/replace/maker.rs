@@ -1,4 +1,4 @@
-//! Tells which kind of command has begun an exchange, and whether its new log is the wanted one.
+//! Finds which kind of command has begun an exchange, and whether its new log is the wanted one.
 //!
 //! Both follow from the new log itself. The text of a command cannot tell: a directory has another
 //! path in another container, and the same path can lead to another backup.

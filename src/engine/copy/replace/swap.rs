@@ -13,7 +13,7 @@
 //! 2. A file moves only into or out of a shard that has this exchange's guard. Any other shard may
 //!    have been in use for weeks. A power cut can leave a moved file under both names, so a `state`
 //!    in `moving` does not prove that it has yet to move.
-//! 3. Old and new files have the same names. Only the name of the subdirectory tells which of them
+//! 3. Old and new files have the same names. Only the name of the subdirectory shows which of them
 //!    are in DIR, so it changes after the old ones have durably left, and before a new one arrives.
 //! 4. Until then the exchange can be undone. It is if a step fails, so that a full disk gets its
 //!    space back. It also is if a crash has left a shard without its guard, because the new files
@@ -113,7 +113,7 @@ impl Swap {
         if may_have_moved { self.dir.clone() } else { self.staged() }
     }
 
-    /// Whether the exchange goes on after an interruption, or is undone: invariant 4.
+    /// Whether the exchange continues after an interruption, or is undone: invariant 4.
     pub(super) fn goes_on(&self) -> bool {
         self.is_moving || !self.guarded.is_empty() && self.guarded == self.shards()
     }
@@ -126,7 +126,7 @@ impl Swap {
         self.finish()
     }
 
-    /// Takes the remaining steps of an exchange that [goes on](Self::goes_on).
+    /// Takes the remaining steps of an exchange that [continues](Self::goes_on).
     pub(super) fn finish(&self) -> Result<()> {
         assert!(self.goes_on(), "no file moves before every shard has its guard");
         if !self.guarded.is_empty() {
@@ -137,7 +137,7 @@ impl Swap {
 
     /// Undoes the exchange if it can, and returns `error` with the next step.
     fn give_up(&self, error: Error) -> Error {
-        // The failed step may have taken effect, so only the files tell how far it has come.
+        // The failed step may have taken effect, so only the files show how far it has come.
         let is_undone = match self.again() {
             Ok(Some(swap)) if !swap.is_moving => swap.undo().is_ok(),
             _ => false,
@@ -254,7 +254,7 @@ impl Swap {
     }
 
     /// The old files of the guarded shards that have kept their name in the log's directory as
-    /// well. Release 0.2.0 goes on without removing those.
+    /// well. Release 0.2.0 continues without removing those.
     fn names_that_stayed(&self) -> Result<Vec<PathBuf>> {
         let mut stayed = Vec::new();
         for name in self.old_names(&self.guarded)? {

@@ -87,7 +87,7 @@ fn report_interrupted(
     )))
 }
 
-/// Fails for a replica. Its salvage is an ordinary log, which would take appends beside its leader.
+/// Fails for a replica. Its salvage is an ordinary log, which would be a second leader.
 pub(super) fn refuse_replica(args: &SalvageArgs) -> Result<(), Failure> {
     if !is_replica(args)? {
         return Ok(());

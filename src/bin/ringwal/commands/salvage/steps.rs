@@ -111,7 +111,7 @@ pub(super) fn conclude(
         Some(refusal) if target.is_none() => return Err(refusal),
         refusal => refusal.is_none(),
     };
-    // Without `state`, or behind a bad block, nobody can count the loss.
+    // Without `state`, or after a bad block, the loss cannot be counted.
     let is_counted = !found.is_state_lost && found.bad_blocks.is_empty();
     let is_accepted = args.replace && args.max_loss.is_some() && is_within_limit;
     let is_whole = outcome.records_lost() == 0 && outcome.cut.is_empty();
@@ -144,7 +144,7 @@ pub(super) fn refusal(args: &SalvageArgs, outcome: &Outcome) -> Option<Failure> 
     None
 }
 
-/// Whether the user has yet to say what a gap means. Only a raw log does not tell.
+/// Whether the user has yet to say what a gap means. Only a raw log leaves that open.
 fn needs_choice(args: &SalvageArgs, outcome: &Outcome) -> bool {
     let is_raw = matches!(outcome.kind, None | Some(Kind::Raw));
     is_raw && !outcome.found.lost.is_empty() && !args.up_to_damage && !args.skip_damage

@@ -1,7 +1,7 @@
 //! Decides in which segments the taken batches go, and at which offsets. Does no I/O.
 //!
 //! Programs store the locations of records, so a batch goes where it was if anything shows that:
-//! its own damaged frame, a copy of the same file, or the room between two intact batches. In an
+//! its own damaged frame, a copy of the same file, or the space between two intact batches. In an
 //! open hole, nothing may show where a lost segment began. The batches then begin one where a
 //! writer would have, and count as moved unless the copy's segments confirm it.
 

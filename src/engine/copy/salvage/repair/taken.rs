@@ -34,7 +34,7 @@ pub struct CopiedRecord<'a> {
     pub ends_batch: bool,
 }
 
-/// Where and how a copy stores a batch. An export does not tell.
+/// Where and how a copy stores a batch. An export does not record it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stored {
     pub(super) segment: u64,
