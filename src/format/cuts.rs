@@ -70,19 +70,6 @@ pub struct CutHistory {
     unloaded: u8,
     /// See [`v1_before`](Self::v1_before). It is part of this history because a cut lowers it.
     v1_before: u64,
-    /// The remaining fields are not about cuts; use them through the methods of `State`.
-    /// Programs construct `State`, so it cannot gain a field.
-    pub(super) epoch: u64,
-    pub(super) whole_from: WholeFrom,
-    pub(super) is_dense: bool,
-}
-
-/// A compacted log that begins at `first_seq` is whole from record `seq` on. This says nothing once
-/// the log has another first record.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct WholeFrom {
-    pub(super) first_seq: u64,
-    pub(super) seq: u64,
 }
 
 impl CutHistory {

@@ -40,7 +40,7 @@
 
 use std::fmt;
 
-use super::cuts::{CUTS_BYTES, CutHistory, WholeFrom};
+use super::cuts::{CUTS_BYTES, CutHistory};
 use super::{DIGEST_SIZE, VERSION, VERSION_AT, array_at, dense, u16_at, u32_at, u64_at, v1};
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
 
@@ -90,6 +90,22 @@ pub struct State {
     pub label: [u8; LABEL_BYTES],
     /// Application metadata such as a Raft vote, at most [`VOTE_MAX`] bytes; empty if unset.
     pub vote: Vec<u8>,
+    // The remaining fields are not stable. A private one would forbid `State { clean, ..state }`
+    // outside the crate.
+    #[doc(hidden)]
+    pub epoch: u64,
+    #[doc(hidden)]
+    pub whole_from: WholeFrom,
+    #[doc(hidden)]
+    pub is_dense: bool,
+}
+
+/// A compacted log that begins at `first_seq` is whole from record `seq` on. This says nothing once
+/// the log has another first record.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct WholeFrom {
+    first_seq: u64,
+    seq: u64,
 }
 
 /// The record up to which the application has applied the log.
@@ -120,6 +136,9 @@ impl State {
             kind: None,
             label: NO_LABEL,
             vote: Vec::new(),
+            epoch: 0,
+            whole_from: WholeFrom::default(),
+            is_dense: false,
         }
     }
 
@@ -131,11 +150,11 @@ impl State {
 
     /// The id of the log's newest epoch, or 0.
     pub(crate) fn epoch(&self) -> u64 {
-        self.cuts.epoch
+        self.epoch
     }
 
     pub(crate) fn set_epoch(&mut self, id: u64) {
-        self.cuts.epoch = id;
+        self.epoch = id;
     }
 
     /// The last record that may be a copy of one that compaction has freed, if that is known.
@@ -143,7 +162,7 @@ impl State {
         if self.first_seq == 1 || matches!(self.kind, Some(Kind::Raw | Kind::Events)) {
             return Some(0);
         }
-        let whole = self.cuts.whole_from;
+        let whole = self.whole_from;
         // A cut or tolerated damage may have ended the log before the watermark.
         (whole.first_seq == self.first_seq).then_some(whole.seq.min(self.last_seq))
     }
@@ -151,7 +170,7 @@ impl State {
     /// In a log that compacts, the last record that may be the only copy of older data; 0 if there
     /// is none. Unlike [`whole_from`](Self::whole_from), it counts copies from another log too.
     pub(crate) fn last_copy(&self) -> u64 {
-        match self.cuts.whole_from {
+        match self.whole_from {
             whole if whole.first_seq == self.first_seq => whole.seq.min(self.last_seq),
             _ => self.whole_from().unwrap_or(self.last_seq),
         }
@@ -159,16 +178,16 @@ impl State {
 
     /// Sets [`whole_from`](Self::whole_from), for as long as `first_seq` keeps its current value.
     pub(crate) fn set_whole_from(&mut self, seq: u64) {
-        self.cuts.whole_from = WholeFrom { first_seq: self.first_seq, seq };
+        self.whole_from = WholeFrom { first_seq: self.first_seq, seq };
     }
 
     /// Whether the log may have [dense] segments.
     pub(crate) fn is_dense(&self) -> bool {
-        self.cuts.is_dense
+        self.is_dense
     }
 
     pub(crate) fn set_dense(&mut self, is_dense: bool) {
-        self.cuts.is_dense = is_dense;
+        self.is_dense = is_dense;
     }
 
     /// The version of the encoded slot: the oldest one that can hold this state.
@@ -234,7 +253,7 @@ impl State {
         slot[VOTE_AT..VOTE_AT + self.vote.len()].copy_from_slice(&self.vote);
         slot[CUTS_LEN_AT] = self.cuts.encode(&mut slot[CUTS_AT..]);
         slot[CUTS_LINK_AT] = self.cuts.link();
-        let words = [self.cuts.epoch, self.cuts.whole_from.first_seq, self.cuts.whole_from.seq];
+        let words = [self.epoch, self.whole_from.first_seq, self.whole_from.seq];
         slot[EPOCH_AT..CUTS_AT].copy_from_slice(words.map(u64::to_le_bytes).as_flattened());
         slot[KIND_AT] = self.kind.map_or(0, Kind::to_byte);
         slot[LABEL_AT..DIGEST_AT].copy_from_slice(&self.label);
@@ -289,6 +308,10 @@ impl State {
             state.vote = vote.ok_or(StateError::Field("length of the vote"))?.to_vec();
             state.kind = Kind::from_byte(slot[KIND_AT]);
             state.label = array_at(slot, LABEL_AT);
+            state.epoch = u64_at(slot, EPOCH_AT);
+            state.whole_from.first_seq = u64_at(slot, EPOCH_AT + 8);
+            state.whole_from.seq = u64_at(slot, EPOCH_AT + 16);
+            state.is_dense = slot[VERSION_AT] == dense::VERSION;
             // No release writes this. It would be rewritten in format 1, and lose its cuts.
             if state.version() == v1::VERSION {
                 return Err(StateError::Field("end of the segments of format 1"));
@@ -307,10 +330,6 @@ fn decode_cuts(slot: &[u8; SLOT_BYTES]) -> Option<CutHistory> {
     }
     let mut cuts =
         CutHistory::decode(&slot[CUTS_AT..VOTE_AT], slot[CUTS_LEN_AT], slot[CUTS_LINK_AT])?;
-    cuts.epoch = u64_at(slot, EPOCH_AT);
-    cuts.whole_from.first_seq = u64_at(slot, EPOCH_AT + 8);
-    cuts.whole_from.seq = u64_at(slot, EPOCH_AT + 16);
-    cuts.is_dense = slot[VERSION_AT] == dense::VERSION;
     if slot[VERSION_AT] != VERSION {
         cuts.set_v1_before(u64_at(slot, V1_BEFORE_AT));
     }
