@@ -22,8 +22,9 @@
 //!  80    1  version of the extension: 1
 //!  81    1  role: 0 unknown, 1 consumer, 2 copy, 3 unconfirmed copy, 4 copy of another leader
 //!  82    1  n, at most 24
-//!  83    1  flags: 1 an archiver's, 2 a follower's, 4 copied, 8 refused; * 16 the lag limit was
-//!           chosen, 32 the idle limit was, 64 the replica has consumers, 128 the archive is known
+//!  83    1  flags: 1 an archiver's, 2 a follower's, 4 carried over, 8 refused; * 16 the lag
+//!           limit was chosen, 32 the idle limit was, 64 the replica has consumers, 128 the archive
+//!           is known
 //!  84    4  the end of the first copy: low half
 //!  88    8  the first record that the copy or the consumer was given; 0 if it is unknown
 //!  96  16n  trail, oldest first: an epoch's id, and the last record that it inherits; zeros
@@ -53,7 +54,7 @@ const EXTENSION_VERSION: u8 = 1;
 const FLAGS_AT: usize = 83;
 const FLAG_ARCHIVER: u8 = 1;
 const FLAG_FOLLOWER: u8 = 2;
-const FLAG_COPIED: u8 = 4;
+const FLAG_CARRIED_OVER: u8 = 4;
 const FLAG_REFUSED: u8 = 8;
 const FLAG_LAG_CHOSEN: u8 = 16;
 const FLAG_IDLE_CHOSEN: u8 = 32;
@@ -178,7 +179,7 @@ pub(crate) struct Cursor {
     /// `None` for an application's consumer, and if an earlier release wrote the cursor last.
     pub(crate) copier: Option<Copier>,
     /// Whether the cursor came with a copy of the log, and has not been moved since.
-    pub(crate) is_copied: bool,
+    pub(crate) is_carried_over: bool,
     /// Whether the log could not continue the follower's replica when that last connected.
     pub(crate) is_refused: bool,
     /// The log's last record when the follower first connected, or when the log was copied with
@@ -244,9 +245,9 @@ impl Cursor {
 
     /// The part of the cursor that means something in a copy of the log.
     pub(crate) fn for_copy(&self) -> Cursor {
-        let copied = Cursor { is_copied: true, ..*self };
+        let carried = Cursor { is_carried_over: true, ..*self };
         if !self.is_of_copy() {
-            return Cursor { generation: 0, first_copy_end: 0, ..copied };
+            return Cursor { generation: 0, first_copy_end: 0, ..carried };
         }
         // An archive knows its own position, and may be behind the cursor or a new one.
         Cursor {
@@ -256,7 +257,7 @@ impl Cursor {
             idle_nanos_max: self.idle_nanos_max,
             is_lag_chosen: self.is_lag_chosen,
             is_idle_chosen: self.is_idle_chosen,
-            is_copied: true,
+            is_carried_over: true,
             ..Cursor::default()
         }
     }
@@ -335,7 +336,7 @@ impl Cursor {
     fn flags(&self) -> u8 {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         self.copier.map_or(0, Copier::flag)
-            | flag(self.is_copied, FLAG_COPIED)
+            | flag(self.is_carried_over, FLAG_CARRIED_OVER)
             | flag(self.is_refused, FLAG_REFUSED)
             | flag(self.is_lag_chosen, FLAG_LAG_CHOSEN)
             | flag(self.is_idle_chosen, FLAG_IDLE_CHOSEN)
@@ -401,7 +402,7 @@ impl Cursor {
         let cursor = Cursor {
             role,
             copier: [Copier::Archiver, Copier::Follower].into_iter().find(|it| has(it.flag())),
-            is_copied: has(FLAG_COPIED),
+            is_carried_over: has(FLAG_CARRIED_OVER),
             is_refused: has(FLAG_REFUSED),
             resets: if has_revision_2 { resets } else { 0 },
             is_lag_chosen: has(FLAG_LAG_CHOSEN),
@@ -481,7 +482,7 @@ mod tests {
             first_copy_end: 0x0102_0304_0506_0708,
             ..archiver
         };
-        let copied = Cursor { is_copied: true, first_copy_end: u64::MAX, ..archiver };
+        let copied = Cursor { is_carried_over: true, first_copy_end: u64::MAX, ..archiver };
         let refused = Cursor { is_refused: true, ..follower };
         [("archiver", archiver), ("follower", follower), ("copied", copied), ("refused", refused)]
             .map(|(name, cursor)| (read(&format!("v1-{name}")), cursor))

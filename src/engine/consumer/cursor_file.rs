@@ -46,7 +46,7 @@ pub(super) fn cursor_at(cursor: Cursor, position: Position, cuts: u64, trail: Tr
     let seq = seq.get();
     // Otherwise a cut or a reset would exempt records from the limits a second time.
     let first_copy_end = if seq < cursor.first_copy_end { cursor.first_copy_end } else { 0 };
-    let cursor = Cursor { first_copy_end, is_copied: false, is_refused: false, ..cursor };
+    let cursor = Cursor { first_copy_end, is_carried_over: false, is_refused: false, ..cursor };
     Cursor { seq, time_nanos, crc, cuts, trail, committed_nanos, ..cursor }
 }
 
@@ -134,7 +134,8 @@ impl CursorDir {
     /// does not, because it would fill the disk if nothing renewed it. One that cannot be read may
     /// be such a cursor.
     pub(super) fn may_hold(&self, read: &Result<Cursor>) -> bool {
-        self.kind != ConsumerFile::Leader || read.as_ref().is_ok_and(|cursor| !cursor.is_copied)
+        self.kind != ConsumerFile::Leader
+            || read.as_ref().is_ok_and(|cursor| !cursor.is_carried_over)
     }
 
     /// Like [`read_all`](Self::read_all), for the consumers `names`.

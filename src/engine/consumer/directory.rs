@@ -123,7 +123,7 @@ impl Consumers {
         }
         let is_current = |cursor: &Cursor| {
             let epoch = cursor.trail.links().last().map(|link| link.id);
-            !cursor.is_copied
+            !cursor.is_carried_over
                 && cursor.parting().is_none()
                 && cursor.cuts == state.cuts.count()
                 && epoch == Some(state.epoch())

@@ -139,7 +139,7 @@ impl Consumers {
     pub(crate) fn begin_copied_cursors(&self, last_seq: Seq) -> Result<()> {
         let dir = self.of_leader();
         for (name, read) in dir.read_all()? {
-            let Some(cursor) = read.ok().filter(|cursor| cursor.is_copied) else { continue };
+            let Some(cursor) = read.ok().filter(|cursor| cursor.is_carried_over) else { continue };
             let mut file = dir.unlocked(&name)?;
             file.load_or_replace()?;
             file.write(begun_in(&cursor, &self.state()?, last_seq))?;

@@ -84,7 +84,7 @@ fn is_free(cursor: &Cursor) -> bool {
         CursorRole::Unconfirmed if cursor.copier.is_none() => true,
         CursorRole::Unconfirmed => {
             let is_at_start = cursor.seq == cursor.start_seq.saturating_sub(1);
-            is_at_start && cursor.resets == 0 && !cursor.is_copied && cursor.archive.is_none()
+            is_at_start && cursor.resets == 0 && !cursor.is_carried_over && cursor.archive.is_none()
         }
         CursorRole::Copy | CursorRole::Superseded => false,
     }

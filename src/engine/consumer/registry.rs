@@ -311,7 +311,7 @@ impl Consumers {
         let info = |(name, read): (String, Result<Cursor>)| {
             let read = read.map(|cursor| match self.0.dir.kind {
                 // This is what a promotion would make of it.
-                ConsumerFile::Leader if cursor.is_copied => {
+                ConsumerFile::Leader if cursor.is_carried_over => {
                     begun_in(&cursor, &view.state, view.tail.written_seq())
                 }
                 _ => cursor,

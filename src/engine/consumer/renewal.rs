@@ -20,7 +20,8 @@ impl Consumers {
         let first_seq = self.state()?.first_seq;
         let mut cursors = table.cursors.clone();
         for (name, read) in self.of_leader().read_all()? {
-            let is_usable = |it: &Cursor| !it.is_copied && it.seq.saturating_add(1) >= first_seq;
+            let is_usable =
+                |it: &Cursor| !it.is_carried_over && it.seq.saturating_add(1) >= first_seq;
             let Some(stored) = read.ok().filter(is_usable) else { continue };
             if cursors.get(&name).is_none_or(|new| new.is_none_or(|new| is_ahead(&stored, &new))) {
                 cursors.insert(name, Some(stored));

@@ -254,7 +254,7 @@ pub(crate) fn copy_on(
 
 /// Copies a log into a directory that has no files of its shard, and reads it back.
 fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupReport> {
-    let mut copier = Copier {
+    let mut writer = BackupWriter {
         source,
         copy,
         created: BTreeSet::new(),
@@ -266,14 +266,14 @@ fn copy_log(source: &BackupSource<'_>, copy: &dyn Storage) -> Result<BackupRepor
     for tries in 0..TRIES_MAX {
         let held = source.log.filter(|_| tries >= TRIES_UNLOCKED);
         let _no_truncation = held.map(|it| it.log.inner.state());
-        if let Some(recovered) = copier.attempt()? {
-            return copier.finish(&recovered);
+        if let Some(recovered) = writer.attempt()? {
+            return writer.finish(&recovered);
         }
     }
     Err(changes_all_the_time(source.storage.dir()))
 }
 
-struct Copier<'a> {
+struct BackupWriter<'a> {
     source: &'a BackupSource<'a>,
     copy: &'a dyn Storage,
     /// The files in the copy, complete or not. A listing would also read those of other shards.
@@ -287,7 +287,7 @@ struct Copier<'a> {
     consumers: ConsumerTable,
 }
 
-impl Copier<'_> {
+impl BackupWriter<'_> {
     /// Takes a snapshot and verifies it. A concurrent write or truncation can look like damage, so
     /// damage is an error only if two consecutive snapshots agree.
     fn snapshot(&mut self) -> Result<Option<(DirSnapshot, Recovered)>> {

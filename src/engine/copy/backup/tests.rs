@@ -221,7 +221,7 @@ fn a_copy_reports_an_unacknowledged_loss() {
 fn a_copy_that_reads_back_otherwise_is_refused() {
     let (log, copy) = (log(), Memory::default());
     let source = BackupSource { storage: Arc::new(log), shard: SINGLE, log: None };
-    let mut copier = Copier {
+    let mut writer = BackupWriter {
         source: &source,
         copy: &copy,
         created: BTreeSet::new(),
@@ -230,9 +230,9 @@ fn a_copy_that_reads_back_otherwise_is_refused() {
         history: History::default(),
         consumers: ConsumerTable::default(),
     };
-    let recovered = copier.attempt().unwrap().unwrap();
+    let recovered = writer.attempt().unwrap().unwrap();
     copy.edit(&segment_filename(SINGLE, 5), |bytes| bytes[64 + 8] ^= 1);
-    let refused = copier.finish(&recovered).unwrap_err().to_string();
+    let refused = writer.finish(&recovered).unwrap_err().to_string();
     assert!(refused.contains("read a new copy back"), "{refused}");
 }
 
