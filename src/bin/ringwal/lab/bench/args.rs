@@ -45,7 +45,8 @@ Columns (latencies are in microseconds):
   x-prepared  throughput of a growing log relative to a prepared one (--grow)
   x-first     latency of a growing log's first append, in units of one pwrite + fdatasync
   stolen      share of CPU time withheld by the hypervisor; latencies include those pauses
-  explained   whether the device stored its cache often enough to account for the throughput
+  write-outs  how often the device wrote out its cache, per append
+  explained   whether the device wrote out its cache often enough to account for the throughput
   at-once     records or reads that a raw baseline has in flight
 
 Columns of --mode recovery and --mode age (times are in seconds):

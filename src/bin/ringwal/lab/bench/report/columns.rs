@@ -7,7 +7,7 @@ use crate::lab::report::rows::write_rows;
 const WIDTH_MAX: usize = 120;
 
 /// Columns that only `--wide` shows, in addition to the ranges over rounds.
-const DETAILS: &str = "stolen flushes bytes padding x-hand-p99 x-hand-std x-first strategy \
+const DETAILS: &str = "stolen write-outs bytes padding x-hand-p99 x-hand-std x-first strategy \
                        compared rounds young-descriptors young-files";
 
 /// Columns that are dropped, in this order, while a table is too wide. The columns that identify a

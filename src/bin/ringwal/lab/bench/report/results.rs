@@ -22,8 +22,8 @@ pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew 
 pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived, so its latency \
     grows with --secs. Lower --rate, or raise --window.";
 /// The warning for a throughput that the device's flush count cannot explain.
-pub(crate) const UNEXPLAINED: &str = "more was acknowledged than the device's flushes can cover. \
-    The storage may be ignoring syncs.";
+pub(crate) const UNEXPLAINED: &str = "the device wrote out its cache too rarely for what was \
+    acknowledged. The storage may be ignoring syncs.";
 
 /// The environment of a run.
 pub(crate) struct Environment<'a> {

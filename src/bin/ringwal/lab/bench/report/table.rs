@@ -34,7 +34,7 @@ impl fmt::Display for Table<'_> {
         let (rounds, secs) = (count(rounds.into(), "round"), secs.as_secs_f64());
         let background = count(background.into(), "busy loop");
         writeln!(f, "medians of {rounds} of {secs} s, with {background}")?;
-        writeln!(f, "file system: {}; {}", environment.filesystem, Flushes(environment.device))?;
+        writeln!(f, "file system: {}; {}", environment.filesystem, WriteOuts(environment.device))?;
         let logs = results.cases.iter().flat_map(|case| &case.rounds);
         for pinning in BTreeSet::from_iter(logs.map(|round| &round.backend.pinning)) {
             writeln!(f, "pinning: {pinning}")?;
@@ -68,21 +68,21 @@ impl fmt::Display for Table<'_> {
     }
 }
 
-/// Describes the device's flush counter.
-pub(super) struct Flushes<'a>(pub(super) &'a Device);
+/// Says whether the device counts how often it writes out its cache.
+pub(super) struct WriteOuts<'a>(pub(super) &'a Device);
 
-impl fmt::Display for Flushes<'_> {
+impl fmt::Display for WriteOuts<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.name {
             Ok(name) => {
                 let cache = self.0.write_cache.as_deref().unwrap_or("unknown write cache");
-                write!(f, "flushes are counted for all of {name} ({cache})")?;
+                write!(f, "write-outs of the cache are counted for all of {name} ({cache})")?;
                 if !self.0.counts_every_flush() {
                     write!(f, ", but not checked: it may not need them")?;
                 }
                 Ok(())
             }
-            Err(reason) => write!(f, "flushes are not counted: {reason}"),
+            Err(reason) => write!(f, "write-outs of the cache are not counted: {reason}"),
         }
     }
 }
@@ -110,7 +110,7 @@ fn case_row(result: &CaseResult) -> Named {
         ("max", median(Figure::Max, 0)),
         ("cpu-us", median(Figure::CpuMicros, 2)),
         ("stolen", median(Figure::Stolen, 2)),
-        ("flushes", median(Figure::Flushes, 4)),
+        ("write-outs", median(Figure::Flushes, 4)),
         ("bytes", median(Figure::Bytes, 0)),
         ("padding", median(Figure::Padding, 2)),
         ("batch", median(Figure::BatchRecords, 1)),
@@ -162,7 +162,7 @@ fn wal_row(result: &CaseResult) -> Named {
         ("max", median(Figure::Max, 0)),
         ("cpu-us", median(Figure::CpuMicros, 2)),
         ("stolen", median(Figure::Stolen, 2)),
-        ("flushes", median(Figure::Flushes, 4)),
+        ("write-outs", median(Figure::Flushes, 4)),
         ("batch", median(Figure::BatchRecords, 1)),
         ("compared", rounds().map(|round| round.compared).sum::<u64>().to_string()),
         ("explained", explained(rounds().map(|round| round.unexplained))),
@@ -181,7 +181,7 @@ fn baseline_row(result: &BaselineResult) -> Named {
         ("p99", median(Figure::P99, 0)),
         ("p99.9", median(Figure::P999, 0)),
         ("max", median(Figure::Max, 0)),
-        ("flushes", median(Figure::Flushes, 4)),
+        ("write-outs", median(Figure::Flushes, 4)),
         ("explained", explained(result.rounds.iter().map(|(_, unexplained)| *unexplained))),
     ]
 }

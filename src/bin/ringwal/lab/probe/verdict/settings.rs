@@ -33,7 +33,7 @@ pub(super) fn appenders(findings: &Findings) -> Option<Setting> {
         value: "many at a time".to_owned(),
         reason: format!(
             "{} reach {} appends/s, {gain:.0} times the throughput of one, because they share \
-             flushes",
+             syncs",
             best.describe_appenders(),
             Count(best.per_second)
         ),

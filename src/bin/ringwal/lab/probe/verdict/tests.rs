@@ -239,7 +239,7 @@ fn mounts_and_devices_that_do_not_flush_are_not_durable() {
     assert_not_durable(&found, "volatile");
     found.io.warnings.clear();
     found.writes[3].unexplained = Some(true);
-    assert_not_durable(&found, "drops flushes");
+    assert_not_durable(&found, "drops syncs");
 }
 
 #[test]

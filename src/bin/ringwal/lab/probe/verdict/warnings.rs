@@ -48,7 +48,7 @@ pub(super) fn not_durable(findings: &Findings) -> Option<NotDurable> {
     if fastest < FASTEST_MICROS && !is_memory {
         let full = format!(
             "A synced write takes {}, which by ringwal's rule of thumb is too fast for a disk. \
-             Check for a hypervisor or drive that ignores flushes, or a library that disables \
+             Check for a hypervisor or drive that ignores syncs, or a library that disables \
              fsync (eatmydata).",
             Micros(fastest)
         );
@@ -67,9 +67,9 @@ pub(super) fn not_durable(findings: &Findings) -> Option<NotDurable> {
     }
     let unexplained = findings.writes.iter().any(|it| it.unexplained == Some(true));
     unexplained.then(|| NotDurable {
-        brief: "it flushes less often than it acknowledges",
-        full: "More writes were acknowledged than the disk's flushes can cover: a layer between \
-            the file system and the disk drops flushes."
+        brief: "it writes out its cache too rarely",
+        full: "The disk wrote out its cache too rarely for the writes that were acknowledged: a \
+            layer between the file system and the disk drops syncs."
             .to_owned(),
     })
 }

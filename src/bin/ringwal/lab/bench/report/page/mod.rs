@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::lab::bench::args::BenchArgs;
 use crate::lab::bench::report::results::{CaseResult, CaseRound, Environment, Results};
-use crate::lab::bench::report::table::Flushes;
+use crate::lab::bench::report::table::WriteOuts;
 use crate::lab::html::{Page, Section, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
 use crate::lab::measure::sample::Figure;
@@ -37,7 +37,7 @@ pub(crate) fn page(
         "{rounds} of {} s. Every acknowledged record was read back and verified.",
         data["seconds"]
     );
-    facts.push(("flushes", Flushes(environment.device).to_string()));
+    facts.push(("write-outs", WriteOuts(environment.device).to_string()));
     let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());
     let title = title(results, environment.is_synced && environment.mount_warnings.is_empty());
     Page { command: "ringwal bench", title, lead, sections, facts, data }
