@@ -79,7 +79,7 @@ pub(crate) enum Command {
     Append(AppendArgs),
     /// Print the records of a log in order (read-only).
     Dump(DumpArgs),
-    /// Print the last records of a log, and optionally follow it; the log is not changed.
+    /// Print the last records of a log, and optionally follow it; only --consumer writes.
     Tail(TailArgs),
     /// Open a log of any kind as a service would, and print the recovery report.
     Recover(RecoverArgs),

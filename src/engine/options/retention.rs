@@ -81,11 +81,13 @@ impl Retention {
     ///
     /// The consumers' own limits then do not apply: no record is freed before all of them have
     /// committed it. While there is no consumer, [`beyond_checkpoint`](Self::beyond_checkpoint) has
-    /// no effect. See the [manual](crate::manual::spools).
+    /// no effect; a follower counts only if its replica has a consumer. See
+    /// the [manual](crate::manual::spools).
     ///
     /// - The limit counts padding, so a record that is written alone takes a whole block; in a
-    ///   `Written` log, only if it is also synced alone. A record larger than about three quarters
-    ///   of the limit never fits, and gets [`Error::RecordTooLarge`].
+    ///   `Written` log, only if it is also synced alone.
+    /// - A record must fit within the limit together with the spare segments and the log's other
+    ///   files. A larger one never fits, and gets [`Error::RecordTooLarge`].
     /// - Creating a consumer in a full log can exceed the limit by 12 KiB, and opening the log
     ///   briefly by 128 KiB.
     /// - While the log checks whether it can free a segment, [`try_submit`](crate::Log::try_submit)
