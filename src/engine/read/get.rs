@@ -72,16 +72,21 @@ impl Reader {
         found
     }
 
-    /// The error for a record outside the reader's range. Damage can move either end of that range,
-    /// and a lost record must not look truncated or unwritten.
+    /// The error for a record outside the reader's range.
     fn outside(&self, seq: Seq, first_seq: Seq) -> Error {
-        match self.damage() {
-            Some(Error::Corrupt(damage)) if seq > self.end || seq >= damage.first_seq => {
-                Error::Corrupt(damage)
-            }
-            _ if seq > Seq::NONE && seq < first_seq => Error::Truncated { seq, first_seq },
-            _ => Error::OutOfRange { op: "get", seq, min: first_seq, max: self.end },
+        match self.damage_outside(seq) {
+            Some(damage) => damage,
+            None if seq > Seq::NONE && seq < first_seq => Error::Truncated { seq, first_seq },
+            None => Error::OutOfRange { op: "get", seq, min: first_seq, max: self.end },
         }
+    }
+
+    /// The damage that explains why `seq` is outside the reader's range. Damage can move either end
+    /// of that range, and a lost record must not look truncated or unwritten.
+    pub(super) fn damage_outside(&self, seq: Seq) -> Option<Error> {
+        self.damage().filter(
+            |error| matches!(error, Error::Corrupt(it) if seq > self.end || seq >= it.first_seq),
+        )
     }
 
     /// Reads an indexed record. `None` if its run is damaged.

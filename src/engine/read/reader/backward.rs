@@ -11,6 +11,40 @@ use crate::segment::seek::{Boundary, Shape, first_header};
 use crate::seq::Seq;
 
 impl Reader {
+    /// Makes `seq` the reader's last record, so that [`rev`](Iterator::rev) begins there after one
+    /// search, and reading forwards ends there.
+    ///
+    /// The reader then has all records from [`next_seq`](Self::next_seq) to `seq`, or to
+    /// [`end_seq`](Self::end_seq) if that is earlier, including any that it has returned from the
+    /// back. It keeps this last record after a [`seek`](Self::seek), until the next call. Damage
+    /// that has ended a read-only log is an item only if `seq` reaches it.
+    ///
+    /// ```
+    /// let dir = tempfile::tempdir()?;
+    /// let log = ringwal::Log::open(dir.path().join("log"))?;
+    /// log.append("a")?;
+    /// log.append("b")?;
+    /// let oldest_shown = log.append("c")?;
+    ///
+    /// let mut reader = log.reader()?;
+    /// reader.seek_back(oldest_shown.prev());
+    /// let page = reader.rev().take(100).map(|record| Ok(record?.into_data()));
+    /// assert_eq!(page.collect::<ringwal::Result<Vec<_>>>()?, [b"b", b"a"]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn seek_back(&mut self, seq: Seq) {
+        self.last = seq;
+        self.seek(self.next);
+    }
+
+    /// The damage that has ended a read-only log, unless the reader's last record precedes it.
+    pub(super) fn damage_at_back(&self) -> Option<Error> {
+        if self.last == Seq::NONE || (self.first_seq()..=self.end).contains(&self.last) {
+            return None;
+        }
+        self.damage_outside(self.last)
+    }
+
     /// The last record that is left, if it is loaded and no cut has removed it.
     #[inline(always)]
     fn next_of_stretch(&mut self) -> Option<Record> {
@@ -43,7 +77,7 @@ impl Reader {
     fn load_back(&mut self) -> Result<bool> {
         self.require_own_process()?;
         // The damage is the reader's last item, and so the first from this end.
-        if let Some(damage) = self.damage() {
+        if let Some(damage) = self.damage_at_back() {
             return Err(damage);
         }
         if self.until < self.next {
@@ -64,7 +98,7 @@ impl Reader {
 
     /// A forward reader at the last record that is left.
     fn fork_at_back(&self) -> Reader {
-        Reader { until: self.until, ..self.fork(self.until) }
+        Reader { until: self.until, finishes_buffer: self.finishes_buffer, ..self.fork(self.until) }
     }
 
     /// Loads the records of the next stretch. `None` if there is none, or if its scan fails.

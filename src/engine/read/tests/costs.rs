@@ -110,9 +110,14 @@ fn assert_cheap(load: &Load, disk: &SimDisk, log: &Log, last: Seq, when: &str) {
     for seq in (0..=40).map(|nth| Seq::new(1 + (last.get() - 1) * nth / 40)) {
         let page = || assert_eq!(log.reader_from(seq).unwrap().next().unwrap().unwrap().seq(), seq);
         let tail = || assert_eq!(log.tail(seq).unwrap().next().unwrap().unwrap().seq(), seq);
+        let back = || {
+            let mut reader = log.reader().unwrap();
+            reader.seek_back(seq);
+            assert_eq!(reader.next_back().unwrap().unwrap().seq(), seq);
+        };
         // A tail from the start of a segment reads whole windows.
         let of_tail = if seq == Seq::FIRST { (0, 0) } else { cost(disk, tail) };
-        for (calls, bytes) in [cost(disk, page), of_tail] {
+        for (calls, bytes) in [cost(disk, page), cost(disk, back), of_tail] {
             worst = (worst.0.max(calls), worst.1.max(bytes));
         }
     }

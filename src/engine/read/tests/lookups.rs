@@ -116,6 +116,33 @@ fn every_lookup_by_number_agrees_with_a_scan() {
 }
 
 #[test]
+fn a_reader_with_a_last_record_agrees_with_a_scan() {
+    each_world(|world| {
+        let mut world = grown(world);
+        let records = world.records();
+        let (first, end) = (records[0].seq(), records[records.len() - 1].seq());
+        for mut reader in
+            [world.log.reader().unwrap(), read_only(world.builder(), world.disk.clone())]
+        {
+            for _ in 0..6 {
+                let to = world.rng.below(records.len() as u64) as usize;
+                let from = to.saturating_sub(world.rng.below(40) as usize);
+                let page = &records[from..=to];
+                reader.seek_back(records[to].seq());
+                reader.seek(records[from].seq());
+                assert_both_ends(&mut world.rng, &mut reader, page);
+            }
+            reader.seek(first);
+            reader.seek_back(first.prev());
+            assert_both_ends(&mut world.rng, &mut reader, &[]);
+            reader.seek_back(Seq::new(u64::MAX));
+            assert_page(reader.by_ref().rev(), records.last());
+            assert_eq!(reader.end_seq(), end);
+        }
+    });
+}
+
+#[test]
 fn every_lookup_by_time_agrees_with_a_scan() {
     each_world(|mut world| {
         for _ in 0..8 {
@@ -344,4 +371,10 @@ fn a_cut_ends_a_reader_at_the_back_and_damage_is_its_first_item_there() {
     assert!(matches!(reader.seq_at_time(system_time(u64::MAX)), Err(Error::Corrupt(_))));
     assert!(matches!(reader.next_back(), Some(Err(Error::Corrupt(_)))));
     assert!(reader.next_back().is_none());
+
+    reader.seek_back(Seq::new(14));
+    assert_eq!(reader.next_back().unwrap().unwrap().seq(), Seq::new(14));
+    assert_eq!(reader.by_ref().map(Result::unwrap).count(), 13);
+    reader.seek_back(Seq::new(15));
+    assert!(matches!(reader.next_back(), Some(Err(Error::Corrupt(_)))));
 }
