@@ -99,9 +99,10 @@ impl Consumers {
     }
 
     /// Whether the log has a consumer other than the followers of replicas that have none. One
-    /// whose cursor cannot be read counts. A [recent](Self::recent) handle may overlook a new
-    /// consumer, but never counts a removed one.
-    pub(crate) fn have_sink(&self) -> Result<bool> {
+    /// whose cursor cannot be read counts. A `recent` handle may overlook a new consumer, but never
+    /// counts a removed one. For the engine and the command; not stable.
+    #[doc(hidden)]
+    pub fn have_sink(&self) -> Result<bool> {
         if self.last_holder().is_some_and(|(_, cursor)| is_sink(&cursor)) {
             return Ok(true);
         }

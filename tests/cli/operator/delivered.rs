@@ -129,6 +129,22 @@ fn no_truncation_is_advised_if_a_damaged_record_may_be_needed() {
 }
 
 #[test]
+fn no_truncation_is_advised_for_records_that_only_a_follower_has() {
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    delivered_up_to(&dir, 5);
+    let ship = ["--", env!("CARGO_BIN_EXE_ringwal"), "ship", dir.to_str().unwrap()];
+    let follow = [&["follow", "--name=standby", "--once"][..], &ship].concat();
+    assert_exit(&run(&follow, &parent.path().join("replica")), 0);
+    flip_bit_in(&dir, b"record 2", 0);
+    assert!(advice("verify", &dir).is_some());
+    for name in ["fast", "slow"] {
+        assert_exit(&run(&["consumers", "--remove", name], &dir), 0);
+    }
+    assert_eq!(advice("verify", &dir), None);
+}
+
+#[test]
 fn no_truncation_is_advised_for_a_store() {
     let dir = memory_dir();
     for value in ["first value", "second value"] {

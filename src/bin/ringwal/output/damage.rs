@@ -115,9 +115,12 @@ pub(crate) fn hint_if_covered(first: &Corruption, dir: &Path, shard: ShardId) {
     }
 }
 
-/// The last record that every consumer has committed; `None` if there is no consumer, or if a
-/// position is unknown.
+/// The last record that every consumer has committed; `None` if a position is unknown, or if the
+/// log has no sink. A follower alone has delivered the records to nobody.
 fn committed_by_all(log: &Path, shard: ShardId) -> Option<Seq> {
-    let consumers = Log::builder(log).shard(shard).consumers().list().ok()?;
-    consumers.iter().map(|it| Some(it.committed?.seq())).min()?
+    let consumers = Log::builder(log).shard(shard).consumers();
+    if !consumers.have_sink().ok()? {
+        return None;
+    }
+    consumers.list().ok()?.iter().map(|it| Some(it.committed?.seq())).min()?
 }
