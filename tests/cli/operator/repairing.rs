@@ -47,6 +47,29 @@ fn assert_refused(dir: &Path, repair: impl Fn() -> Output, reason: &str) {
 }
 
 #[test]
+fn the_report_on_many_segments_is_short_unless_it_is_json() {
+    let parent = crate::command::memory_dir();
+    let dir = parent.path().join("log");
+    let log = Log::open(&dir).unwrap();
+    for nth in 0..25 {
+        log.append(format!("<{nth}>")).unwrap();
+        log.append("intact").unwrap();
+        log.rotate().unwrap();
+    }
+    log.close().unwrap();
+    let copy = backup(&dir, "backup");
+    (0..25).for_each(|nth| flip_bit_in(&dir, format!("<{nth}>").as_bytes(), 0));
+    let all = json(&repair(&dir, &copy, &["--dry-run", "--json"]));
+    assert_eq!(all["repaired"].as_array().unwrap().len(), 25);
+    let report = stdout(&repair(&dir, &copy, &[]));
+    assert_eq!(
+        (report.lines().count(), report.matches("and 15 more").count()),
+        (33, 3),
+        "{report}"
+    );
+}
+
+#[test]
 fn every_kind_of_log_gets_its_own_bytes_back_from_a_directory_a_file_or_a_pipe() {
     for make in KINDS {
         let (root, dir) = new_dir();

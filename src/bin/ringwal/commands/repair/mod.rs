@@ -20,6 +20,9 @@ use crate::output::export_file::ExportFile;
 use crate::output::json::exact;
 use crate::output::stdio::print;
 
+/// The length at which a list in the report is cut short. A repair can write thousands of segments.
+const LINES_MAX: usize = 10;
+
 /// `ringwal repair`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
@@ -49,7 +52,7 @@ pub(crate) struct RepairArgs {
     /// Print the report and write nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Print the report as one JSON object.
+    /// Print the report as one JSON object. Only that has more than 10 items of each list.
     #[arg(long)]
     pub(crate) json: bool,
     /// The shard, if the directory holds several logs.
@@ -103,19 +106,16 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
         return print("sound:    the log has no damage, and was left alone\n");
     }
     let print_ranges = |label: &str, ranges: &[RangeInclusive<Seq>], note: &str| {
-        ranges.iter().try_for_each(|seqs| {
-            print(format_args!("{label:10}records {} to {}{note}\n", seqs.start(), seqs.end()))
+        print_some(label, ranges, |seqs| {
+            format!("records {} to {}{note}", seqs.start(), seqs.end())
         })
     };
     print_ranges(if args.dry_run { "found:" } else { "repaired:" }, &done.repaired, "")?;
     let note = " may have other offsets than they had; discard any stored RecordRef of them";
     print_ranges("moved:", &done.moved, note)?;
-    for path in &done.segments {
-        print(format_args!("segment:  {}\n", path.display()))?;
-    }
-    for path in &done.damaged_files {
-        print(format_args!("kept:     the damaged file, as {}\n", path.display()))?;
-    }
+    print_some("segment:", &done.segments, |path| path.display().to_string())?;
+    let kept = |path: &PathBuf| format!("the damaged file, as {}", path.display());
+    print_some("kept:", &done.damaged_files, kept)?;
     print_ranges("lost:", &done.remaining, "")?;
     if let Some(damage) = &done.corruption {
         print(format_args!("damage:   {damage}\n"))?;
@@ -135,6 +135,17 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
             "next:     repair the rest from another copy, or from its export with {range}\n\
              or else:  ringwal salvage {dir} --dry-run\n"
         ))?;
+    }
+    Ok(())
+}
+
+/// Prints a line for each of the first [`LINES_MAX`] items, and counts the others.
+fn print_some<T>(label: &str, items: &[T], show: impl Fn(&T) -> String) -> Result<(), Failure> {
+    for item in items.iter().take(LINES_MAX) {
+        print(format_args!("{label:10}{}\n", show(item)))?;
+    }
+    if items.len() > LINES_MAX {
+        print(format_args!("{label:10}and {} more\n", items.len() - LINES_MAX))?;
     }
     Ok(())
 }
