@@ -64,6 +64,7 @@ fn a_truncation_before_the_first_record_fails_no_dump() {
         for line in ["dump", "dump --limit 1", "dump --since 1d --to 14"] {
             assert_as_if_begun_later(line, move_on, 0);
         }
+        assert_as_if_begun_later("dump --reverse --to 2", move_on, 0);
     }
 }
 
@@ -323,6 +324,35 @@ fn an_overtaken_output_fails_and_the_advised_backup_can_be_read() {
         let of_copy = blocked(line, &copy, overtake);
         assert_exit(&of_copy, 0);
         assert!(without_history(&stdout(&of_copy)) == without_history(&expected));
+    }
+}
+
+#[test]
+fn a_reverse_output_fails_only_if_it_reaches_a_record_that_is_gone() {
+    let free: fn(&Log) = |log| assert_eq!(log.truncate_before(Seq::new(2)).unwrap().segments, 1);
+    let replace: fn(&Log) = |log| {
+        log.truncate_after(Seq::FIRST).unwrap();
+        log.append("another").unwrap();
+    };
+    for (line, write, records, gone) in [
+        ("dump --reverse", free, 2, Some(1)),
+        ("dump --reverse --limit 2", free, 2, None),
+        ("dump --reverse --from 2", free, 2, None),
+        ("dump --reverse", replace, 1, Some(2)),
+    ] {
+        let dir = memory_dir();
+        let log = Log::open(dir.path()).unwrap();
+        for _ in 0..3 {
+            add_large(&log);
+        }
+        let output = blocked(line, dir.path(), |_| write(&log));
+        assert_exit(&output, gone.is_some().into());
+        assert_eq!(stdout(&output).lines().count(), records, "{line}");
+        if let Some(seq) = gone {
+            let said = stderr(&output);
+            assert!(said.contains(&format!("record {seq} ")), "{line}: {said}");
+            assert!(advised(&output, dir.path())[0].starts_with("backup"), "{line}: {said}");
+        }
     }
 }
 

@@ -3,13 +3,15 @@
 #[cfg(target_os = "linux")]
 mod amounts;
 mod parts;
+mod resets;
+mod reverse;
 mod times;
 
 use std::path::Path;
 use std::process::Output;
 use std::time::{Duration, SystemTime};
 
-use ringwal::{BackendKind, Log};
+use ringwal::{BackendKind, Log, Seq};
 
 use crate::command::{assert_exit, run};
 use crate::operator::stdout;
@@ -36,6 +38,16 @@ fn nine_records(dir: &Path) {
         }
     }
     log.close().unwrap();
+}
+
+/// Imports a batch of `records` for each of `seconds`, which count from the Unix epoch. A segment
+/// has two small batches.
+fn imported(dir: &Path, seconds: &[u64], records: usize) {
+    let mut log = Log::builder(dir).segment_bytes(100).rebuild(Seq::FIRST).unwrap();
+    for second in seconds {
+        log.push(second * 1_000_000_000, vec![second.to_string(); records]).unwrap();
+    }
+    log.finish().unwrap();
 }
 
 fn nanos_of(dir: &Path, seq: u64) -> u64 {

@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use indicatif::{BinaryBytes, HumanDuration};
+use ringwal::cli_support::parse::parse_time;
 use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
 use ringwal::{ConsumerInfo, ConsumerOptions, Consumers, Error, Log, TailFrom};
@@ -17,12 +18,16 @@ use crate::options::range::parse_start;
 use crate::output::consumers::{problem, status};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
-use crate::output::stdio::{print, say};
+use crate::output::stdio::{print, say, say_also};
+use crate::output::times::start_at_time;
+use crate::output::view::View;
 use crate::util::text::count;
 
 /// `ringwal consumers`.
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("places").args(["set", "reset"]), after_help = "\
+#[command(group = clap::ArgGroup::new("places").args(["set", "reset"]))]
+#[command(group = clap::ArgGroup::new("start").args(["from", "since"]))]
+#[command(after_help = "\
 Examples:
   # List each consumer with its lag.
   ringwal consumers /srv/log
@@ -32,6 +37,8 @@ Examples:
   ringwal consumers /srv/log --set mailer --lag-bytes-max 8GiB
   # Move a consumer to the first record.
   ringwal consumers /srv/log --reset billing --from first
+  # Let it process the last two hours again.
+  ringwal consumers /srv/log --reset billing --since 2h
   # Remove it.
   ringwal consumers /srv/log --remove billing
 
@@ -47,7 +54,7 @@ pub(crate) struct ConsumersArgs {
     #[arg(long, value_name = "NAME")]
     set: Option<String>,
     /// Move this consumer, forwards or backwards. This repairs a lost, diverged or damaged one.
-    #[arg(long, value_name = "NAME", requires = "from")]
+    #[arg(long, value_name = "NAME", requires = "start")]
     reset: Option<String>,
     /// Remove this consumer, so that its records can be freed. On a replica, it may be one of
     /// the leader's.
@@ -58,6 +65,15 @@ pub(crate) struct ConsumersArgs {
     #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start,
           requires = "places")]
     from: Option<TailFrom>,
+    /// Move the consumer to the first record written at or after this time: 2026-12-18,
+    /// "2026-12-18 03:00", 2026-12-18T03:00:00+01:00, or an age such as 15m. A time without an
+    /// offset is UTC.
+    ///
+    /// The consumer gets every record from that one on, even if some have earlier times. Standard
+    /// error says if records of that time may have been freed, or if no record is that late.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "reset",
+          conflicts_with_all = ["set", "remove"])]
+    since: Option<u64>,
     /// The most bytes of the log that are kept for the consumer [default for a new one: none]
     #[arg(long, value_name = "BYTES|none", value_parser = parse_lag, requires = "set",
           conflicts_with_all = ["reset", "remove"])]
@@ -91,6 +107,16 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
         consumers.set(name, args.idle_max.map_or(options, |it| options.idle_max(it.0)))?;
     } else if let (Some(name), Some(from)) = (&args.reset, args.from) {
         consumers.reset(name, from)?;
+    } else if let (Some(name), Some(since)) = (&args.reset, args.since) {
+        let mut view = View::open(&dir, shard, true)?;
+        let next = start_at_time(&mut view, since, |seq| consumers.reset(name, seq))?;
+        if next > view.reader.end_seq() {
+            say_also(format_args!(
+                "ringwal: no record was written at or after {}, so {name} continues at the end of \
+                 the log",
+                time::show(since)
+            ));
+        }
     } else if let Some(name) = &args.remove {
         consumers.remove(name)?;
     }

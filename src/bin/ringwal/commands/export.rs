@@ -32,6 +32,7 @@ use crate::output::exit::Failure;
 use crate::output::json::{Integer, exact, kind_name};
 use crate::output::losses::{CopyKind, report_encryption, report_left_out, warn_of_part};
 use crate::output::reading::Reading;
+use crate::output::selection::Order;
 use crate::output::stdio::{print, say, say_also};
 use crate::output::view::{RESTARTS_MAX, View};
 use crate::util::records_digest::RecordsDigest;
@@ -199,7 +200,7 @@ fn begin<'a>(dir: &Path, shard: ShardId, range: &'a RangeArgs) -> Result<Begun<'
         let view = View::open(dir, shard, range.is_part())?;
         // This can read the whole log, so it comes while the view can still move on.
         let kind = view.recovery().kind.or_else(|| old_kind(dir, shard));
-        let log = Reading::begin(view, range, None)?;
+        let log = Reading::begin(view, range, Order::OldestFirst, None)?;
         let Some(state) = log.view().state() else { return Ok(Begun { log, kind, origin: None }) };
         let history = Log::builder(dir).shard(shard).consumers().history_for_export(state)?;
         let origin = history.map(|history| Origin { log_id: state.log_id, history });

@@ -1,18 +1,16 @@
-//! Selects records by sequence number and time.
+//! The options that select records by sequence number and time.
 
-use std::cmp::Ordering;
-use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 
 use ringwal::cli_support::parse::parse_time;
-use ringwal::{Reader, Record, Result, Seq, TailFrom};
+use ringwal::{Seq, TailFrom};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct RangeArgs {
-    /// First sequence number to print [default: the first record].
+    /// Lowest sequence number to print [default: the first record].
     #[arg(long, value_name = "SEQ")]
     pub(crate) from: Option<u64>,
-    /// Last sequence number to print [default: the last record].
+    /// Highest sequence number to print [default: the last record].
     #[arg(long, value_name = "SEQ")]
     pub(crate) to: Option<u64>,
     /// Only records written at or after this time: 2026-12-18, "2026-12-18 03:00",
@@ -61,75 +59,6 @@ impl RangeArgs {
 
     pub(crate) fn seqs(&self) -> RangeInclusive<Seq> {
         Seq::new(self.from.unwrap_or(0))..=Seq::new(self.to.unwrap_or(u64::MAX))
-    }
-
-    /// Prepares to read the range up to `end` from a new reader, or its first `count` records.
-    ///
-    /// The search for a time skips freed records, so it ends here, while the caller can still begin
-    /// again. If it continued during the output, a truncation could leave an unnoticed hole.
-    pub(crate) fn select(
-        &self,
-        reader: &mut Reader,
-        end: Seq,
-        count: Option<u64>,
-    ) -> Result<Selection> {
-        let (from, to) = (*self.seqs().start(), end.min(*self.seqs().end()));
-        let mut selection = Selection { last: to, later: VecDeque::new(), searched_to: to };
-        let is_start_freed = self.has_fixed_start() && from < reader.next_seq();
-        if !self.has_times() || is_start_freed {
-            if self.has_fixed_start() {
-                reader.seek(from);
-            }
-            return Ok(selection);
-        }
-        let (since, until) = (self.since.unwrap_or(0), self.until.unwrap_or(u64::MAX));
-        let place = |time, _| match time {
-            _ if time < since => Ordering::Less,
-            _ if time < until => Ordering::Equal,
-            _ => Ordering::Greater,
-        };
-        selection.last = Seq::NONE;
-        let mut wanted = count.unwrap_or(u64::MAX);
-        for found in reader.select_by_time(from..=to, place)? {
-            let range = found.as_ref().ok().cloned();
-            selection.later.push_back(found);
-            let Some((first, last)) = range.map(RangeInclusive::into_inner) else { break };
-            let records = last.get() - first.get() + 1;
-            if records >= wanted {
-                selection.searched_to = Seq::new(first.prev().get() + wanted);
-                break;
-            }
-            wanted -= records;
-        }
-        Ok(selection)
-    }
-}
-
-/// The records in a range of sequence numbers and times.
-pub(crate) struct Selection {
-    /// Every record from the reader's position up to this one is selected.
-    last: Seq,
-    /// The selected records after those, in ascending order, and the error that ended the search.
-    later: VecDeque<Result<RangeInclusive<Seq>>>,
-    /// The time of no later record affects the output.
-    pub(crate) searched_to: Seq,
-}
-
-impl Selection {
-    /// Reads the next selected record.
-    #[inline]
-    pub(crate) fn read(&mut self, reader: &mut Reader) -> Option<Result<Record>> {
-        while reader.next_seq() > self.last {
-            let (first, last) = match self.later.pop_front()? {
-                Ok(range) => range.into_inner(),
-                Err(error) => return Some(Err(error)),
-            };
-            if reader.next_seq() < first {
-                reader.seek(first);
-            }
-            self.last = last;
-        }
-        reader.next()
     }
 }
 

@@ -15,6 +15,7 @@ pub(crate) mod progress;
 pub(crate) mod reading;
 pub(crate) mod records;
 pub(crate) mod relay;
+pub(crate) mod selection;
 pub(crate) mod shards;
 pub(crate) mod shortage;
 pub(crate) mod stdio;

@@ -1,6 +1,6 @@
 //! Reads a log in order to print its records.
 //!
-//! Records before any damage are printed. Damage that opening the log has found is reported even if
+//! The output ends where it meets damage. Damage that opening the log has found is reported even if
 //! it is outside the requested range, because the view ends there.
 
 use std::io::{self, Write};
@@ -12,11 +12,12 @@ use ringwal::replication::ShardId;
 use ringwal::{Error, Log, Record, Recovery, Seq};
 
 use crate::options::log_dir::segment_bytes;
-use crate::options::range::{RangeArgs, Selection};
+use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
 use crate::output::progress::Progress;
 use crate::output::records::print_each;
+use crate::output::selection::{Order, Selection};
 use crate::output::stdio::say_also;
 use crate::output::times::{report_doubt, report_freed};
 use crate::output::view::View;
@@ -39,6 +40,7 @@ impl<'a> Reading<'a> {
     pub(crate) fn begin(
         mut view: View,
         range: &'a RangeArgs,
+        order: Order,
         chooses: Filter<'a>,
     ) -> ringwal::Result<Self> {
         let count = range.limit.filter(|_| chooses.is_none());
@@ -47,7 +49,7 @@ impl<'a> Reading<'a> {
             // The search for `--until` looks at later records too, and a cut of those must not fail
             // an output that has used up its restarts.
             let end = if range.until.is_some() { view.last_kept() } else { Seq::new(u64::MAX) };
-            let mut selection = range.select(&mut view.reader, end, count)?;
+            let mut selection = Selection::new(range, order, &mut view.reader, end, count)?;
             let first = match range.limit {
                 Some(0) => None,
                 _ => read(&mut selection, &mut view, chooses),
@@ -87,7 +89,7 @@ impl<'a> Reading<'a> {
             report_freed(&self.view, since, from);
         }
         let bounds = [self.range.since, self.range.until];
-        report_doubt(&self.view, from..=self.selection.searched_to, bounds);
+        report_doubt(&self.view, self.selection.searched.clone(), bounds);
         let later = from_fn(|| read(&mut self.selection, &mut self.view, self.chooses));
         let records = self.first.take().into_iter().chain(later);
         let printed = match print_each(records.take(limit), show) {

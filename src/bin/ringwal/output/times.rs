@@ -1,15 +1,35 @@
-//! Says why a selection by time may lack records, or have others.
+//! Starts at a time, and says why a selection by time may lack records, or have others.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
 use std::ops::RangeInclusive;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use indicatif::HumanDuration;
 use ringwal::Seq;
 
 use crate::output::stdio::say_also;
 use crate::output::view::View;
+
+/// Calls `start` with the first record that was written at or after `since`, or with the next one
+/// to be written. Calls it again if a writer has overtaken the view meanwhile.
+pub(crate) fn start_at_time<T>(
+    view: &mut View,
+    since: u64,
+    mut start: impl FnMut(Seq) -> ringwal::Result<T>,
+) -> ringwal::Result<T> {
+    let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(since);
+    let started = loop {
+        let started = view.reader.seq_at_time(time).and_then(&mut start);
+        // The search skips what a writer has freed meanwhile, and the notice must know of it.
+        if !view.restart_if_overtaken(view.recovery().first_seq)? {
+            break started?;
+        }
+    };
+    report_freed(view, since, Seq::FIRST);
+    report_doubt(view, Seq::FIRST..=view.reader.end_seq(), [Some(since), None]);
+    Ok(started)
+}
 
 /// Says so if the log may have freed records from `from` on that were written at or after `since`.
 pub(crate) fn report_freed(view: &View, since: u64, from: Seq) {

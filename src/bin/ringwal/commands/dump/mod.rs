@@ -1,4 +1,4 @@
-//! `ringwal dump`: prints the records of a log in order, without modifying it.
+//! `ringwal dump`: prints the records of a log, without modifying it.
 
 mod decode;
 mod stream;
@@ -16,6 +16,7 @@ use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
 use crate::output::reading::Reading;
 use crate::output::records::write_formatted;
+use crate::output::selection::Order;
 use crate::output::view::View;
 
 /// `ringwal dump`.
@@ -28,6 +29,8 @@ Examples:
   ringwal dump /srv/log --since 2026-12-18 --until '2026-12-18 10:00+01:00'
   # One record.
   ringwal dump /srv/log --from 4711 --limit 1 --format jsonl
+  # The 100 records before that one, newest first.
+  ringwal dump /srv/log --reverse --to 4710 --limit 100
   # One record of a stream.
   ringwal dump /srv/log --stream 7 --index 0
   # One decoder process per record.
@@ -41,9 +44,9 @@ Pipes and files get the exact bytes.
 --since and --until follow the wall clock. After it was set, or after a suspend, the printed times
 differ from it until the log is reopened.
 
-With a range or a limit, dump reads only that part and the last segment. It stops with exit code 1
-at any damage that it meets; `ringwal verify` checks the whole log. With --since, standard error
-says if records of that time may have been freed.
+With a range, a limit or --reverse, dump reads only what it prints and the last segment. It stops
+with exit code 1 at any damage that it meets; `ringwal verify` checks the whole log. With --since,
+standard error says if records of that time may have been freed.
 
 dump takes no lock and can run while the log is being written. If the writer overtakes the output
 and frees its next record, the exit code is 1: make a `ringwal backup`, and dump that copy.")]
@@ -52,6 +55,12 @@ pub(crate) struct DumpArgs {
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
+    /// Print the newest record first.
+    ///
+    /// The range is the same, so the output begins at --to or --until, and --limit counts from
+    /// there.
+    #[arg(long)]
+    pub(crate) reverse: bool,
     #[command(flatten)]
     pub(crate) of: StreamArgs,
     #[command(flatten)]
@@ -72,7 +81,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     args.range.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let view = View::open(&dir, shard, args.range.is_part())?;
+    let view = View::open(&dir, shard, args.range.is_part() || args.reverse)?;
     let kind = view.recovery().kind;
     if let Some(other) = kind.filter(|kind| *kind != Kind::Streams && args.of.stream.is_some()) {
         let dir = dir.display();
@@ -82,7 +91,9 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     }
     let chooses = |record: &Record| args.of.chooses(record);
     let style = args.style.of(kind);
-    let log = Reading::begin(view, &args.range, args.of.stream.is_some().then_some(&chooses))?;
+    let order = if args.reverse { Order::NewestFirst } else { Order::OldestFirst };
+    let log =
+        Reading::begin(view, &args.range, order, args.of.stream.is_some().then_some(&chooses))?;
     let mut is_empty = true;
     let code = log.print(|out, record| {
         is_empty = false;

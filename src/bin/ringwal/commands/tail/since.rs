@@ -2,13 +2,12 @@
 
 use std::cell::Cell;
 use std::path::Path;
-use std::time::{Duration, SystemTime};
 
 use ringwal::replication::{History, ShardId};
-use ringwal::{Record, Result, Seq};
+use ringwal::{Record, Result};
 
 use crate::commands::tail::source::Source;
-use crate::output::times::{report_doubt, report_freed};
+use crate::output::times::start_at_time;
 use crate::output::view::View;
 
 /// Judges each batch by its own time. Times can fall after a restart, and in an import.
@@ -22,18 +21,9 @@ pub(super) struct Since {
 impl Since {
     /// Opens a tail at the first record that was written at or after `nanos`.
     pub(super) fn open(dir: &Path, shard: ShardId, nanos: u64) -> Result<(Source, Since)> {
-        let time = SystemTime::UNIX_EPOCH + Duration::from_nanos(nanos);
         let mut view = View::open(dir, shard, true)?;
-        let source = loop {
-            let start = view.reader.seq_at_time(time);
-            let opened = start.and_then(|start| Source::open_tail(&view.log(), start.into()));
-            // The search skips what a writer has freed meanwhile, and the notice must know of it.
-            if !view.restart_if_overtaken(view.recovery().first_seq)? {
-                break opened?;
-            }
-        };
-        report_freed(&view, nanos, Seq::FIRST);
-        report_doubt(&view, Seq::FIRST..=view.reader.end_seq(), [Some(nanos), None]);
+        let log = view.log();
+        let source = start_at_time(&mut view, nanos, |seq| Source::open_tail(&log, seq.into()))?;
         let history = view.log().consumers().history().unwrap_or_default();
         Ok((source, Since { nanos, history, last: Cell::new(None) }))
     }
