@@ -5,8 +5,8 @@
 #   scripts/releases/run.sh check [PART...]  runs these parts, or all of them:
 #       RELEASE   kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
-#       mixed     runs the last release together with the current commands, as in a rolling upgrade:
-#                 followers, a switchover, consumers, writers, state machines and the archive
+#       mixed     upgrades a pair of the last release in both orders, and lets that release and this
+#                 one take turns as followers, consumers, writers, state machines and archivers
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RINGWAL and RINGWAL_ARCHIVE name the
 # current commands, which are built otherwise. KILLS is the number of kills of each release
@@ -20,9 +20,9 @@ work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # docs/upgrading.md lists the formats.
 commits=(
     [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
-    [8]=3868c365 [19]=da767ce5
+    [8]=3868c365 [19]=da767ce5 [20]=006ba312
 )
-last=19
+last=20
 export CARGO_PROFILE_DEV_DEBUG=0
 
 fail() {
@@ -132,6 +132,10 @@ golden() {
             golden_machines "$1" "$target/machine"
         fi
     fi
+    if [ "$1" = 19 ]; then
+        # Only its archives, whose entries have no consumers, differ in format from the next release's.
+        rm -r "$target"/{cut,demoted,kv,machine,promoted,raw}*
+    fi
     # A lock file holds only a process id, and a spare of zeros says nothing.
     find "$target" \( -name '*lock' -o -name '*spare-0*' \) -delete
 }
@@ -203,8 +207,8 @@ append() {
 
 # same LOG COPY: both have the same records.
 same() {
-    cmp <("$RINGWAL" dump "$1" --format digest) <("$RINGWAL" dump "$2" --format digest) ||
-        fail "$2 differs from $1"
+    local dump=("$RINGWAL" dump --shard 0 --format digest)
+    cmp <("${dump[@]}" "$1") <("${dump[@]}" "$2") || fail "$2 differs from $1"
 }
 
 # follow FOLLOWER SHIPPER LOG: brings LOG-copy up to date.
@@ -316,6 +320,36 @@ machine_turns() {
     "$1" "$5-copy" 20 25 close
 }
 
+# rolling_upgrade RELEASE leader|standby: upgrades that machine of a pair, then the other, and then
+# switches over. The leader has a consumer, an archiver and a second shard. As the changelog's upgrade
+# steps require, the archiver and `demote` name their shard, but the existing follower's `ship` need not.
+rolling_upgrade() {
+    local log=$scratch/$2-first upgraded
+    local leader=$work/ringwal-r$1 standby=$work/ringwal-r$1 archiver=$work/ringwal-archive-r$1
+    echo other | "$leader" append "$log" --shard 1 2>/dev/null
+    for upgraded in none "$2" "leader standby"; do
+        [[ $upgraded != *leader* ]] || leader=$RINGWAL archiver=$RINGWAL_ARCHIVE
+        [[ $upgraded != *standby* ]] || standby=$RINGWAL
+        append "$leader" "$log" 10
+        "$leader" tail "$log" --shard 0 --consumer audit >>"$log-consumed"
+        append "$leader" "$log" 10
+        "$archiver" run "$log" "file://$log-archive" --shard 0 --once >/dev/null
+        follow "$standby" "$leader" "$log"
+        same "$log" "$log-copy"
+    done
+    "$RINGWAL" promote "$log-copy" >/dev/null
+    "$RINGWAL" demote "$log" --shard 0 >/dev/null
+    append "$RINGWAL" "$log-copy" 10
+    "$RINGWAL" tail "$log-copy" --consumer audit >>"$log-consumed"
+    "$RINGWAL" dump "$log-copy" | cmp - "$log-consumed" || fail "the consumer skipped or repeated"
+    "$RINGWAL" follow "$log" --shard 0 --name old --once -- "$RINGWAL" ship "$log-copy" >/dev/null
+    same "$log" "$log-copy"
+    "$RINGWAL_ARCHIVE" run "$log-copy" "file://$log-archive" --once >/dev/null
+    "$RINGWAL_ARCHIVE" restore "file://$log-archive" "$log-restored" >/dev/null
+    same "$log" "$log-restored"
+    echo "mixed: a pair of release $1 is upgraded with the $2 first, and then switches over"
+}
+
 mixed() {
     local appended=0 old=$work/ringwal-r$1
     if [ -z "${RINGWAL_ARCHIVE:-}" ]; then
@@ -325,6 +359,8 @@ mixed() {
     program cut . cut
     build "$1" ringwal
     build "$1" ringwal-archive
+    rolling_upgrade "$1" standby
+    rolling_upgrade "$1" leader
     mixed_writers "$1"
     mixed_archive "$1"
     mixed_streams "$old" "$RINGWAL" "old-follower-$1"
