@@ -16,8 +16,26 @@ use crate::error::{Error, Result};
 use crate::history::History;
 use crate::request::Archive;
 
+/// The side of a restore that a time selects.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Bound {
+    Start,
+    End,
+}
+
+impl Bound {
+    /// The option that selects this side without a clock.
+    pub(crate) fn option_by_number(self) -> &'static str {
+        match self {
+            Bound::Start => "--from-seq",
+            Bound::End => "--to-seq",
+        }
+    }
+}
+
 pub(crate) struct Dating {
-    /// The time at which the restore ends.
+    pub(crate) bound: Bound,
+    /// The time at which the restore ends, or after which it begins.
     pub(crate) target_nanos: u64,
     /// A batch in doubt gets its earliest possible time.
     pub(crate) is_lenient: bool,
@@ -31,7 +49,7 @@ pub(crate) struct Dating {
 }
 
 impl Dating {
-    pub(crate) async fn of(history: &History, target_nanos: u64) -> Result<Dating> {
+    pub(crate) async fn of(history: &History, target_nanos: u64, bound: Bound) -> Result<Dating> {
         let archive = &history.archive;
         let mut histories = vec![archive.log_history(&history.end).await?];
         // A log forgets the clocks of the records that it has freed. Earlier entries have them.
@@ -51,7 +69,14 @@ impl Dating {
             }
         }
         let doubt_nanos = AtomicU64::new(0);
-        Ok(Dating { target_nanos, is_lenient: true, histories, late_from: None, doubt_nanos })
+        Ok(Dating {
+            bound,
+            target_nanos,
+            is_lenient: true,
+            histories,
+            late_from: None,
+            doubt_nanos,
+        })
     }
 
     /// Whether the log has recorded the clock of record `seq`.
@@ -139,10 +164,12 @@ impl Dating {
     pub(crate) fn warn(&self, archive: &Archive) {
         let doubt = Duration::from_nanos(self.doubt_nanos.load(Relaxed));
         if !doubt.is_zero() {
+            let verb = if self.bound == Bound::Start { "begin" } else { "end" };
+            let option = self.bound.option_by_number();
             archive.notice(format_args!(
                 "the log's times around that moment are uncertain by {doubt:.0?}, because its \
-                 clock was set, or its machine was suspended or down, so the restore may end too \
-                 early or too late; --to-seq needs no clock"
+                 clock was set, or its machine was suspended or down, so the restore may {verb} \
+                 too early or too late; {option} needs no clock"
             ));
         }
     }

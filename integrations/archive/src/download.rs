@@ -48,8 +48,8 @@ pub(crate) struct Entry {
     pub(crate) bytes: u64,
 }
 
-/// An entry's or a pack's number, and its object if it exists.
-type Found = (u64, Result<Option<Part>>);
+/// What is known about an entry or a pack, and its object if it exists.
+type Found<K> = (K, Result<Option<Part>>);
 
 pub(crate) fn missing(entry: u64) -> Error {
     Error::Damaged { entry, problem: "is missing" }
@@ -63,10 +63,11 @@ fn decode(number: u64, part: Part) -> Result<Entry> {
     Ok(Entry { header, batches, bytes: part.size() })
 }
 
-/// The entry in `slot` of a pack that is downloaded, unless the pack lacks it.
+/// The entry in `slot`, unless the downloaded part of the pack lacks it.
 pub(crate) fn unpack(pack: &Part, slot: &Slot) -> Option<Part> {
-    let bytes = pack.bytes.get(slot.range.start as usize..slot.range.end as usize)?.to_vec();
     let range = slot.range.clone();
+    let start = range.start.checked_sub(pack.range.start)?;
+    let bytes = pack.bytes.get(start as usize..(range.end - pack.range.start) as usize)?.to_vec();
     let stored_nanos = slot.stored_nanos;
     (!bytes.is_empty()).then(|| Part { range, bytes, stored_nanos, ..Part::default() })
 }
@@ -173,27 +174,50 @@ impl Archive {
         Ok(self.fill(start, OBJECT_BYTES_MAX).await?.map(|part| part.bytes))
     }
 
+    /// The index of a pack, and the start of its part with the entries `numbers`. A short restore
+    /// would otherwise download a thousand entries for each one that it needs.
+    async fn open_pack(
+        &self,
+        pack: u64,
+        numbers: RangeInclusive<u64>,
+    ) -> Result<Option<(Vec<Slot>, Part)>> {
+        if pack > self.seen.pack.load(Relaxed) {
+            return Ok(None);
+        }
+        let Some(mut part) = self.get(self.path(PACK, pack), START_BYTES).await? else {
+            return Ok(None);
+        };
+        let slots = self.index(pack, &part)?;
+        let wanted = self.entries_of(pack).zip(&slots).filter(|it| numbers.contains(&it.0));
+        let ranges = wanted.map(|(_, slot)| slot.range.clone());
+        let range = ranges.reduce(|first, last| first.start..last.end).unwrap_or_default();
+        part.bytes.truncate(range.end as usize);
+        part.bytes.drain(..part.bytes.len().min(range.start as usize));
+        part.range = range.start..range.end.min(part.range.end);
+        Ok(Some((slots, part)))
+    }
+
     /// The given entries in order, each verified or with its damage.
     pub(crate) fn entries(
         &self,
         numbers: RangeInclusive<u64>,
     ) -> impl Stream<Item = (u64, Result<Entry>)> + Send + Unpin + '_ {
         let packs = stream::iter(self.pack_of(*numbers.start())..=self.pack_of(*numbers.end()));
+        let (first, last) = numbers.clone().into_inner();
         let packs = packs.map(move |pack| async move {
-            let is_known = pack <= self.seen.pack.load(Relaxed);
-            let path = self.path(PACK, pack);
-            (pack, if is_known { self.get(path, START_BYTES).await } else { Ok(None) })
+            match self.open_pack(pack, first..=last).await {
+                Ok(Some((slots, part))) => ((pack, slots), Ok(Some(part))),
+                opened => ((pack, Vec::new()), opened.map(|_| None)),
+            }
         });
         let packs = self.completed(packs.buffered(REQUESTS.div_ceil(4)), PACK_AHEAD_BYTES);
-        let unpacked = packs.flat_map(move |(pack, found)| {
-            let found = found
-                .and_then(|part| part.map(|part| Ok((self.index(pack, &part)?, part))).transpose());
+        let unpacked = packs.flat_map(move |((pack, slots), found)| {
             let numbers = numbers.clone();
             let wanted =
                 self.entries_of(pack).enumerate().filter(move |it| numbers.contains(&it.1));
             stream::iter(wanted.map(move |(at, number)| {
                 let found = found.as_ref().map_err(Error::clone).map(Option::as_ref);
-                let copy = |(slots, part): &(Vec<Slot>, Part)| unpack(part, slots.get(at)?);
+                let copy = |part: &Part| unpack(part, slots.get(at)?);
                 (number, found.map(|found| found.map(copy)))
             }))
         });
@@ -225,14 +249,14 @@ impl Archive {
 
     /// Downloads the rest of each object, for as many at a time as fit into `bytes_max` and into the
     /// memory that is left.
-    fn completed<'a>(
+    fn completed<'a, K: Send + 'a>(
         &'a self,
-        starts: impl Stream<Item = Found> + Send + 'a,
+        starts: impl Stream<Item = Found<K>> + Send + 'a,
         bytes_max: u64,
-    ) -> impl Stream<Item = Found> + Send + 'a {
+    ) -> impl Stream<Item = Found<K>> + Send + 'a {
         let mut starts = starts.boxed().fuse();
         let mut running = FuturesOrdered::new();
-        let mut next = None::<Found>;
+        let mut next = None::<Found<K>>;
         let mut held = 0;
         stream::poll_fn(move |context| {
             while running.len() < *REQUESTS {
@@ -249,7 +273,7 @@ impl Archive {
                         && (size <= START_BYTES
                             || memory::require((all + SPARE_BYTES) as _).is_ok())
                 };
-                let Some((number, start)) = next.take_if(|_| running.is_empty() || fits()) else {
+                let Some((key, start)) = next.take_if(|_| running.is_empty() || fits()) else {
                     break;
                 };
                 held += size;
@@ -258,7 +282,7 @@ impl Archive {
                         Ok(Some(part)) if size <= OBJECT_BYTES_MAX => self.fill(part, size).await,
                         start => start,
                     };
-                    (size, (number, part))
+                    (size, (key, part))
                 });
             }
             match running.poll_next_unpin(context) {

@@ -40,7 +40,7 @@ pub enum Error {
     /// An entry is missing or damaged.
     Damaged { entry: u64, problem: &'static str },
     /// The archive belongs to another log. With `is_related`, a take-over may be possible.
-    /// A salvaged log counts as another, and cannot take over.
+    /// A salvaged log or an excerpt counts as another, and cannot take over.
     OtherLog { is_related: bool },
     /// The archive was fenced, or another archiver has taken it over.
     Fenced,
@@ -54,6 +54,8 @@ pub enum Error {
     NotArchived { seq: Seq },
     /// The timeline cannot be restored to the requested point.
     NotRestorable { timeline: u64, reason: &'static str },
+    /// The requested [excerpt](crate::Start) cannot be made.
+    Excerpt { reason: &'static str },
     /// An option is out of range.
     Option { name: &'static str, expected: &'static str },
     /// The archiver was closed or dropped.
@@ -93,6 +95,7 @@ impl Error {
                 | Error::OtherLog { .. }
                 | Error::Copy
                 | Error::NotRestorable { .. }
+                | Error::Excerpt { .. }
                 | Error::Option { .. }
                 | Error::Log(
                     Log::NotALog { .. }
@@ -152,10 +155,10 @@ impl fmt::Display for Error {
             Error::OtherLog { is_related: false } => write!(
                 f,
                 "the archive and the directory have different logs; check the URL and the \
-                 directory; a salvaged log counts as another, even if it has records in common \
-                 with the old one; to archive the log, use a new prefix {REMOVE_FIRST}; to follow \
-                 the archive, run `restore --follow` once with --start-anew; keep the old archive \
-                 or the old replica's files, which may have the lost records",
+                 directory; a salvaged log or an excerpt counts as another, even if it has records \
+                 in common with the old one; to archive the log, use a new prefix {REMOVE_FIRST}; \
+                 to follow the archive, run `restore --follow` once with --start-anew; keep the \
+                 old archive or the old replica's files, which may have the lost records",
             ),
             Error::Fenced => f.write_str(
                 "the archive was fenced or taken over, so this log is no longer archived; stop \
@@ -189,6 +192,7 @@ impl fmt::Display for Error {
                 "timeline {timeline} {reason}; the archive's status lists what can be restored, \
                  and --timeline selects an earlier timeline"
             ),
+            Error::Excerpt { reason } => write!(f, "cannot restore this excerpt: {reason}"),
             Error::Option { name, expected } => write!(f, "option {name} must be {expected}"),
             Error::Stopped => f.write_str("the archiver has stopped; start another one"),
             Error::Moved => f.write_str(

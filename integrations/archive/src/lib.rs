@@ -5,6 +5,8 @@
 // store     the names of objects, and how they are created and listed
 // download  finds entries in packs or on their own, and downloads many at a time
 // history   finds entries by sequence number or time, across timelines
+// bounds    finds the records at which a restore ends, or an excerpt begins
+// excerpt   a restore that begins at a chosen record
 // begin     decides how an archiver continues an archive; fencing
 // consumers which table of the log's consumers an entry has, and a copy takes
 // writer    turns a log's batches into entries
@@ -13,6 +15,7 @@
 
 mod archiver;
 mod begin;
+mod bounds;
 mod cause;
 mod clock;
 mod consumers;
@@ -23,6 +26,7 @@ mod download;
 mod earlier;
 mod entry;
 mod error;
+mod excerpt;
 mod history;
 mod loader;
 mod memory;
@@ -45,6 +49,7 @@ mod writer;
 pub use archiver::{Archiver, ArchiverBuilder, ArchiverStatus, DEFAULT_NAME};
 pub use entry::Reason;
 pub use error::{Error, Result};
+pub use excerpt::{Start, has_excerpts};
 pub use object_store;
 pub use prune::Pruned;
 pub use restore::{Plan, Restore, Target};

@@ -4,29 +4,29 @@ use std::path::{Path, PathBuf};
 
 use ringwal::cli_support::private::close_unless_in_use;
 use ringwal::cli_support::{
-    Contents, MakeError, Maker, NewLog, Replacement, absolute_word, is_directory,
+    Contents, Lineage, MakeError, Maker, NewLog, Replacement, absolute_word, is_directory,
 };
 use ringwal::replication::{Batches, ConsumerTable, LogIdentity, RetentionPoint};
 use ringwal::wal::{WalConfig, WalHandle};
 use ringwal::{BackupReport, Kind, Log, Rebuild, Replaced, Seq};
 
 use crate::begin::wall_nanos;
+use crate::bounds::{End, end_at};
 use crate::clock::skew;
-use crate::dating::Dating;
 use crate::download::Dated;
-use crate::entry::Header;
 use crate::error::{Error, Result};
+use crate::excerpt::{Excerpt, Start};
 use crate::history::{History, Run};
 use crate::loader::Loader;
 use crate::store::Archive;
 
-/// Where a restored log ends. It always ends with a whole batch.
+/// Where a restored log ends. Unless it is an [excerpt](Start), it ends with a whole batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Target {
     /// At the last archived record.
     Latest,
-    /// At the last batch that ends at or before this record.
+    /// At the last batch that ends at or before this record. An excerpt ends at this very record.
     Seq(Seq),
     /// Before the first batch that is later than this time, in nanoseconds since the Unix epoch.
     /// A batch has its [wall-clock time](ringwal::replication::History::wall_time_of), and a
@@ -45,6 +45,7 @@ pub enum Target {
 #[must_use = "a restore does nothing until it is planned and run"]
 pub struct Restore {
     archive: Archive,
+    start: Start,
     target: Target,
     timeline: Option<u64>,
     last_entry: u64,
@@ -55,7 +56,7 @@ pub struct Restore {
 #[non_exhaustive]
 pub struct Plan {
     /// The archived log. The restored one gets a new id, unless a salvage or an import has marked
-    /// the archived one.
+    /// the archived one. An excerpt always gets a new one.
     pub identity: LogIdentity,
     /// The timeline.
     pub timeline: u64,
@@ -68,9 +69,10 @@ pub struct Plan {
     /// The number of entries to download.
     pub entries: u64,
     /// The consumers that the log gets, at the newest positions on any timeline. One that has
-    /// processed records which the log lacks gets [`ringwal::Error::Diverged`]. `None` if the
-    /// archive has no table of them, because release 0.1.16 or earlier wrote it last.
+    /// processed records which the log lacks gets [`ringwal::Error::Diverged`]. `None` for an
+    /// excerpt, and if release 0.1.16 or earlier wrote the archive last.
     pub consumers: Option<ConsumerTable>,
+    is_excerpt: bool,
     pub(crate) point: RetentionPoint,
     log_history: ringwal::replication::History,
     runs: Vec<Run>,
@@ -78,19 +80,12 @@ pub struct Plan {
     command: Option<String>,
 }
 
-/// The last record of a restore.
-struct End {
-    seq: Seq,
-    time_nanos: u64,
-    /// The retention points to try, in order.
-    points: Vec<Option<RetentionPoint>>,
-}
-
 impl Archive {
     /// Returns a restore of the newest timeline, up to its last record.
     pub fn restore(&self) -> Restore {
         Restore {
             archive: self.clone(),
+            start: Start::Retained,
             target: Target::Latest,
             timeline: None,
             last_entry: u64::MAX,
@@ -109,6 +104,11 @@ impl Archive {
 }
 
 impl Restore {
+    /// Where the restored log begins.
+    pub fn from(self, start: Start) -> Restore {
+        Restore { start, ..self }
+    }
+
     /// Where the restored log ends.
     pub fn to(self, target: Target) -> Restore {
         Restore { target, ..self }
@@ -124,12 +124,13 @@ impl Restore {
         Restore { last_entry, ..self }
     }
 
-    /// Finds the end, and the retention point that is valid there. The log begins at that point.
+    /// Finds the end, and the retention point that is valid there. The log begins at that point,
+    /// unless it has another [start](Self::from).
     ///
     /// # Errors
     ///
     /// [`Error::NotRestorable`], [`Error::Empty`], [`Error::Foreign`], [`Error::Version`],
-    /// [`Error::Damaged`], [`Error::Store`].
+    /// [`Error::Excerpt`], [`Error::Damaged`], [`Error::Store`].
     pub async fn plan(self) -> Result<Plan> {
         let archive = &self.archive;
         let last_entry = self.last_entry;
@@ -142,8 +143,11 @@ impl Restore {
         };
         let (floor, last, Dated { header: mut end, stored_nanos }) =
             archive.within_bounds(newest).await?;
-        if let (Target::TimeNanos(_), Some(skew)) = (self.target, skew(wall_nanos(), stored_nanos))
-        {
+        let has_time = matches!(
+            (self.start, self.target),
+            (Start::TimeNanos(_), _) | (_, Target::TimeNanos(_))
+        );
+        if has_time && let Some(skew) = skew(wall_nanos(), stored_nanos) {
             archive.notice(format_args!(
                 "this machine's clock is at least {skew:?} behind the store's; an age selects a \
                  time that is too early, so give a date or set the clock"
@@ -162,10 +166,13 @@ impl Restore {
                 }
                 end = previous.filter(|it| it.timeline >= timeline).ok_or(unknown.clone())?;
             }
-            let oldest = end.point.as_ref().filter(|_| self.target == Target::Latest);
-            let oldest = oldest.map_or(Seq::NONE, |point| point.first_seq);
+            let oldest = match (self.start, self.target, &end.point) {
+                (Start::Retained, Target::Latest, Some(point)) => point.first_seq,
+                (Start::Seq(seq), Target::Latest | Target::Seq(_), _) => seq,
+                _ => Seq::NONE,
+            };
             let history = archive.history(end.clone(), floor, oldest).await?;
-            let planned = plan(&history, floor, self.target).await;
+            let planned = plan(&history, floor, self.start, self.target).await;
             if let (Target::TimeNanos(time), Ok(_) | Err(Error::NotRestorable { .. })) =
                 (self.target, &planned)
             {
@@ -177,6 +184,9 @@ impl Restore {
                 }
             }
             let planned = planned?;
+            if planned.is_excerpt {
+                return Ok(planned);
+            }
             let consumers = archive.consumers_to_restore(&end, floor, last).await?;
             Ok(Plan { consumers, ..planned })
         };
@@ -187,172 +197,20 @@ impl Restore {
     }
 }
 
-async fn plan(history: &History, floor: u64, target: Target) -> Result<Plan> {
-    let Header { last, identity, timeline, .. } = history.end;
-    let End { seq: last_seq, time_nanos: last_time_nanos, points } = match target {
-        Target::Seq(seq) if seq > last.seq() => {
-            return Err(history.not_restorable("ends before that record"));
-        }
-        Target::Seq(seq) if seq < last.seq() => {
-            let (at, entry) = history.locate(seq.next()).await?;
-            end_in(history, at, &entry, |last_seq, _| last_seq <= seq).await?
-        }
-        Target::TimeNanos(time) => end_at_time(history, floor, time).await?,
-        _ => latest(history, floor).await?,
-    };
+async fn plan(history: &History, floor: u64, start: Start, target: Target) -> Result<Plan> {
+    if let Some(excerpt) = Excerpt::find(history, floor, start, target).await? {
+        let plan = Plan::of(history, excerpt.point, excerpt.last_seq, excerpt.last_time_nanos);
+        return Ok(Plan { is_excerpt: true, ..plan.await? });
+    }
+    let End { seq: last_seq, time_nanos, points } = end_at(history, floor, target).await?;
     let mut error = history.not_restorable("has no complete copy of the log at that point");
     for point in points.into_iter().flatten().filter(|it| it.valid_from <= last_seq) {
-        let first_seq = point.first_seq;
-        let archive = history.archive.clone();
-        match history.runs(first_seq, last_seq).await {
+        match Plan::of(history, point, last_seq, time_nanos).await {
             Err(pruned @ Error::NotRestorable { .. }) => error = pruned,
-            runs => {
-                let runs = runs?;
-                let entries = runs.iter().map(|(it, _)| it.end() + 1 - it.start()).sum();
-                let log_history = archive.log_history(&history.end).await?;
-                let by_wall = log_history.wall_time_of(last_seq, last_time_nanos);
-                let by_wall = by_wall.filter(|_| last_time_nanos != 0);
-                return Ok(Plan {
-                    identity,
-                    timeline,
-                    first_seq,
-                    last_seq,
-                    last_time_nanos: by_wall.map_or(last_time_nanos, |(time, _)| time),
-                    entries,
-                    consumers: None,
-                    point,
-                    log_history,
-                    runs,
-                    archive,
-                    command: None,
-                });
-            }
+            planned => return planned,
         }
     }
     Err(error)
-}
-
-async fn latest(history: &History, floor: u64) -> Result<End> {
-    let end = &history.end;
-    let mut points = vec![history.end.point.clone()];
-    if floor > 1 {
-        // If the next entry is lost, a prune may have kept only what that entry's point needs.
-        let next = history.archive.header_in_floor(floor, end.number + 1).await?;
-        let follows = |it: &Header| it.previous_digest == end.digest && it.timeline == end.timeline;
-        points.extend(next.filter(follows).map(|next| next.point));
-    }
-    Ok(End { seq: end.last.seq(), time_nanos: end.last.time_nanos(), points })
-}
-
-async fn end_at_time(history: &History, floor: u64, time: u64) -> Result<End> {
-    // A clock that was ahead makes early batches look later than the target, and the search could
-    // stop at one. So it first passes every batch in doubt. If it then ends at a batch that is not
-    // in doubt, all earlier ones precede the target, whatever their times say.
-    let mut dating = Dating::of(history, time).await?;
-    let mut found = search(history, floor, &dating).await;
-    let mut is_in_doubt = dating.take_doubt();
-    if let Ok((end, _)) = &found {
-        dating.time(end.seq, end.time_nanos);
-        is_in_doubt = dating.take_doubt();
-    }
-    dating.is_lenient = false;
-    if is_in_doubt {
-        found = search(history, floor, &dating).await;
-    }
-    // So far, the search has passed the batches without a clock, which precede all others. They
-    // matter only if it has found no end after them.
-    if !found.as_ref().is_ok_and(|(end, _)| dating.has_clock(end.seq))
-        && dating.order_undated(history).await?
-    {
-        found = search(history, floor, &dating).await;
-    }
-    if is_in_doubt {
-        dating.warn(&history.archive);
-    }
-    let (end, entry) = found?;
-    entry.inspect(|entry| warn_of_clock(&history.archive, &dating, entry));
-    Ok(end)
-}
-
-/// The end at the target, and the entry that decided it.
-async fn search(history: &History, floor: u64, dating: &Dating) -> Result<(End, Option<Dated>)> {
-    let time = dating.target_nanos;
-    let last_time = dating.time_at(history.end.last);
-    if time > last_time {
-        let reason = "has no batch as late as that time, so omit the time to restore all of it";
-        return Err(history.not_restorable(reason));
-    } else if time == last_time {
-        return Ok((latest(history, floor).await?, None));
-    }
-    let was_stored = |it: &Dated| dating.was_stored(it);
-    let is_later = |it: &Dated| dating.time_at(it.header.last) > time;
-    for (at, span) in history.spans.iter().enumerate() {
-        let is_past =
-            |it: &Dated| Ok(is_later(it) && !was_stored(it) || it.header.last.seq() >= span.limit);
-        let (before, found) = history.archive.bisect(span.entries.clone(), is_past).await?;
-        let Some(found) = found else { continue };
-        let entry = &found.header;
-        let is_kept = was_stored(&found);
-        let overruled = before.filter(|it| it.header.last == entry.after && is_later(it));
-        if dating.time_at(entry.after) > time && overruled.is_none() && !is_kept {
-            // The later batch is in an entry that is pruned or unreadable.
-            let located = history.locate(entry.after.seq()).await;
-            return Err(located.err().unwrap_or(history.too_early()));
-        }
-        let is_wanted = |seq, nanos| dating.time(seq, nanos) <= time || is_kept;
-        let end = end_in(history, at, entry, is_wanted).await?;
-        if end.seq < span.begin.start_seq {
-            break;
-        } else if end.seq < span.limit || at + 1 == history.spans.len() {
-            let end = if end.seq < span.limit { end } else { latest(history, floor).await? };
-            return Ok((end, overruled.or(Some(found))));
-        }
-    }
-    Err(history.too_early())
-}
-
-/// Says so if the store contradicts the times of the entry at which a restore ends.
-fn warn_of_clock(archive: &Archive, dating: &Dating, Dated { header, stored_nanos }: &Dated) {
-    // A batch may wait long for its upload, but an entry goes to the store when it is written.
-    let (skew, effect) = match skew(*stored_nanos, dating.time_at(header.last)) {
-        Some(skew) => (Some(skew), "ahead of the store's, so all that the store had then is kept"),
-        None => (
-            skew(header.written_nanos, *stored_nanos),
-            "behind the store's, unless the archive was copied, so later records may be included",
-        ),
-    };
-    if let Some(skew) = skew {
-        archive.notice(format_args!(
-            "at entry {}, the log's clock was {skew:?} {effect}; --to-seq needs no clock",
-            header.number
-        ));
-    }
-}
-
-/// The end before the first batch of `entry` that is not `wanted`, given its last record and time.
-async fn end_in(
-    history: &History,
-    at: usize,
-    entry: &Header,
-    wanted: impl Fn(Seq, u64) -> bool,
-) -> Result<End> {
-    let archive = &history.archive;
-    let span = &history.spans[at];
-    let (_, batches) = archive.entry(entry.number).await?;
-    let headers = batches.iter().flat_map(Batches::iter).map(|batch| *batch.header());
-    let headers = headers.take_while(|it| it.first_seq <= span.limit.get());
-    let ends = headers.map(|it| (span.limit.min(Seq::new(it.last_seq())), it.time_nanos));
-    let end = ends.take_while(|&(seq, time)| wanted(seq, time)).last();
-    let (seq, time_nanos) = end.unwrap_or((entry.after.seq(), entry.after.time_nanos()));
-    // The previous entry's point is valid at every record of this one.
-    let mut points = vec![entry.point.clone()];
-    let before = archive.last_readable(*span.entries.start()..=entry.number - 1).await?;
-    points.extend(before.map(|before| before.point));
-    if end.is_none() {
-        // The log ends before this entry, whose point is from a later moment.
-        points.reverse();
-    }
-    Ok(End { seq, time_nanos, points })
 }
 
 #[doc(hidden)]
@@ -366,6 +224,33 @@ impl MakeError for Error {
 }
 
 impl Plan {
+    /// The plan for the records from `point` to `last_seq`, whose batch has `time_nanos`.
+    async fn of(
+        history: &History,
+        point: RetentionPoint,
+        last_seq: Seq,
+        time_nanos: u64,
+    ) -> Result<Plan> {
+        let runs = history.runs(point.first_seq, last_seq).await?;
+        let log_history = history.archive.log_history(&history.end).await?;
+        let by_wall = log_history.wall_time_of(last_seq, time_nanos).filter(|_| time_nanos != 0);
+        Ok(Plan {
+            identity: history.end.identity,
+            timeline: history.end.timeline,
+            first_seq: point.first_seq,
+            last_seq,
+            last_time_nanos: by_wall.map_or(time_nanos, |(time, _)| time),
+            entries: runs.iter().map(|(it, _)| it.end() + 1 - it.start()).sum(),
+            consumers: None,
+            is_excerpt: false,
+            point,
+            log_history,
+            runs,
+            archive: history.archive.clone(),
+            command: None,
+        })
+    }
+
     /// Calls `each` with the records of every entry.
     pub(crate) async fn read(
         &self,
@@ -415,11 +300,18 @@ impl Plan {
     /// # Errors
     ///
     /// As [`run`](Self::run), and [`Error::Log`] with the errors of [`Log::restore`].
+    /// [`Error::Excerpt`] if the plan has a [start](Restore::from).
     pub async fn replace(
         &self,
         dir: impl AsRef<Path>,
         progress: impl FnMut(u64, u64),
     ) -> Result<Replaced> {
+        if self.is_excerpt {
+            return Err(Error::Excerpt {
+                reason: "it is only for reading, so it cannot replace a log; call `run` with a \
+                         new directory, or plan the restore without `from`",
+            });
+        }
         let dir = dir.as_ref();
         let replacement = self.replacement(dir)?;
         match self.done_by(&replacement)? {
@@ -435,7 +327,12 @@ impl Plan {
         let Plan { identity, first_seq, last_seq, last_time_nanos, .. } = *self;
         let checkpoint = self.point.checkpoint.clone();
         let wanted = Contents::new(identity, first_seq, last_seq, last_time_nanos, checkpoint);
-        Ok(replacement.done(&identity.into(), |_, log| Ok(Contents::of(log)? == wanted))?)
+        let archived = Lineage::new(identity.id, self.log_history.origin());
+        Ok(replacement.done(&identity.into(), |_, log| {
+            // An excerpt can have the same contents as a plain restore.
+            let is_excerpt = log.clone().consumers().lineage()?.excludes(archived);
+            Ok(is_excerpt == self.is_excerpt && Contents::of(log)? == wanted)
+        })?)
     }
 
     /// Sets the command that finishes an interrupted replacement. For `ringwal-archive`; not stable.
@@ -445,8 +342,10 @@ impl Plan {
     }
 
     fn replacement(&self, dir: &Path) -> Result<Replacement> {
-        let Plan { timeline, last_seq, identity, .. } = self;
-        let options = format!("--replace --timeline {timeline} --to-seq {last_seq}");
+        let Plan { timeline, first_seq, last_seq, identity, .. } = self;
+        let mode =
+            if self.is_excerpt { format!("--from-seq {first_seq}") } else { "--replace".into() };
+        let options = format!("{mode} --timeline {timeline} --to-seq {last_seq}");
         let usual = format!("ringwal-archive restore URL {} {options}", absolute_word(dir));
         let command = self.command.clone().unwrap_or(usual);
         Ok(Replacement::new(dir, Some(identity.shard), Maker::Restore, command)?)
@@ -487,7 +386,13 @@ impl Plan {
         mut progress: impl FnMut(u64, u64),
     ) -> Result<BackupReport> {
         log.make_private();
-        log.restores(self.identity, self.log_history.clone());
+        if self.is_excerpt {
+            log.mark_salvaged();
+            // They have the log's clocks, by which a reader finds a time.
+            log.keep_epochs(self.log_history.clone());
+        } else {
+            log.restores(self.identity, self.log_history.clone());
+        }
         log.keep_consumers(self.consumers.clone().unwrap_or_default());
         let mut loader = Loader::new(log);
         let mut done = 0;

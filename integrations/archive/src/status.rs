@@ -47,6 +47,9 @@ pub struct Timeline {
     pub reason: Reason,
     /// The record after which its own records begin.
     pub after: Seq,
+    /// Its first record that is not pruned, including those that it inherits; the one after
+    /// `last_seq` if there is none. An [excerpt](crate::Start) can begin here.
+    pub first_seq: Seq,
     /// Its last record.
     pub last_seq: Seq,
     /// The timeline can be restored to this record and to any later one. `None` if the archiver has
@@ -144,6 +147,7 @@ impl Archive {
                 number: begin.timeline,
                 reason: begin.reason.unwrap_or(Reason::Resume),
                 after,
+                first_seq: oldest,
                 last_seq: end.last.seq(),
                 restorable_from,
                 missing: has_gap.then(|| begin.missing_from..=begin.start_seq.prev()),

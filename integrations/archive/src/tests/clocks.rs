@@ -13,7 +13,7 @@ use super::faulty::Faulty;
 use super::sample::{HOUR_SECS, Sample, listen, objects, records_of};
 use crate::begin::wall_nanos;
 use crate::store::LOG;
-use crate::{Target, entry};
+use crate::{Start, Target, entry};
 
 const DAY_SECS: i64 = 24 * HOUR_SECS;
 const KEEP: Duration = Duration::from_hours(24);
@@ -142,6 +142,23 @@ async fn a_restore_to_a_time_is_right_or_warns_after_the_logs_clock_was_set() {
             let case = format!("{error_hours:?}, record {seq}: {}", notices());
             assert!(is_right || is_warned && seq <= doubted, "{case}");
             assert!(seq <= doubted || notices().is_empty(), "{case}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_excerpt_from_a_time_is_right_or_warns_after_the_logs_clock_was_set() {
+    for (error_hours, doubted) in [([-1, 0, 0], 2), ([1, 1, 0], 4), ([0, 1, 0], 0), ([0, -1, 0], 0)]
+    {
+        let (it, times) = stepped(error_hours).await;
+        set_clock(0, 2);
+        for (before, &time) in (1..).zip(&times[..5]) {
+            let (archive, notices) = listen(it.store.archive());
+            let plan = archive.restore().from(Start::TimeNanos(time)).plan().await;
+            let is_right = plan.is_ok_and(|plan| plan.first_seq.get() == before + 1);
+            let is_warned = notices().contains("may begin too early or too late; --from-seq");
+            let case = format!("{error_hours:?}, after record {before}: {}", notices());
+            assert!(is_right || is_warned && before <= doubted, "{case}");
         }
     }
 }

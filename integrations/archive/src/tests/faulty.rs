@@ -37,6 +37,7 @@ pub(super) struct State {
     pub(super) is_down: bool,
     /// A listing counts once for each page of 1,000 objects.
     pub(super) requests: u64,
+    pub(super) downloaded_bytes: u64,
     /// The values of `requests` at which a request fails with `failure`.
     pub(super) outage: Range<u64>,
     pub(super) failure: &'static str,
@@ -82,6 +83,7 @@ impl Faulty {
             ignores_ranges: false,
             is_down: false,
             requests: 0,
+            downloaded_bytes: 0,
             outage: 0..0,
             failure: "injected",
             forbids_deletes: false,
@@ -224,6 +226,7 @@ impl ObjectStore for Faulty {
         if is_rejected {
             return Err(error("Received non-partial response when range requested"));
         }
+        self.state().downloaded_bytes += found.range.end - found.range.start;
         let ahead_secs = self.state().ahead_secs_of.get(path).copied().unwrap_or(0);
         found.meta.last_modified += Duration::from_secs(ahead_secs.max(0).unsigned_abs());
         found.meta.last_modified -= Duration::from_secs(ahead_secs.min(0).unsigned_abs());

@@ -3,6 +3,7 @@
 mod cases;
 mod clocks;
 mod consumers;
+mod excerpts;
 mod failovers;
 mod faulty;
 mod format;

@@ -13,7 +13,7 @@ use ringwal::{BackupReport, ConsumerOptions, Consumers, Position, Seq};
 use ringwal_archive::object_store::ObjectStore;
 use ringwal_archive::{
     Archive, Archiver, ArchiverBuilder, ArchiverStatus, DEFAULT_NAME, Error, Lag, Plan, Pruned,
-    Reason, Restore, Result, Standby, Status, Target, Timeline, Verified,
+    Reason, Restore, Result, Standby, Start, Status, Target, Timeline, Verified,
 };
 
 async fn functions(store: Arc<dyn ObjectStore>, log: Consumers, replica: Replica) -> Result<()> {
@@ -29,6 +29,8 @@ async fn functions(store: Arc<dyn ObjectStore>, log: Consumers, replica: Replica
     let _: [bool; 2] = [error.is_transient(), error.is_request()];
     let _: ArchiverStatus = archiver.close().await?;
     let restore: Restore = archive.restore().timeline(1_u64).last_entry(1_u64);
+    let restore = restore.from(Start::Seq(Seq::FIRST)).from(Start::TimeNanos(1_u64));
+    let restore = restore.from(Start::Retained);
     let restore = restore.to(Target::Latest).to(Target::Seq(Seq::FIRST));
     let plan: Plan = restore.to(Target::TimeNanos(1_u64)).plan().await?;
     let _: BackupReport = plan.run("dir", progress).await?;
@@ -68,7 +70,7 @@ fields! {
     }
     Timeline {
         number: u64, reason: Reason, after: Seq, last_seq: Seq, restorable_from: Option<Seq>,
-        missing: Option<RangeInclusive<Seq>>
+        missing: Option<RangeInclusive<Seq>>, first_seq: Seq
     }
     Verified { entries: u64, records: u64, bytes: u64, problems: Vec<Error>, problem_count: u64 }
 }
@@ -89,6 +91,7 @@ fn errors(seq: Seq, text: &'static str, number: u64, log: ringwal::Error) -> Vec
         Error::Diverged { seq, last_common: Some(seq) },
         Error::NotArchived { seq },
         Error::NotRestorable { timeline: number, reason: text },
+        Error::Excerpt { reason: text },
         Error::Option { name: text, expected: text },
         Error::Stopped,
         Error::Log(log.clone()),
@@ -107,7 +110,7 @@ fn traits() {
     is_shared::<(Archiver, ArchiverBuilder)>();
     is_clone::<(Archive, ArchiverStatus, Error, Lag, Plan, Restore, Status, Timeline, Verified)>();
     is_default::<(ArchiverStatus, Pruned, Verified)>();
-    is_plain::<(Pruned, Reason, Target)>();
+    is_plain::<(Pruned, Reason, Start, Target)>();
     is_error::<Error>();
 }
 

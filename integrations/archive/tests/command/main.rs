@@ -14,6 +14,7 @@ mod copies;
 mod daemons;
 #[cfg(target_os = "linux")]
 mod encrypted;
+mod excerpts;
 mod fixture;
 mod interface;
 mod kill;

@@ -148,9 +148,11 @@ fn a_standby_starts_anew_after_damage_or_for_another_log_but_a_leader_does_not()
 
 #[test]
 fn an_interrupted_restore_is_finished_under_another_path_and_only_the_same_one_is_not_repeated() {
-    for (options, last, old_logs) in [("", 10, 1), (" --to-seq 5", 5, 2)] {
+    // The excerpt has the same records as the restore, but cannot take the log's place.
+    let cases = [("", "", 10, 1), ("", " --to-seq 5", 5, 2), (" --from-seq 1", "", 10, 2)];
+    for (interrupted, options, last, old_logs) in cases {
         let it = Fixture::archived();
-        it.json("restore URL new");
+        it.json(&format!("restore URL new{interrupted}"));
         it.append("other", 21..=22);
         let aside = it.path("other/replaced-17");
         fs::create_dir(&aside).unwrap();

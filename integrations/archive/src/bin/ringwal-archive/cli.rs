@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ringwal::Seq;
 use ringwal::cli_support::parse::{SECOND, parse_bytes, parse_duration, parse_time};
 use ringwal::replication::ShardId;
-use ringwal_archive::DEFAULT_NAME;
+use ringwal_archive::{DEFAULT_NAME, Start};
 
 use crate::credentials::Source;
 
@@ -22,6 +23,7 @@ Examples:
   ringwal-archive run /srv/log s3://backups/orders
   ringwal-archive status s3://backups/orders --log /srv/log
   ringwal-archive restore s3://backups/orders /srv/new --to-time '2026-12-18 03:00'
+  ringwal-archive restore s3://backups/orders /srv/last-week --from-time 7d
 
 A URL is file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
 
@@ -158,11 +160,19 @@ pub(crate) struct RestoreArgs {
     /// and shards stay. If the command is interrupted, repeat it.
     #[arg(long, conflicts_with = "follow")]
     pub(crate) replace: bool,
+    /// Begin at this record, even if the log had freed it. The result is an excerpt of a raw log or
+    /// an event log: it is only for reading, and has no checkpoint and no consumers.
+    #[arg(long, value_name = "SEQ", conflicts_with = "from_time")]
+    pub(crate) from_seq: Option<u64>,
+    /// Begin an excerpt with the first batch that is not earlier than this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    pub(crate) from_time: Option<u64>,
     /// End before the first batch that is later than this time: 2026-12-18 03:00 (UTC),
     /// @1797562800, or an age such as 15m.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "to_seq")]
     pub(crate) to_time: Option<u64>,
-    /// End with the last batch that ends at or before this record.
+    /// End with the last batch that ends at or before this record. An excerpt ends at this very
+    /// record.
     #[arg(long, value_name = "SEQ")]
     pub(crate) to_seq: Option<u64>,
     /// Restore this timeline instead of the newest; `status` lists them.
@@ -182,6 +192,17 @@ pub(crate) struct RestoreArgs {
     /// files to a subdirectory. If the command is interrupted, repeat it.
     #[arg(long, requires = "follow")]
     pub(crate) start_anew: bool,
+}
+
+impl RestoreArgs {
+    pub(crate) fn start(&self) -> Start {
+        let start = self.from_seq.map(|seq| Start::Seq(Seq::new(seq)));
+        start.or(self.from_time.map(Start::TimeNanos)).unwrap_or(Start::Retained)
+    }
+
+    pub(crate) fn is_excerpt(&self) -> bool {
+        self.start() != Start::Retained
+    }
 }
 
 #[derive(Debug, clap::Args)]

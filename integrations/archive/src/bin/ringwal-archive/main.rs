@@ -92,6 +92,9 @@ fn execute(args: &Args) -> Result<ExitCode, Failure> {
         let mut signals = Signals::new()?;
         match &args.command {
             Command::Run(run) => run::run(args, run, &mut signals).await,
+            Command::Restore(it) if it.is_excerpt() && (it.follow || it.replace) => {
+                Err(restore::only_for_reading(it))
+            }
             Command::Restore(it) if it.follow => follow::follow(args, it, &mut signals).await,
             Command::Restore(it) => signals.cancel(restore::restore(args, it)).await,
             Command::Status(it) => signals.cancel(status::status(args, it)).await,

@@ -10,7 +10,7 @@ use ringwal::cli_support::private::ModeBefore;
 use ringwal::cli_support::replaced::{AFTER_RESTORE, describe, old_dir};
 use ringwal::cli_support::{Maker, Replacement, absolute_word, argument_word, is_harmless, time};
 use ringwal::{Replaced, Seq};
-use ringwal_archive::{Error, Target};
+use ringwal_archive::{Archive, Error, Plan, Target, has_excerpts};
 use serde_json::json;
 
 use crate::cli::{Args, RestoreArgs};
@@ -32,7 +32,7 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     }
     let target = options.to_seq.map(|seq| Target::Seq(Seq::new(seq)));
     let target = target.or(options.to_time.map(Target::TimeNanos)).unwrap_or(Target::Latest);
-    let mut restore = archive.restore().to(target);
+    let mut restore = archive.restore().from(options.start()).to(target);
     if let Some(timeline) = options.timeline {
         restore = restore.timeline(timeline);
     }
@@ -63,7 +63,8 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         } else if options.replace {
             replaced = Some(plan.replace(&options.dir, progress).await?);
         } else {
-            plan.run(&options.dir, progress).await.map_err(suggest_replace)?;
+            let made = plan.run(&options.dir, progress).await;
+            made.map_err(|error| suggest_replace(error, options))?;
         }
         if let Some(note) = mode.note() {
             output::say(&note);
@@ -98,6 +99,13 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         one_line(options.dir.display()),
     );
     output::report(args.json, json, &text)?;
+    if options.is_excerpt() {
+        output::say("an excerpt is only for reading: it has no checkpoint and no consumers");
+        return Ok(());
+    }
+    if let Some(note) = note_on_earlier_records(archive, &plan).await {
+        output::say(&note);
+    }
     if options.dry_run {
         return Ok(());
     }
@@ -110,6 +118,40 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         None => kept.iter().flat_map(|kept| kept.lines()).for_each(output::say_plain),
     }
     Ok(())
+}
+
+/// The refusal of an excerpt with --follow or --replace.
+pub(crate) fn only_for_reading(options: &RestoreArgs) -> Failure {
+    let option = if options.follow { "--follow" } else { "--replace" };
+    let start = if options.from_seq.is_some() { "--from-seq" } else { "--from-time" };
+    Failure::request(format!(
+        "{start} makes an excerpt, which is only for reading and cannot take the log's place; \
+         leave out {option} and name a new directory, one for each shard, or leave out {start}"
+    ))
+}
+
+/// Says how to reach the archived records before those of `plan`, if there are any.
+async fn note_on_earlier_records(archive: Archive, plan: &Plan) -> Option<String> {
+    let first = plan.first_seq;
+    if first == Seq::FIRST || !has_excerpts(plan.identity.kind) {
+        return None;
+    }
+    // The restore is complete, so it must neither wait for the store nor fail with it.
+    let Ok(status) = archive.retry_for(Duration::ZERO).status().await else {
+        return Some(format!(
+            "the archive may have records before {first}; `status` lists them, and --from-seq \
+             restores them for reading"
+        ));
+    };
+    let mut timelines = status.timelines.iter().filter(|it| it.number <= plan.timeline);
+    let timeline = timelines.rfind(|it| it.first_seq < first && it.first_seq <= it.last_seq)?;
+    let from = timeline.first_seq;
+    let to = timeline.last_seq.min(first.prev());
+    Some(format!(
+        "the archive also has records {from} to {to}, which the log had freed; to read them, \
+         restore to another directory with --timeline {} --from-seq {from}",
+        timeline.number
+    ))
 }
 
 /// The command line of this process, in a form that can be run in any directory.
@@ -132,9 +174,9 @@ fn report_replaced(done: &Replaced) {
         .for_each(output::say_plain);
 }
 
-fn suggest_replace(error: Error) -> Failure {
+fn suggest_replace(error: Error, options: &RestoreArgs) -> Failure {
     match error {
-        Error::Log(ringwal::Error::NotEmpty { .. }) => {
+        Error::Log(ringwal::Error::NotEmpty { .. }) if !options.is_excerpt() => {
             Failure::request(format!("{error}, or replace the log in it with --replace"))
         }
         error => error.into(),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ringwal::cli_support::time;
 use ringwal::{Kind, Seq};
-use ringwal_archive::{Lag, Status, Timeline};
+use ringwal_archive::{Lag, Status, Timeline, has_excerpts};
 use serde_json::{Value, json};
 
 use crate::cli::{Args, StatusArgs};
@@ -158,13 +158,19 @@ fn show(status: &Status, lag: Option<&Lag>, problems: &[String]) -> String {
         format!("entries:   {first} to {last}, written until {}", time::show(status.written_nanos)),
         format!("archived:  up to record {}", status.last.seq()),
     ];
-    lines.extend(status.timelines.iter().map(|it| {
+    for it in &status.timelines {
         let range = restorable_range(it);
         let number = it.number;
         let reason = it.reason.name();
         let after = it.after;
-        format!("timeline:  {number} ({reason}, after record {after}), {range}")
-    }));
+        lines.push(format!("timeline:  {number} ({reason}, after record {after}), {range}"));
+        if has_excerpts(status.identity.kind) && it.first_seq <= it.last_seq {
+            lines.push(format!(
+                "           has records {} to {}, and --from-seq can begin at any of them",
+                it.first_seq, it.last_seq
+            ));
+        }
+    }
     lines.push(match lag {
         Some(lag) if lag.records == 0 => "lag:       0 records".into(),
         Some(lag) => format!("lag:       {}, {:.1?}", count(lag.records, "record"), lag.age),
@@ -183,6 +189,7 @@ fn to_json(status: &Status, lag: Option<&Lag>, problems: &[String]) -> Value {
             "number": it.number,
             "reason": it.reason.name(),
             "after_seq": it.after.get(),
+            "first_seq": it.first_seq.get(),
             "last_seq": it.last_seq.get(),
             "restorable_from_seq": it.restorable_from.map(|seq| seq.get()),
             "missing": it.missing.as_ref().map(|missing| {

@@ -9,11 +9,11 @@ use super::tree::{Fact, Id, Knowledge, ROOT};
 use super::{Event, World};
 use crate::store::SWEPT;
 use crate::tests::sample::objects;
-use crate::{Error, Plan, Restore, Target};
+use crate::{Error, Plan, Restore, Start, Target, Timeline, has_excerpts};
 
 impl World {
-    /// Asserts that a plan restores a whole prefix of one path. Returns its last record.
-    fn assert_whole(&self, plan: &Plan) -> Option<Id> {
+    /// Asserts that a plan restores consecutive records of one path. Returns the last.
+    fn assert_consecutive(&self, plan: &Plan) -> Option<Id> {
         let mut positions = Vec::new();
         let read = plan.read(|batches| {
             positions.extend(batches.iter().flat_map(Batches::positions));
@@ -22,7 +22,12 @@ impl World {
         now(read).unwrap();
         let numbers = (plan.first_seq.get()..=plan.last_seq.get()).map(Seq::new);
         assert!(positions.iter().map(Position::seq).eq(numbers), "1: a restore lacks records");
-        let last = self.tree.assert_path(positions);
+        self.tree.assert_path(positions)
+    }
+
+    /// Asserts that a plan restores a whole prefix of one path. Returns its last record.
+    fn assert_whole(&self, plan: &Plan) -> Option<Id> {
+        let last = self.assert_consecutive(plan);
         let checkpoint = plan.point.checkpoint.as_ref();
         let covered = checkpoint.map_or(Seq::NONE, |it| it.seq);
         assert!(covered <= plan.last_seq, "1: a restore ends before its checkpoint");
@@ -86,6 +91,18 @@ impl World {
         true
     }
 
+    /// An excerpt can begin at the first record that `status` names, and at no earlier one.
+    fn assert_has_its_records(&self, timeline: &Timeline) {
+        let restore = self.archiving.store.direct().restore().timeline(timeline.number);
+        let from = |seq| now(restore.clone().from(Start::Seq(seq)).plan());
+        assert!(from(timeline.first_seq.prev()).is_err_and(|error| error.is_request()));
+        if timeline.first_seq <= timeline.last_seq {
+            let plan = from(timeline.first_seq).unwrap();
+            assert_eq!(plan.last_seq, timeline.last_seq);
+            self.assert_consecutive(&plan);
+        }
+    }
+
     /// Everything that `status` and `prune` promise can be restored, and no gap is hidden.
     pub(super) fn assert_archive_is_honest(&mut self) {
         let (archive, kept_from) = (self.archiving.store.direct(), self.archiving.kept_from);
@@ -109,6 +126,9 @@ impl World {
             );
         }
         for timeline in &status.timelines {
+            if has_excerpts(Some(self.kind)) {
+                self.assert_has_its_records(timeline);
+            }
             let Some(from) = timeline.restorable_from else { continue };
             let restore = archive.restore().timeline(timeline.number);
             let seq = Seq::new(self.rng.between(from.get(), timeline.last_seq.get()));
