@@ -106,7 +106,8 @@ fn a_freed_record_is_an_error_only_if_from_names_it() {
 
 #[test]
 fn the_output_ends_at_the_newest_damage_that_it_meets() {
-    let cases: [(fn(&Path), &str); 5] = [
+    type Damage = fn(&Path);
+    let cases: [(Damage, &str); 5] = [
         (|dir| flip_bit_in(dir, b"<5>", 1), "<9>\n<8>\n<7>\n<6>\n"),
         (|dir| flip_bit_in(dir, b"<1>", -20), "<9>\n<8>\n<7>\n<6>\n<5>\n<4>\n<3>\n<2>\n"),
         (|dir| fs::remove_file(&segments(dir)[1]).unwrap(), "<9>\n<8>\n<7>\n"),
