@@ -25,6 +25,8 @@ pub(crate) struct Filesystem {
     pub(crate) copy_on_write: bool,
     /// A local journaling file system with a native implementation of direct I/O.
     pub(crate) direct_known: bool,
+    /// A buffered write of whole blocks is known to write no other block back.
+    pub(crate) writes_back_exactly: bool,
     /// A server stores the data, so other machines may write to the same files.
     pub(crate) is_remote: bool,
     /// A rename is known to replace an open file in one step. NFS, FUSE and SMB take two.
@@ -235,12 +237,19 @@ mod platform {
             name,
             copy_on_write: class == Class::CopyOnWrite,
             direct_known: class == Class::Journaling,
+            writes_back_exactly: writes_back_exactly(magic, release),
             is_remote: class == Class::Remote,
             renames_atomically: magic == OVERLAY || !matches!(class, Class::Remote | Class::Other),
             block_bytes,
             warnings: Vec::from_iter(warning),
             lock_warning,
         }
+    }
+
+    /// From Linux 5.18 to 6.5, XFS writes back all of a large folio in which one block is dirty.
+    fn writes_back_exactly(magic: u32, release: &str) -> bool {
+        let tracks_blocks = |version| !([5, 18, 0]..[6, 6, 0]).contains(&version);
+        magic == EXT4 || magic == XFS && version(release).is_some_and(tracks_blocks)
     }
 
     /// Why a `flock` may not keep out every other writer.
@@ -504,6 +513,24 @@ mod tests {
             assert!(!platform::describe(magic, 4096, "", "").renames_atomically, "{magic:x}");
         }
         assert!(!Filesystem::of(None).renames_atomically);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn only_ext4_and_some_versions_of_xfs_write_back_exactly() {
+        for (magic, release, is_exact) in [
+            (0xef53, "", true), // ext4
+            (platform::XFS, "5.15.0-91-generic", true),
+            (platform::XFS, "5.18.0", false),
+            (platform::XFS, "6.5.13", false),
+            (platform::XFS, "6.6", true),
+            (platform::XFS, "", false),
+            (0xf2f5_2010, "6.12.0", false), // f2fs
+            (0x794c_7630, "6.12.0", false), // overlayfs
+        ] {
+            let found = platform::describe(magic, 4096, "", release);
+            assert_eq!(found.writes_back_exactly, is_exact, "{} on {release}", found.name);
+        }
     }
 
     #[test]

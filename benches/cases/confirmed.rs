@@ -43,8 +43,8 @@ enum Link {
     None,
     /// Through TCP to a shipper in this process, with this round-trip time added.
     Tcp(Duration),
-    /// `ringwal follow` starts `ringwal ship`. Without `direct_io`, that reads the page cache.
-    Commands { direct_io: bool },
+    /// `ringwal follow` starts `ringwal ship`.
+    Commands { is_always_direct: bool },
 }
 
 pub(crate) fn confirm(shipper: Option<&WalShipper>, seq: Seq) -> Outcome<()> {
@@ -60,8 +60,11 @@ fn measure<const BYTES: usize>(
     load: Load,
 ) -> Outcome<f64> {
     let (leader, replica) = (setup.new_dir()?, setup.new_dir()?);
-    let direct_io = !matches!(link, Link::Commands { direct_io: false });
-    let log = prepared_builder(leader.path(), file_bytes).direct_io(direct_io).open()?;
+    let builder = prepared_builder(leader.path(), file_bytes);
+    let log = match link {
+        Link::Commands { is_always_direct: true } => builder.direct_io(true).open()?,
+        _ => builder.open()?,
+    };
     let shipper = WalShipper::new(log.consumers());
     let run = || {
         let shipper = Some(&shipper).filter(|_| !matches!(link, Link::None));
@@ -238,7 +241,7 @@ pub(crate) fn bulk(setup: &Setup) -> Outcome<Vec<Figure>> {
 
 pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency of one appender through `ringwal ship`";
-    let times = latencies_of_one(setup, FEW_ROUNDS, Link::Commands { direct_io: true })?;
+    let times = latencies_of_one(setup, FEW_ROUNDS, Link::Commands { is_always_direct: false })?;
     let name = format!("{name}, of the limit");
     let ratio = report(&name, "µs", &times);
     Ok(vec![Figure::new(name, ratio, Bound::Cost(8.0))])
@@ -248,20 +251,20 @@ pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
 pub(crate) fn mixed(setup: &Setup) -> Outcome<Vec<Figure>> {
     let name = "median latency through `ringwal ship` with another appender, of an own shipper";
     let own = |_| mixed_micros(setup, Link::Tcp(Duration::ZERO));
-    let ship = |_| mixed_micros(setup, Link::Commands { direct_io: true });
+    let ship = |_| mixed_micros(setup, Link::Commands { is_always_direct: false });
     let times = interleave_for(FEW_ROUNDS, [&own, &ship])?;
     Ok(vec![Figure::new(name, report(name, "µs", &times), Bound::Cost(7.0))])
 }
 
 /// The load of [`mixed`] with a shipper in this process, with `ship`, and with `ship` and
-/// `direct_io(false)`.
+/// `direct_io(true)`.
 #[cfg(target_os = "linux")]
 pub(crate) fn mixed_millis(setup: &Setup) -> Outcome<[Samples; 3]> {
     let time = |link| Ok(mixed_micros(setup, link)? / 1e3);
     let own = |_| time(Link::Tcp(Duration::ZERO));
-    let default = |_| time(Link::Commands { direct_io: true });
-    let cached = |_| time(Link::Commands { direct_io: false });
-    interleave_for(ROUNDS, [&own, &default, &cached])
+    let default = |_| time(Link::Commands { is_always_direct: false });
+    let direct = |_| time(Link::Commands { is_always_direct: true });
+    interleave_for(ROUNDS, [&own, &default, &direct])
 }
 
 fn mixed_micros(setup: &Setup, link: Link) -> Outcome<f64> {

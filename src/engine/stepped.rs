@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::ring_thread::RingThread;
-use crate::io::{SimQueue, SimWake};
+use crate::engine::commit::ring_thread::control::Control;
+use crate::io::{SimDisk, SimQueue, SimWake};
 use crate::sync::plain::{Mutex, MutexGuard};
 
 /// The most rounds that one blocking call may take.
@@ -17,6 +18,8 @@ pub(crate) struct Stepped {
     ring_thread: Mutex<Option<RingThread<SimQueue>>>,
     sleep: Arc<SimWake>,
     shared: Arc<Shared>,
+    /// The disk, if its followers may make the log write through the page cache.
+    followed: Option<SimDisk>,
 }
 
 impl Stepped {
@@ -24,8 +27,9 @@ impl Stepped {
         ring_thread: RingThread<SimQueue>,
         sleep: Arc<SimWake>,
         shared: Arc<Shared>,
+        followed: Option<SimDisk>,
     ) -> Stepped {
-        Stepped { ring_thread: Mutex::new(Some(ring_thread)), sleep, shared }
+        Stepped { ring_thread: Mutex::new(Some(ring_thread)), sleep, shared, followed }
     }
 
     fn ring_thread(&self) -> MutexGuard<'_, Option<RingThread<SimQueue>>> {
@@ -38,6 +42,10 @@ impl Stepped {
         let Some(running) = ring_thread.as_mut() else { return false };
         if self.sleep.sleeps() || running.waits_for_control() {
             return false;
+        }
+        // This follows the check above, so that its wake-up cannot hide a lost one.
+        if self.followed.as_ref().is_some_and(SimDisk::has_follower_changed) {
+            self.shared.control(Control::Cache(!self.shared.is_cached()));
         }
         if !running.run_once() {
             *ring_thread = None;

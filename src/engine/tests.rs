@@ -9,6 +9,8 @@ mod cuts;
 mod deleted_spares;
 #[cfg(unix)]
 mod file_check;
+#[cfg(all(target_os = "linux", target_pointer_width = "64", not(ringwal_model)))]
+mod followed;
 #[cfg(not(ringwal_model))]
 mod full_spool;
 #[cfg(not(ringwal_model))]

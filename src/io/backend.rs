@@ -86,8 +86,11 @@ pub struct Backend {
     pub kind: BackendKind,
     /// How batches become durable. With dense segments, syncs are separate from writes instead.
     pub strategy: Strategy,
-    /// Whether writes bypass the page cache.
+    /// Whether writes bypass the page cache. That can change
+    /// [while another process follows the log](crate::manual::tuning#readers-in-another-process).
     pub direct_io: bool,
+    /// Whether its direct writes could go through the page cache without touching other blocks.
+    pub(crate) may_cache: bool,
     /// The size of a block, in bytes. No write touches a block that has a durable record, and only
     /// the batches of a `Written` log share one.
     pub unit_bytes: u64,
@@ -136,6 +139,7 @@ impl Backend {
             kind,
             strategy: Strategy::WriteThenSync,
             direct_io: false,
+            may_cache: on.writes_back_exactly,
             unit_bytes: on.cached_unit(),
             blocks,
             fill: fills(blocks),
@@ -170,10 +174,9 @@ impl Backend {
     /// The same with direct writes of `unit` bytes, if that is given.
     #[cfg(target_os = "linux")]
     pub(crate) fn with_direct_io(self, unit: Option<u64>) -> Backend {
-        match unit {
-            Some(unit_bytes) => Backend { direct_io: true, unit_bytes, ..self },
-            None => self,
-        }
+        let Some(unit_bytes) = unit else { return self };
+        let may_cache = self.may_cache && unit_bytes.is_multiple_of(self.unit_bytes);
+        Backend { direct_io: true, may_cache, unit_bytes, ..self }
     }
 }
 

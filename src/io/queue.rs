@@ -137,6 +137,17 @@ pub trait CommitFile: Send + Sync + fmt::Debug {
     ///
     /// The same as for an [`Op::Sync`].
     fn sync(&self) -> Result<()>;
+
+    /// Chooses between direct I/O and the page cache for all later writes to the file, also those
+    /// of the queue. Does nothing for a file that was not opened for direct I/O.
+    ///
+    /// # Errors
+    ///
+    /// If the system refuses. The file is then unchanged.
+    fn set_direct(&self, is_direct: bool) -> Result<()> {
+        let _always_buffered = is_direct;
+        Ok(())
+    }
 }
 
 /// Runs a sync and returns its duration.

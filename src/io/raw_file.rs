@@ -76,6 +76,10 @@ impl CommitFile for RawFile {
         self.file.sync_data().map_err(|source| self.failed(calls::SYNC, source))
     }
 
+    fn set_direct(&self, is_direct: bool) -> Result<()> {
+        sys::set_direct(&self.file, is_direct).map_err(|source| self.failed("configure", source))
+    }
+
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
         if sync == Some(Strategy::Dsync) {
             let written = sys::write_durably(&self.file, data, offset);

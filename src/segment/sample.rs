@@ -37,7 +37,7 @@ pub(crate) struct SampleCheck {
     shard: ShardId,
     /// The writer uses direct I/O. The reads must match that: a buffered read beside a direct
     /// write can leave stale pages in the cache, and a direct read forces dirty pages out.
-    is_direct: bool,
+    pub(crate) is_direct: bool,
     /// The first record that no check has covered.
     next_seq: u64,
     previous: Option<Sample>,
@@ -48,8 +48,15 @@ pub(crate) struct SampleCheck {
 
 impl SampleCheck {
     /// For a writer whose next record is `next_seq`.
-    pub(crate) fn new(shard: ShardId, is_direct: bool, next_seq: u64) -> SampleCheck {
-        SampleCheck { shard, is_direct, next_seq, previous: None, version: None, reads_left: 0 }
+    pub(crate) fn new(shard: ShardId, next_seq: u64) -> SampleCheck {
+        SampleCheck {
+            shard,
+            is_direct: false,
+            next_seq,
+            previous: None,
+            version: None,
+            reads_left: 0,
+        }
     }
 
     /// Forgets the batches that a cut after `seq` has removed.

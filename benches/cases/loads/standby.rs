@@ -1,4 +1,4 @@
-//! What `ringwal ship` costs a writer, with default options and with `direct_io(false)`.
+//! What `ringwal ship` costs a writer, with default options and with `direct_io(true)`.
 //!
 //! Records of 1 KiB arrive at random times. The replica is in memory, because it stands for another
 //! machine's disk. After each round it catches up, and both logs must have every record.
@@ -10,10 +10,9 @@ use ringwal::{Log, Seq};
 
 use crate::confirmed::{self, NAME, confirm, with_commands};
 use crate::loads::appenders;
-use crate::loads::load::{Load, Plan};
 use crate::loads::subject::{Subject, Wal};
 use crate::records::check;
-use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for, seconds};
+use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for};
 
 const RECORD_BYTES: usize = 1024;
 const ROUNDS: usize = 5;
@@ -22,15 +21,15 @@ const RATES_MB: [u64; 3] = [10, 60, 80];
 const WARM_UP: Duration = Duration::from_millis(500);
 const TIME: Duration = Duration::from_secs(2);
 
-/// The goals with the option on the cloud volume: for an append at the highest rate, relative to
-/// one without a reader, and for a confirmed write, relative to a shipper in the writer's process.
+/// The goals on the cloud volume: for an append at the highest rate, relative to one without a
+/// reader, and for a confirmed write, relative to a shipper in the writer's process.
 const APPEND_GOAL: f64 = 1.5;
-const CONFIRMED_GOAL: f64 = 3.0;
+const CONFIRMED_GOAL: f64 = 2.0;
 
 #[derive(Clone, Copy)]
 enum Reader {
     None,
-    Ship { direct_io: bool },
+    Ship { is_always_direct: bool },
 }
 
 pub(crate) fn standby(setup: &Setup) -> Outcome<Vec<Figure>> {
@@ -41,15 +40,15 @@ pub(crate) fn standby(setup: &Setup) -> Outcome<Vec<Figure>> {
     for rate in RATES_MB {
         let name = format!("mean latency at {rate} MB/s with `ship`, of one without a reader");
         let time = |reader, round| mean_millis(setup, reader, rate, round);
-        let [alone, default, cached] = interleave_for(
+        let [alone, default, direct] = interleave_for(
             ROUNDS,
             [
                 &|round| time(Reader::None, round),
-                &|round| time(Reader::Ship { direct_io: true }, round),
-                &|round| time(Reader::Ship { direct_io: false }, round),
+                &|round| time(Reader::Ship { is_always_direct: false }, round),
+                &|round| time(Reader::Ship { is_always_direct: true }, round),
             ],
         )?;
-        let ratio = report(&name, [&alone, &default, &cached]);
+        let ratio = report(&name, [&alone, &default, &direct]);
         if rate == RATES_MB[2] {
             figures.push(Figure::new(name, ratio, Bound::AtMost(APPEND_GOAL)));
         }
@@ -59,33 +58,25 @@ pub(crate) fn standby(setup: &Setup) -> Outcome<Vec<Figure>> {
     let ratio = report(name, confirmed::mixed_millis(setup)?.each_ref());
     figures.push(Figure::new(name, ratio, Bound::AtMost(CONFIRMED_GOAL)));
 
-    let [default, cached] =
-        interleave_for(ROUNDS, [&|_| peak_mib(setup, true), &|_| peak_mib(setup, false)])?;
-    println!(
-        "peak ingest without a reader, with the option, of the default: {}; {:.0} and {:.0} MiB/s",
-        cached.over(&default),
-        cached.median(),
-        default.median()
-    );
     // Other disks have no goal.
     Ok(if setup.disk == "gp3" { figures } else { Vec::new() })
 }
 
-/// Prints times in milliseconds, and returns the ratio with the option.
-fn report(name: &str, [baseline, default, cached]: [&Samples; 3]) -> f64 {
+/// Prints times in milliseconds, and returns the ratio with default options.
+fn report(name: &str, [baseline, default, direct]: [&Samples; 3]) -> f64 {
     println!("{name}, which takes {:.2} ms", baseline.median());
-    for (options, times) in [("default", default), ("direct_io(false)", cached)] {
+    for (options, times) in [("default", default), ("direct_io(true)", direct)] {
         println!("  {options}: {}; {:.2} ms", times.over(baseline), times.median());
     }
-    cached.over(baseline).median()
+    default.over(baseline).median()
 }
 
 fn mean_millis(setup: &Setup, reader: Reader, rate_mb: u64, round: usize) -> Outcome<f64> {
     let dir = setup.new_dir()?;
     let leader = dir.path().to_path_buf();
     let log = match reader {
-        Reader::None | Reader::Ship { direct_io: true } => Log::open(&leader)?,
-        Reader::Ship { direct_io: false } => Log::builder(&leader).direct_io(false).open()?,
+        Reader::None | Reader::Ship { is_always_direct: false } => Log::open(&leader)?,
+        Reader::Ship { is_always_direct: true } => Log::builder(&leader).direct_io(true).open()?,
     };
     let shipper = WalShipper::new(log.consumers());
     let subject = Subject::empty(Wal::Ringwal(log), dir);
@@ -118,19 +109,4 @@ fn mean_millis(setup: &Setup, reader: Reader, rate_mb: u64, round: usize) -> Out
     assert!(numbers.into_iter().eq(1..=acknowledged), "records are lost or misplaced");
     let total: Duration = latencies.iter().sum();
     Ok(total.as_secs_f64() * 1e3 / latencies.len() as f64)
-}
-
-/// The rate of the load `ingest` in MiB/s.
-fn peak_mib(setup: &Setup, direct_io: bool) -> Outcome<f64> {
-    // Ingest uses this only for the length of its time slice, which is then one second.
-    let sync = Duration::from_secs(1) / 64;
-    let plan = Plan { load: Load::Ingest { record_bytes: RECORD_BYTES }, sync };
-    let dir = setup.new_dir()?;
-    let log = Log::builder(dir.path()).direct_io(direct_io).open()?;
-    let subject = Subject::new(Wal::Ringwal(log), dir, plan)?;
-    let records_before = subject.records();
-    let time = seconds(|| appenders::run(&subject, plan, 0).map(drop))?;
-    let bytes = (subject.records() - records_before) as f64 * RECORD_BYTES as f64;
-    subject.close_and_verify(plan)?;
-    Ok(bytes / f64::from(1 << 20) / time)
 }

@@ -39,6 +39,7 @@ pub(crate) struct Image {
     bytes: u64,
     scratch: PathBuf,
     sector: usize,
+    flush_time: Duration,
     served: PathBuf,
     mounted: PathBuf,
 }
@@ -60,7 +61,13 @@ impl Image {
             fs::create_dir_all(dir).map_err(|error| error.to_string())?;
         }
         let (kind, scratch) = (kind.to_owned(), scratch.to_path_buf());
-        Ok(Image { kind, bytes: megabytes << 20, scratch, sector, served, mounted })
+        let flush_time = Duration::ZERO;
+        Ok(Image { kind, bytes: megabytes << 20, scratch, sector, flush_time, served, mounted })
+    }
+
+    /// Makes each flush take as long as on a network volume.
+    pub(crate) fn slow(self) -> Image {
+        Image { flush_time: Duration::from_millis(3), ..self }
     }
 
     /// Writes the disk to a file.
@@ -132,6 +139,7 @@ impl World for Image {
             recorder: Arc::clone(&recorder),
             content: Mutex::new(disk.clone()),
             bytes: self.bytes,
+            flush_time: self.flush_time,
             rng: Mutex::new(Rng::new(seed)),
         };
         let mut config = fuser::Config::default();
@@ -199,6 +207,7 @@ struct Device {
     recorder: Arc<Recorder<Operation>>,
     content: Mutex<Blocks>,
     bytes: u64,
+    flush_time: Duration,
     rng: Mutex<Rng>,
 }
 
@@ -280,6 +289,8 @@ impl Filesystem for Device {
     }
 
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
+        #[expect(clippy::disallowed_methods, reason = "this is how slow the disk is")]
+        std::thread::sleep(self.flush_time);
         let content = self.content.lock().unwrap_or_else(PoisonError::into_inner);
         self.recorder.note(Operation::Flush);
         drop(content);

@@ -14,6 +14,7 @@
 //!   of everything else any part. `xfs-16k` and `xfs-64k` have blocks larger than a page.
 //! - `ext4-busy`, `xfs-busy`: the log recycles files as a busy one does, and the disk fills at
 //!   times.
+//! - `ext4-followed`, `xfs-followed`: the disk is slow, and a tail comes and goes.
 //! - `ext4-restore`, `xfs-restore`, `btrfs-restore`: a restore runs in place of the writer.
 //!
 //! One recording gives many moments: half of them right at an acknowledgement, the others anywhere.
@@ -23,6 +24,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Mutex;
 use std::time::Instant;
 
 use ringwal::{BackendKind, Log, Strategy};
@@ -34,6 +36,7 @@ use world::{Recording, World};
 
 mod busy;
 mod files;
+mod follower;
 mod image;
 mod mounts;
 mod restore;
@@ -47,12 +50,22 @@ const ROUNDS_MAX: u32 = 3;
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let [first, dir] = &arguments[..]
+        && first == follower::ARGUMENT
+    {
+        follower::follow(Path::new(dir));
+    }
     let outcome = Arguments::parse(&arguments).and_then(|arguments| {
         std::fs::create_dir_all(&arguments.scratch).map_err(|error| error.to_string())?;
         match arguments.kind.as_str() {
             "files" => Run::new(&arguments).all(&files::Files::new(&arguments.scratch)),
             kind if let Some(disk) = kind.strip_suffix("-restore") => {
                 restore::all(&image::Image::new(disk, &arguments.scratch)?, &arguments)
+            }
+            kind if let Some(disk) = kind.strip_suffix("-followed") => {
+                let mut run = Run::new(&arguments);
+                run.switches = Some(Mutex::default());
+                run.all(&image::Image::new(disk, &arguments.scratch)?.slow())
             }
             kind => Run::new(&arguments)
                 .all(&image::Image::new(kind.trim_end_matches("-busy"), &arguments.scratch)?),
@@ -115,6 +128,8 @@ struct Run<'a> {
     arguments: &'a Arguments,
     rng: Rng,
     figures: Figures,
+    /// Set if a tail follows the writers.
+    switches: Option<Mutex<follower::Switches>>,
     lives: u32,
     started: Instant,
 }
@@ -128,7 +143,7 @@ struct Cut {
 impl Run<'_> {
     fn new(arguments: &Arguments) -> Run<'_> {
         let (rng, started) = (Rng::new(arguments.seed), Instant::now());
-        Run { arguments, rng, figures: Figures::default(), lives: 0, started }
+        Run { arguments, rng, figures: Figures::default(), switches: None, lives: 0, started }
     }
 
     /// Tries as many points as were asked for.
@@ -148,6 +163,11 @@ impl Run<'_> {
             self.started.elapsed().as_secs_f64(),
             self.arguments.seed
         );
+        if let Some(switches) = self.switches.take() {
+            let follower::Switches { to_cache, to_direct, .. } =
+                switches.into_inner().expect("no holder panics");
+            println!("  {to_cache} switches to the page cache, and {to_direct} back");
+        }
         Ok(())
     }
 
@@ -218,7 +238,12 @@ impl Run<'_> {
             if let Some(pressure) = pressure {
                 pressure.free_disk(dir);
             }
-            live_under(pressure, &Life { dir: dir.to_path_buf(), ..life.clone() }, witness);
+            let life = Life { dir: dir.to_path_buf(), ..life.clone() };
+            let live = |witness: &dyn Witness| live_under(pressure, &life, witness);
+            match &self.switches {
+                Some(switches) => follower::during(dir, seed, witness, switches, live),
+                None => live(witness),
+            }
         })?;
         match recording.lines.iter().find(|(_, line)| line.starts_with("failed")) {
             Some((_, failed)) => Err(format!("{life:?}: {failed}")),

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | [`delay`] | when does a batch start later, to gather more appends? |
 //! | [`overlap`] | when does a batch start earlier, during another flush? |
+//! | [`parts`] | when is a group of appenders written in parts, instead of being waited for? |
 //! | [`joins`] | when does a batch share the write and sync of the one before? |
 //! | [`sync_delay`] | when does a dense log start the sync of batches that it has written? |
 //! | [`yielding`] | when does a blocked appender go to sleep? |
@@ -23,6 +24,7 @@ mod backoff;
 mod delay;
 pub(crate) mod joins;
 mod overlap;
+mod parts;
 pub(super) mod spin;
 pub(super) mod sync_delay;
 #[cfg(test)]
@@ -34,14 +36,10 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::policy::average::smoothed;
 use crate::engine::commit::policy::delay::{CommitDelay, Expected};
-pub(crate) use crate::engine::commit::policy::overlap::Depth;
 use crate::engine::commit::policy::overlap::Overlap;
+pub(crate) use crate::engine::commit::policy::overlap::{Depth, FAST_FLUSH};
+use crate::engine::commit::policy::parts::{Group, Split, Splitter};
 use crate::engine::commit::policy::yielding::{YieldPolicy, YieldTuner};
-
-/// On a fast disk, this many appenders need about a flush to return. A larger group is written in
-/// up to `PARTS` parts, so that the disk and the appenders work at the same time.
-const PART_APPENDS_MIN: u32 = 256;
-const PARTS: u32 = 4;
 
 /// Appenders count as waiting for a follower until this many flushes after its last confirmation.
 const CONFIRMED_MEMORY: u32 = 8;
@@ -62,6 +60,7 @@ pub(super) struct CommitPolicy {
     typical_flush: Duration,
     /// An open batch with this many appends waits for nothing.
     pub(super) part_appends: u32,
+    splitter: Splitter,
     flushes_since_confirmed: u32,
     pub(super) delay: CommitDelay,
     pub(super) overlap: Overlap,
@@ -87,6 +86,7 @@ impl CommitPolicy {
         CommitPolicy {
             typical_flush: Duration::ZERO,
             part_appends: u32::MAX,
+            splitter: Splitter::default(),
             flushes_since_confirmed: CONFIRMED_MEMORY,
             delay: CommitDelay::new(delay_max),
             overlap: Overlap::new(depth),
@@ -110,24 +110,28 @@ impl CommitPolicy {
 
         let had_company = queued.appends + in_flight.flushes > 0;
         self.overlap.completed(took, self.typical_flush, had_company, now);
-        let group = batch.appends + queued.appends + in_flight.appends;
-        self.part_appends = if self.overlap.is_disk_fast() {
-            PART_APPENDS_MIN.max(group / PARTS)
-        } else {
-            u32::MAX
-        };
-
         self.flushes_since_confirmed = self.flushes_since_confirmed.saturating_add(1);
+        let is_confirmed = self.flushes_since_confirmed < CONFIRMED_MEMORY;
+        // No flush can overlap that of a thread that leads, and a follower needs whole groups.
+        let split = if self.overlap.is_disk_fast() && threads == 0 && !is_confirmed {
+            let appends = batch.appends + queued.appends + in_flight.appends;
+            let group = Group { appends, pace: self.delay.pace() };
+            self.splitter.split(group, took, self.typical_flush)
+        } else {
+            Split::Whole
+        };
+        self.part_appends = if let Split::Parts(appends) = split { appends } else { u32::MAX };
+
         let expected = Expected {
             appends,
             returning: batch.appends,
             queued: queued.appends,
             interval: self.overlap.interval(),
             could_overlap: self.overlap.pays(),
-            is_confirmed: self.flushes_since_confirmed < CONFIRMED_MEMORY,
+            is_confirmed,
             // A delay would outlast the yields of contending appenders, and would keep memory from
             // those that wait for it.
-            may_delay: !yields && !has_backpressure,
+            may_delay: !yields && !has_backpressure && split == Split::Whole,
         };
         self.delay.plan(expected, now);
         // An overlapping flush would split the group that the delay gathers.

@@ -51,7 +51,7 @@ impl OpenLog {
     /// A new check of the batches that were written since the log was opened.
     pub(crate) fn batch_check(&self) -> BatchCheck {
         let next_seq = self.recovery.last_seq.get().saturating_add(1);
-        BatchCheck::new(SampleCheck::new(self.options.shard, self.backend.direct_io, next_seq))
+        BatchCheck::new(SampleCheck::new(self.options.shard, next_seq))
     }
 
     pub(crate) fn close(&self) -> Result<()> {

@@ -102,7 +102,7 @@ pub(crate) const COUNTERS: [Named<u64>; 21] = [
     named("ringwal_failures_total", "Failures that poisoned the log.", |r| u64::from(r.failed)),
 ];
 
-pub(crate) const GAUGES: [Named<u64>; 7] = [
+pub(crate) const GAUGES: [Named<u64>; 8] = [
     named("ringwal_appended_seq", "The last assigned sequence number.", |r| r.appended),
     named("ringwal_written_seq", "The last record that survives a process crash.", |r| r.written),
     named("ringwal_durable_seq", "The last record that survives a power loss.", |r| r.durable),
@@ -111,6 +111,9 @@ pub(crate) const GAUGES: [Named<u64>; 7] = [
     }),
     named("ringwal_in_flight_batches", "Batches in flight.", |r| r.in_flight),
     named("ringwal_queued_bytes", "Bytes of batch buffers in use.", |r| r.queued_bytes),
+    named("ringwal_direct_io", "1 while writes bypass the page cache, else 0.", |r| {
+        u64::from(r.metrics.direct_io)
+    }),
     named("ringwal_spares", "Spare segments that are ready.", |r| r.spares),
 ];
 

@@ -29,6 +29,8 @@ pub use slow::SlowCommit;
 pub struct Metrics {
     /// The strategy of the ring thread's batches, as in [`Log::backend`](crate::Log::backend).
     pub strategy: Option<Strategy>,
+    /// Whether writes bypass the page cache now, as in [`Log::backend`](crate::Log::backend).
+    pub direct_io: bool,
     /// Records in completed batches.
     pub records: u64,
     /// The size of those records, without record headers.

@@ -3,7 +3,7 @@
 //! The first 8 bytes of a log's id are random, and are the tag of its batches. The last 8 are
 //! random too, or else the *mark*: the ASCII bytes `salvaged`. A salvage marks the id of the new
 //! log, unless that log is provably a prefix of the old one, and an import does so if its export
-//! was edited or had the mark.
+//! was edited or had the mark. An excerpt from an archive always has it.
 //!
 //! A marked id is also the origin of its log's history, and a restore takes it as its own id. So
 //! `state` and `history` each have the mark, and either one can be lost.

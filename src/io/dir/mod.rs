@@ -12,7 +12,9 @@
 //! | `rights` | reads, combines and sets modes and access control lists | Unix |
 //! | `listing` | one recent listing for all shards | Unix |
 //! | `inotify` | reports the changes of another process | Linux |
+//! | `followers` | shows a writer the tails of other processes | Linux |
 
+pub(super) mod followers;
 pub(super) mod fs;
 mod handle;
 #[cfg(target_os = "linux")]

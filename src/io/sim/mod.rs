@@ -223,6 +223,20 @@ impl SimDisk {
         self.state().capacity_bytes = bytes;
     }
 
+    /// Lets a follower in another process come and go at random, also after a crash, so that a log
+    /// with default options switches between direct I/O and the page cache.
+    #[doc(hidden)]
+    pub fn with_passing_follower(self) -> SimDisk {
+        self.state().has_passing_follower = true;
+        self
+    }
+
+    /// Whether that follower comes or goes now.
+    pub(crate) fn has_follower_changed(&self) -> bool {
+        let mut state = self.state();
+        state.has_passing_follower && state.rng.percent(5)
+    }
+
     /// Sets the write unit, a power of two from 512 (the default) to 65,536 bytes.
     pub fn set_unit(&self, bytes: u64) {
         self.state().unit_bytes = bytes;

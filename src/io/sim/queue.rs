@@ -33,7 +33,7 @@ pub(crate) struct SimQueue {
     disk: SimDisk,
     files: HashMap<FileId, SimFile>,
     in_flight: Vec<InFlight>,
-    /// Writes bypass the page cache.
+    /// Whether a file's writes bypass the page cache when it is opened.
     direct_io: bool,
     wake: Arc<SimWake>,
     /// How many times in a row the kernel has asked for a retry.
@@ -104,6 +104,7 @@ impl SimQueue {
             kind: BackendKind::Std,
             strategy: options.strategy.unwrap_or(Strategy::LinkedFsync),
             direct_io,
+            may_cache: true,
             unit_bytes,
             blocks: options.blocks_on(copy_on_write),
             fill: fills(options.blocks_on(copy_on_write)),
@@ -180,8 +181,9 @@ impl SimQueue {
     /// file instead. The simulation always does so if there is one.
     fn share(&mut self, inode: usize, synced: Result<()>) -> Result<()> {
         let Err(error) = synced else { return Ok(()) };
+        let is_buffered = self.disk.state().inodes.get(inode).is_some_and(|it| it.is_buffered);
         let mut others = self.in_flight.iter_mut();
-        match others.find(|other| !self.direct_io && other.syncs() == Some(inode)) {
+        match others.find(|other| is_buffered && other.syncs() == Some(inode)) {
             Some(other) => {
                 other.deferred_error = Some(error);
                 Ok(())
@@ -232,6 +234,7 @@ impl SimQueue {
             Done::Prepared { file, opened, never_written } => {
                 let mut state = self.disk.state();
                 state.inodes[opened.inode].unit_bytes = state.unit_bytes;
+                state.inodes[opened.inode].is_buffered = !self.direct_io;
                 drop(state);
                 self.files.insert(file, opened);
                 return Ok(never_written);
@@ -375,6 +378,13 @@ impl CommitFile for SimCommitFile {
         let submitted = disk.state().tick();
         let covered = |p: &PendingChange| p.completed < Some(submitted);
         disk.finish_sync(&self.open, Call::QueueSync, covered)
+    }
+
+    fn set_direct(&self, is_direct: bool) -> Result<()> {
+        if let Some(inode) = self.open.disk.state().inodes.get_mut(self.open.inode) {
+            inode.is_buffered = !is_direct;
+        }
+        Ok(())
     }
 }
 

@@ -23,6 +23,7 @@ pub(super) struct DiskState {
     durable_names: BTreeMap<String, usize>,
     /// Files behave as on Windows: see [`SimDisk::like_windows`](super::SimDisk::like_windows).
     pub(super) like_windows: bool,
+    pub(super) has_passing_follower: bool,
     pub(super) copies_on_write: bool,
     /// The changes of names since the last sync of the directory, one entry for each operation.
     name_changes: Vec<Vec<(String, Option<usize>)>>,
@@ -48,6 +49,7 @@ impl DiskState {
             names: BTreeMap::new(),
             is_kept: false,
             like_windows: false,
+            has_passing_follower: false,
             copies_on_write: false,
             durable_names: BTreeMap::new(),
             name_changes: Vec::new(),

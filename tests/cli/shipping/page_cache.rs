@@ -1,5 +1,5 @@
-//! The advice for a cloud volume: an existing log of each kind is opened with `direct_io(false)` on
-//! both machines, confirms its writes through `ringwal ship`, and fails over.
+//! An existing log of each kind is opened with `direct_io(false)` on both machines, confirms its
+//! writes through `ringwal ship`, and fails over.
 
 use std::any::Any;
 use std::path::Path;

@@ -109,7 +109,7 @@ impl Events {
         Events {
             path: Path::new(seed, steps),
             rng: Rng::new(seed),
-            disk: SimDisk::new(seed),
+            disk: SimDisk::new(seed).with_passing_follower(),
             wal: None,
             model: Model { first: 1, ..Model::default() },
             clocks: Clocks::new(),
@@ -195,9 +195,9 @@ impl Events {
                 .dedup_entries(1000)
                 .queue_depth(self.rng.pick(&[1, 2, 8]) as usize)
                 .strategy(Some(self.rng.pick(&Strategy::ALL)))
-                .direct_io(self.rng.percent(60))
                 .spare_segments(self.rng.pick(&[0, 1, 2]) as usize)
                 .fast_open(self.rng.percent(50));
+            let builder = if self.rng.percent(70) { builder } else { builder.direct_io(false) };
             self.faulty = false;
             if self.may() && self.rng.percent(30) {
                 self.disk.fail_at(self.rng.below(40), SimFault::PowerCut);

@@ -93,7 +93,7 @@ impl World {
         World {
             path: Path::new(seed, steps),
             rng: Rng::new(seed),
-            disk: make(seed.wrapping_mul(31)),
+            disk: make(seed.wrapping_mul(31)).with_passing_follower(),
             like_windows,
             copies_on_write: false,
             log: None,
@@ -248,6 +248,9 @@ impl World {
         let layout = rng.below(100);
         let builder = if self.is_dense || layout >= 70 {
             builder.durability(Durability::Written)
+        } else if layout < 40 {
+            // The disk's follower switches this log between direct I/O and the page cache.
+            builder
         } else {
             builder.direct_io(layout < 50)
         };

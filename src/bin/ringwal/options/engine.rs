@@ -84,9 +84,10 @@ pub(crate) struct EngineArgs {
     /// [default: 200ms].
     #[arg(long, value_name = "DURATION|none", value_parser = parse_idle)]
     sync_after: Option<Limit<Duration>>,
-    /// Bypass the page cache, on Linux and where the file system allows it. A log whose durability
-    /// is written uses the cache unless this option is given. Avoid false on XFS with Linux 5.18 to
-    /// 6.5, which can rewrite durable blocks [default: true].
+    /// Bypass the page cache, on Linux and where the file system allows it. Unless this option is
+    /// given, a log uses the cache if its durability is written, and on a slow disk while another
+    /// process follows it. Avoid false on XFS with Linux 5.18 to 6.5, which can rewrite durable
+    /// blocks [default: true].
     #[arg(long, value_name = "BOOL", action = clap::ArgAction::Set)]
     direct_io: Option<bool>,
     /// How disk space for a segment is allocated before it is used.

@@ -18,6 +18,7 @@ use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{
     BatchWrite, InFlightOp, Replacement, ReplacementStep, SegmentFile, WriteRequest,
 };
+use crate::engine::commit::committer::page_cache::commit_file;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::error::Result;
@@ -128,7 +129,7 @@ impl Committer {
             Ok(()) if was_prepare => {
                 let file = replacement.file;
                 let segment = self.files.get_mut(&file).expect("a file stays until its seal");
-                segment.commits = io.commit_file(file);
+                segment.commits = commit_file(shared, file, io);
             }
             Ok(()) => {}
             Err(error) if was_prepare && FailureKind::of(&error) == FailureKind::Deleted => {

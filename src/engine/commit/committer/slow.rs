@@ -24,6 +24,9 @@ impl Committer {
         cost: &Cost,
     ) {
         let Cost { took, synced_in, by } = *cost;
+        if strategy.is_some() {
+            shared.note_flush(took);
+        }
         let mut metrics = shared.metrics();
         metrics.records += stats.records;
         metrics.record_bytes += stats.record_bytes;

@@ -28,6 +28,7 @@
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::owner::Due;
+use crate::engine::commit::policy::average::smoothed;
 
 /// The time limits that are scored, as divisors of a flush. The short ones suit a load in which
 /// some appenders return at once, and others do not return.
@@ -81,6 +82,8 @@ struct Arrivals {
     counts: [u32; DIVISORS.len()],
     first: Option<Duration>,
     all: Option<Duration>,
+    /// The time between two of them, on average.
+    pace: Option<Duration>,
 }
 
 /// The open batch waits until the log has had `appends` appends, but not beyond `until`.
@@ -99,12 +102,20 @@ pub(crate) struct CommitDelay {
     next_sample: u64,
     /// The recent gain of each limit.
     gains: [f32; DIVISORS.len()],
+    pace: Duration,
 }
 
 impl CommitDelay {
     pub(super) fn new(max: Duration) -> CommitDelay {
         let gains = [GAIN_MIN; DIVISORS.len()];
-        CommitDelay { max, current: None, arrivals: None, next_sample: 0, gains }
+        CommitDelay {
+            max,
+            current: None,
+            arrivals: None,
+            next_sample: 0,
+            gains,
+            pace: Duration::ZERO,
+        }
     }
 
     /// When the open batch is due, after `appends` appends to the log, if no flush is in flight.
@@ -120,6 +131,11 @@ impl CommitDelay {
     pub(crate) fn ends_at(&self, now: Instant) -> Option<Instant> {
         let until = self.current?.until;
         if now < until { Some(until) } else { None }
+    }
+
+    /// The recent time between two appenders that return; zero if it is not known.
+    pub(super) fn pace(&self) -> Duration {
+        self.pace
     }
 
     pub(crate) fn taken(&mut self) {
@@ -143,7 +159,8 @@ impl CommitDelay {
         if time >= arrivals.flush {
             return;
         }
-        arrivals.first.get_or_insert(time);
+        let first = *arrivals.first.get_or_insert(time);
+        arrivals.pace = time.saturating_sub(first).checked_div(count - 1);
         for (limit, within) in arrivals.limits.iter().zip(&mut arrivals.counts) {
             if time < *limit {
                 *within = count;
@@ -163,6 +180,9 @@ impl CommitDelay {
         if let Some(arrivals) = self.arrivals.take()
             && (arrivals.expected.queued > 0 || arrivals.first.is_some())
         {
+            if let Some(pace) = arrivals.pace {
+                self.pace = smoothed(self.pace, pace);
+            }
             for (limit, gain) in self.gains.iter_mut().enumerate() {
                 *gain += (arrivals.gain(limit) - *gain) * WEIGHT;
             }
@@ -175,8 +195,9 @@ impl CommitDelay {
         let flush = expected.interval + expected.interval / HANDOFF;
         let limits = DIVISORS.map(|divisor| (flush / divisor).min(self.max));
         let counts = [0; DIVISORS.len()];
+        let (first, all, pace) = (None, None, None);
         self.arrivals =
-            Some(Arrivals { expected, since: now, flush, limits, counts, first: None, all: None });
+            Some(Arrivals { expected, since: now, flush, limits, counts, first, all, pace });
         self.next_sample = expected.appends + 1;
 
         let mut best = 0;

@@ -29,7 +29,7 @@ use crate::engine::commit::policy::backoff::Backoff;
 
 /// A disk is *fast* if one of its last `FAST_MEMORY` flushes took less than `FAST_FLUSH`. The
 /// typical latency would not show that, because it includes waits for a contended CPU.
-const FAST_FLUSH: Duration = Duration::from_micros(300);
+pub(crate) const FAST_FLUSH: Duration = Duration::from_micros(300);
 const FAST_MEMORY: u32 = 64;
 
 /// The sum of gains is capped at this many flushes, and one flush loses at most half of it. So a
@@ -64,6 +64,8 @@ pub(crate) struct Overlap {
     depth: u32,
     interval: Duration,
     is_suspended: bool,
+    /// The pipeline allows only one sync at a time for now.
+    has_one_flush: bool,
     /// The latency of a flush that starts alone: an estimate, the average and the last sample.
     alone: Duration,
     average_alone: Duration,
@@ -88,6 +90,7 @@ impl Overlap {
             depth: 1,
             interval: Duration::ZERO,
             is_suspended: false,
+            has_one_flush: false,
             alone: Duration::ZERO,
             average_alone: Duration::ZERO,
             last_alone: Duration::ZERO,
@@ -129,6 +132,11 @@ impl Overlap {
 
     pub(super) fn is_disk_fast(&self) -> bool {
         self.slow_flushes < FAST_MEMORY
+    }
+
+    pub(crate) fn set_one_flush(&mut self, has_one_flush: bool) {
+        self.has_one_flush = has_one_flush;
+        self.depth = 1;
     }
 
     /// The time between the starts of two flushes in a log that is never idle.
@@ -174,8 +182,8 @@ impl Overlap {
         self.alone = self.average_alone.min(recent + recent / 8);
         self.streak = 0;
         let Depth::Measured(depth_max) = self.depth_max else { return };
-        if self.is_disk_fast() {
-            // The timer and the thread handoffs would cost what the overlap gains.
+        if self.is_disk_fast() || self.has_one_flush {
+            // On a fast disk, the timer and the thread handoffs would cost what the overlap gains.
             self.depth = 1;
         } else if !self.is_suspended && self.backoff.allows() {
             self.depth = depth_max;

@@ -149,13 +149,48 @@ fn a_lone_appender_leads_on_a_disk_that_overlaps() {
 }
 
 #[test]
-fn a_large_group_is_split_only_on_a_fast_disk_even_if_its_cpus_are_contended() {
-    let mut log = Driver::after(8000, 0);
-    assert_eq!(log.policy.part_appends, u32::MAX);
-    log.flush(600, 0, FLUSH / 10);
-    assert_eq!(log.policy.part_appends, 256);
-    (0..20).for_each(|_| log.flush(8000, 0, FLUSH));
-    assert_eq!(log.policy.part_appends, 2000);
+fn a_group_that_is_slow_to_return_is_not_waited_for_on_a_fast_disk() {
+    let decision = |group, pace_nanos, flush| {
+        let mut log = Driver::new(Duration::MAX, Depth::DEFAULT);
+        for _ in 0..20 {
+            log.flush(group, 0, flush);
+            for _ in 0..group {
+                log.now += Duration::from_nanos(pace_nanos);
+                log.append(1);
+            }
+        }
+        log.flush(group, 0, flush);
+        (log.policy.part_appends, log.append(1) != Due::Now)
+    };
+    let fast = Duration::from_micros(180);
+    assert_eq!(decision(30, 500, fast), (u32::MAX, true));
+    assert_eq!(decision(300, 50, fast), (u32::MAX, true));
+    assert_eq!(decision(300, 500, fast), (100, false));
+    assert_eq!(decision(30, 5000, fast), (10, false));
+    assert_eq!(decision(400, 500, fast), (u32::MAX, false));
+    assert_eq!(decision(600, 500, FLUSH), (u32::MAX, true));
+}
+
+#[test]
+fn parts_pause_while_the_disk_throttles() {
+    let mut splitter = Splitter::default();
+    let group = Group { appends: 300, pace: Duration::from_nanos(500) };
+    let typical = Duration::from_micros(200);
+    let mut split = |micros| splitter.split(group, Duration::from_micros(micros), typical);
+    assert_eq!([400, 200, 400, 200].map(&mut split), [Split::Parts(100); 4]);
+    assert_eq!([4000, 200].map(&mut split), [Split::Whole, Split::Parts(100)]);
+    assert_eq!([400, 400].map(&mut split), [Split::Parts(100); 2]);
+    assert_eq!((0..1000).position(|_| split(200) != Split::Whole), Some(63));
+}
+
+#[test]
+fn flushes_do_not_overlap_while_the_pipeline_allows_only_one() {
+    let mut log = Driver::new(Duration::ZERO, Depth::DEFAULT);
+    for has_one_flush in [false, true, false] {
+        log.policy.overlap.set_one_flush(has_one_flush);
+        log.flush(1, 1, FLUSH);
+        assert_eq!(log.policy.overlap.needs_ring(), !has_one_flush);
+    }
 }
 
 #[test]

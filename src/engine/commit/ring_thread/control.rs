@@ -15,6 +15,8 @@ pub(crate) enum Control {
     /// Continue after this sequence number, with this count of tail truncations. The log is
     /// quiesced.
     Reset(u64, u64, Sender<()>),
+    /// Write through the page cache, or with direct I/O again.
+    Cache(bool),
     /// Remove the spares and exit. The log is quiesced and the queue has ended.
     Stop,
     /// Quiesce, stop, and then release the lock. Sent when the last handle is dropped on a thread

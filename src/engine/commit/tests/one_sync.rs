@@ -13,7 +13,8 @@ fn through_the_page_cache_no_two_syncs_of_a_file_are_in_flight() {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
             (state >> 33) % bound
         };
-        let mut pipeline = Pipeline::new(4, 0).one_sync(true);
+        let mut pipeline = Pipeline::new(4, 0);
+        pipeline.set_one_sync(true);
         let strategies = [None, LINKED, Some(Strategy::Dsync), Some(Strategy::WriteThenSync)];
         let mut file = 1;
         let mut seq = 0;

@@ -94,7 +94,7 @@ impl SegmentWriter {
             kept: None,
             checked_at: Instant::now(),
             last_batch: None,
-            samples: SampleCheck::new(shard, false, last.seq.get().saturating_add(1)),
+            samples: SampleCheck::new(shard, last.seq.get().saturating_add(1)),
             buffer: Vec::new(),
         }
     }

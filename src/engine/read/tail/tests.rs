@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use super::*;
 use crate::engine::options::Durability;
-use crate::io::{BackendKind, Blocks};
+use crate::io::{BackendKind, Blocks, StdStorage};
 use crate::segment::name::segment_filename;
 use crate::wakers::run_callback;
+use crate::{Builder, Log};
 
 #[cfg(unix)]
 mod replaced;

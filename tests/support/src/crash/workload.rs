@@ -53,6 +53,9 @@ pub trait Witness: Sync {
     fn begins(&self, _operation: &'static str) {}
 
     fn ended(&self, _operation: &'static str) {}
+
+    /// Receives the open log before each step.
+    fn sees(&self, _log: &Log) {}
 }
 
 /// Lets a writer run on a disk that another program fills from time to time.
@@ -95,6 +98,7 @@ impl Writer<'_> {
     fn run(&mut self) -> Done {
         let mut log = self.open()?;
         for _ in 0..self.life.steps {
+            self.witness.sees(&log);
             let operation = self.choose();
             let live = log.appended_seq().get() + 1 - log.first_seq().get();
             if live > LIVE_RECORDS_MAX {

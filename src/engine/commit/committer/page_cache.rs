@@ -1,0 +1,49 @@
+//! Switches a log between direct I/O and the page cache, at the request of its
+//! [housekeeping](crate::engine::housekeeping).
+//!
+//! Buffered writes allow only one sync at a time (P7), and that holds for as long as any of their
+//! pages is dirty. So the committer takes no more batches, makes the submitted ones durable, and
+//! only then changes the files.
+
+use std::sync::Arc;
+
+use crate::engine::commit::committer::Committer;
+use crate::engine::commit::shared_state::SharedState;
+use crate::io::{CommitFile, FileId, IoQueue};
+
+impl Committer {
+    pub(crate) fn want_cached(&mut self, is_cached: bool) {
+        self.next_is_cached = (is_cached != self.config.one_sync).then_some(is_cached);
+    }
+
+    /// Makes a requested switch, or requests the sync for which it waits.
+    pub(super) fn switch_if_settled(&mut self, shared: &SharedState) {
+        let Some(wants_cached) = self.next_is_cached else { return };
+        if !self.pipeline.settle() || self.replacement.is_some() {
+            return;
+        }
+        self.next_is_cached = None;
+        // The rules for buffered writes suit direct ones too. So they apply if any file may be
+        // buffered, and a refused call does not stop the log.
+        let mut is_cached = wants_cached;
+        for file in self.files.values().filter_map(|file| file.commits.as_ref()) {
+            is_cached |= file.set_direct(!wants_cached).is_err();
+        }
+        self.config.one_sync = is_cached;
+        self.pipeline.set_one_sync(is_cached);
+        shared.set_cached(is_cached);
+    }
+}
+
+/// The handle of a file that was just opened, which then writes as the others do.
+pub(super) fn commit_file(
+    shared: &SharedState,
+    file: FileId,
+    io: &impl IoQueue,
+) -> Option<Arc<dyn CommitFile>> {
+    let commits = io.commit_file(file)?;
+    if shared.is_cached() {
+        let _stays_direct = commits.set_direct(false);
+    }
+    Some(commits)
+}
