@@ -137,13 +137,16 @@ fn median_of_one(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Ackno
 }
 
 fn median_beside_another(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {
-    let measured = appenders::median_beside(
+    // `ship` reads the prepared segment once, which can take most of a round on a slow disk.
+    let first = append_confirmed(log, shipper, &numbered::<RECORD_BYTES>(0))?;
+    let (median, mut acknowledged) = appenders::median_beside(
         |record| append_confirmed(log, shipper, record),
         |record| Ok(log.append(record)?),
     )?;
     // The replica is checked for the other appender's records too.
     confirm(shipper, Seq::NONE)?;
-    Ok(measured)
+    acknowledged.push((first, 0));
+    Ok((median, acknowledged))
 }
 
 fn mean_of_threads(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {

@@ -30,7 +30,7 @@ impl Followed {
             skipped!("{}: no log switches on this file system", test.name().unwrap());
             return None;
         }
-        let check = FollowerCheck::new(&*log.inner.storage, SHARD).unwrap();
+        let check = FollowerCheck::new(&*log.inner.storage, log.options()).unwrap();
         Some(Followed { log, check, now: Instant::now() })
     }
 
