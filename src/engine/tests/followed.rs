@@ -160,7 +160,7 @@ fn a_tail_shows_its_segment_once_it_reads_new_records_and_a_copy_at_once() {
         seq
     };
     let (first, second) = (append(), append());
-    log.checkpoint(second, &[]).unwrap();
+    log.checkpoint(second, []).unwrap();
     let writer = Followers::of_another_process(dir.path());
     let needed = || writer.first_needed(SHARD).unwrap();
 

@@ -118,7 +118,7 @@ impl Drop for Announcement {
 impl Followers {
     /// The followers as another process has them.
     pub(crate) fn of_another_process(dir: &std::path::Path) -> Arc<Followers> {
-        let dir = ProcessFile::new(std::fs::File::open(dir).unwrap());
+        let dir = ProcessFile::new(std::fs::File::open(dir).expect("the directory exists"));
         Arc::new(Followers { dir, own: Mutex::default() })
     }
 }
