@@ -22,6 +22,8 @@ PUBLIC_MODULES = {
     r"\bopenraft::storage::([a-z0-9_]+::)+": "openraft::storage::",
     r"\bringwal::streams::handle::": "ringwal::streams::",
 }
+# Structs with hidden fields, which a program builds and matches only with `..`.
+OPEN_STRUCTS = {"ringwal::format::State"}
 PRELUDE = (
     "#![allow(warnings)] use std::marker::PhantomData as Is; "
     "fn type_of<T: ?Sized>(_: &T) -> Is<T> { Is } "
@@ -201,7 +203,7 @@ class Api:
     def exhaustive(self, path: str) -> str:
         """Checks that an enum has no new variant, and a struct with public fields no new field."""
         members = sorted(self.members.get(path, ()))
-        if not members:
+        if not members or path in OPEN_STRUCTS:
             return ""
         if path in self.enums:
             pattern = " | ".join(f"{path}::{name} {{ .. }}" for name in members)

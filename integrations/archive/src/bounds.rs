@@ -27,9 +27,8 @@ pub(crate) struct End {
 pub(crate) async fn end_at(history: &History, floor: u64, target: Target) -> Result<End> {
     let last_seq = history.end.last.seq();
     match target {
-        Target::Seq(seq) if seq > last_seq => {
-            Err(history.not_restorable("ends before that record"))
-        }
+        Target::Seq(seq) if seq > last_seq => Err(history
+            .not_restorable("ends before that record, so omit --to-seq to restore all of it")),
         Target::Seq(seq) if seq < last_seq => {
             let (at, entry) = history.locate(seq.next()).await?;
             end_in(history, at, &entry, |last_seq, _| last_seq <= seq).await
@@ -54,7 +53,7 @@ pub(crate) async fn start_at_time(history: &History, floor: u64, time: u64) -> R
 fn too_late(history: &History, bound: Bound) -> Error {
     history.not_restorable(match bound {
         Bound::Start => "has no batch as late as --from-time, so choose an earlier time",
-        Bound::End => "has no batch as late as that time, so omit the time to restore all of it",
+        Bound::End => "has no batch as late as that time, so omit --to-time to restore all of it",
     })
 }
 

@@ -106,7 +106,7 @@ fn a_wrong_prefix_or_directory_is_replaced() {
         fs::create_dir(it.path("archive-disk")).unwrap();
         it.continues("other", "URL-disk/new", &[7, 8]);
         it.advises(2, "restore URL other --dry-run", "choose another directory");
-        it.advises(2, "restore URL new --to-time 2500-01-01", "omit the time");
+        it.advises(2, "restore URL new --to-time 2500-01-01", "omit --to-time");
         assert_eq!(it.restored("URL"), [1]);
     }
 }

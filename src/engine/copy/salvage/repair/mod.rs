@@ -250,8 +250,8 @@ impl Repairing {
         let own_id = log.files.state.log_id;
         let lineage = Lineage::new(own_id, log.history.origin());
         if lineage.excludes(Lineage::new(log_id, history.origin())) {
-            let reason = "a salvage or an edited import lies between the two, so the same numbers \
-                          may belong to other records";
+            let reason = "a salvage or an edited import lies between the two, or one is an excerpt \
+                          from an archive, so the same numbers may belong to other records";
             return Err(Error::WrongCopy { path, reason: reason.to_owned() });
         }
         let copy = Source { path, history, has_same_id: log_id == own_id };
