@@ -6,7 +6,7 @@
 #       RELEASE   kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
 #       mixed     upgrades a pair of the last release in both orders, and lets that release and this
-#                 one take turns as followers, consumers, writers, state machines and archivers
+#                 one alternate as followers, consumers, writers, state machines and archivers
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RINGWAL and RINGWAL_ARCHIVE name the
 # current commands, which are built otherwise. KILLS is the number of kills of each release

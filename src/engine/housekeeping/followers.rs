@@ -19,7 +19,7 @@ use crate::io::{Access, Followers, Storage};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
-/// The time between two looks while the log is written. An idle log needs no timer of its own.
+/// The interval of the check while the log is written. An idle log needs no timer of its own.
 const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The bandwidth of a basic network volume, in bytes per second.
