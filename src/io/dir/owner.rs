@@ -1,4 +1,5 @@
 //! Lets the log's owner open the files that others create in the log: root, and its consumers.
+//! Keeps every new file as private as `state`.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;
@@ -9,7 +10,7 @@ use crate::io::dir::rights::{READ, Rights};
 
 /// If root has just created `file` under `name`, gives it the owner and the rights of the log's
 /// `state` file, or else the owner of the directory. A consumer's file gets those rights whoever
-/// has created it.
+/// has created it, and so does any file to which the umask would grant more than `state` does.
 ///
 /// Failures are ignored, because root in a container may lack the right to change owners.
 pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir, is_writer: impl Fn() -> bool) {
@@ -18,7 +19,12 @@ pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir, is_writer: impl 
     // The names of shard 7 start with `s00007-`.
     let prefix = name.get(..7).filter(|it| it.starts_with('s') && it.ends_with('-')).unwrap_or("");
     let state_name = format!("{prefix}state");
-    if name[prefix.len()..].starts_with("consumer-") || name[prefix.len()..] == *"leader.tmp" {
+    let is_shared =
+        name[prefix.len()..].starts_with("consumer-") || name[prefix.len()..] == *"leader.tmp";
+    // A log whose files were restricted would otherwise expose its next segment.
+    let is_exposed =
+        || dir.entry(&state_name).is_ok_and(|state| new.mode() & 0o066 & !state.mode != 0);
+    if is_shared || is_exposed() {
         let _ = share_like(&state_name, file, name, dir, is_writer());
     }
     if new.uid() != 0 {
@@ -40,7 +46,7 @@ pub(crate) fn inherit_owner(file: &File, name: &str, dir: &Dir, is_writer: impl 
     }
 }
 
-/// Gives a consumer's `file` the group and the rights of the file `state`.
+/// Gives `file` the group and the rights of the file `state`.
 ///
 /// A cursor that the writer cannot read holds every record, so the consumer's umask must not decide
 /// that.

@@ -8,6 +8,7 @@ use ringwal::kv::DataWal;
 use ringwal::streams::Streams;
 use support::tree;
 
+use super::procedures::paste;
 use super::{event_log, raw_log, store};
 use crate::command::{assert_exit, damage_the_middle, new_dir, ringwal, run, run_with, stderr};
 
@@ -53,6 +54,19 @@ fn the_files_of_a_consumer_that_root_creates_belong_to_the_owner_of_the_log() {
         assert_exit(&run(&["tail", "--consumer", "audit"], &dir), 0);
         assert_owned_by_service(&dir);
         assert_eq!(mode(&dir.join("consumer-audit.cursor")), 0o640);
+    }
+}
+
+#[test]
+fn a_new_file_of_a_restricted_log_is_restricted_whatever_the_umask() {
+    for allowed in [0o600, 0o640] {
+        let (parent, dir) = new_dir();
+        raw_log(&dir, 1);
+        tree(&dir).iter().skip(1).for_each(|file| chmod(file, allowed));
+        let before = support::segments(&dir);
+        assert_eq!(paste("umask 0 && echo secret | ringwal append log", parent.path()), 0);
+        assert_ne!(support::segments(&dir), before);
+        tree(&dir).iter().skip(1).for_each(|file| assert_eq!(mode(file), allowed, "{file:?}"));
     }
 }
 
