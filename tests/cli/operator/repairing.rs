@@ -343,3 +343,31 @@ fn an_old_backup_does_not_pass_for_complete_if_a_consumer_has_committed_later_re
     assert_eq!(Log::builder(&dir).verify().unwrap().records, 6);
     assert_exit(&run(&["consumers"], &dir), 0);
 }
+
+#[test]
+fn a_dry_run_finds_the_lost_end_that_only_a_consumer_proves() {
+    let (parent, dir) = new_dir();
+    let [crashed, old, new] = ["crashed", "old", "new"].map(|name| parent.path().join(name));
+    let log = Log::builder(&dir).note_after(None).open().unwrap();
+    log.append("one").unwrap();
+    log.backup_to(&old).unwrap();
+    // The files as a crash leaves them, if the disk then loses the later batch.
+    fs::create_dir(&crashed).unwrap();
+    let copy = |name: &str| fs::copy(dir.join(name), crashed.join(name)).unwrap();
+    support::files(&dir).iter().filter(|it| !it.starts_with("spare")).for_each(|it| _ = copy(it));
+    log.append("two").unwrap();
+    log.backup_to(&new).unwrap();
+    log.close().unwrap();
+    assert_exit(&run(&["tail", "--consumer", "billing"], &dir), 0);
+    copy("consumer-billing.cursor");
+
+    for (from, code, list) in [(&old, 1, "remaining"), (&new, 0, "repaired")] {
+        for options in [&["--dry-run"][..], &[]] {
+            let args = [&["repair", "--json", "--from", from.to_str().unwrap()], options].concat();
+            let output = run(&args, &crashed);
+            assert_exit(&output, code);
+            let report: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+            assert_eq!(report[list], json!([{ "first_seq": 2, "last_seq": 2 }]));
+        }
+    }
+}

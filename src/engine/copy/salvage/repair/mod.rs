@@ -42,7 +42,9 @@ use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::{Builder, LogOptions};
-use crate::engine::recovery::live::{changes_all_the_time, read_state, retry_until_stable};
+use crate::engine::recovery::live::{
+    changes_all_the_time, current_state, read_state, retry_until_stable,
+};
 use crate::engine::recovery::snapshot::DirSnapshot;
 use crate::engine::recovery::{self, RecoveryOptions, RecoveryPolicy, Skip, list, older_state};
 use crate::error::{Corruption, CorruptionKind, Error, Result};
@@ -169,7 +171,12 @@ impl Repairing {
         let mut repair = Repairing { taken: None, storage, options, log: None, locks: None };
         let mut view = Arc::clone(&repair.storage);
         let mut lock = None;
+        let mut committed_max = u64::MAX;
         if is_dry_run {
+            // A commit after the listing may be of records in a segment that is not listed.
+            let consumers = Consumers::of_files(Arc::clone(&view), shard);
+            committed_max =
+                current_state(&*view, shard).map_or(Ok(0), |it| consumers.proven_seq(&it))?;
             view = Arc::new(DirSnapshot::of(view, shard)?);
         } else {
             lock = Some(view.lock(&lock_name(shard))?);
@@ -183,7 +190,7 @@ impl Repairing {
         }
         if let Some(state) = state {
             repair.options.identity.check(view.dir(), &state, Mode::ReadOnly)?;
-            repair.log = DamagedLog::find(view, &state, &names)?;
+            repair.log = DamagedLog::find(view, &state, &names, committed_max)?;
         }
         if repair.log.is_none() {
             if let Some(damage) = repair.verdict(Skip::Nothing)? {
@@ -201,16 +208,12 @@ impl Repairing {
     /// of the log from a torn tail. And in a dry run, a writer's cut can look like damage anywhere.
     fn second_look(&self) -> Result<Option<Skip>> {
         let Some(DamagedLog { files, damage, .. }) = &self.log else { return Ok(None) };
-        // Without the locks, those records may be in a segment that the search has not listed.
-        if damage.is_end_committed && self.locks.is_some() {
-            return Ok(None);
-        }
         let now = valid(&read_state(&*self.storage, files.shard(), &list(&*self.storage)?)?);
         if now.is_none_or(|now| now.generation != files.state.generation) {
             return Ok(Some(Skip::Nothing));
         }
         let is_at_end = files.segments.last().is_none_or(|it| it.0 <= damage.holes[0].segment);
-        Ok(is_at_end.then_some(Skip::Everything))
+        Ok((is_at_end && !damage.is_end_committed).then_some(Skip::Everything))
     }
 
     /// The first damage that an open would find, with the advice for what no copy mends.
@@ -392,8 +395,14 @@ impl Repairing {
 }
 
 impl DamagedLog {
-    /// Returns `None` if the log has lost no records, or has damage that no copy mends.
-    fn find(storage: Arc<dyn Storage>, state: &State, names: &[String]) -> Result<Option<Self>> {
+    /// Returns `None` if the log has lost no records, or has damage that no copy mends. A commit
+    /// proves no record after `committed_max`.
+    fn find(
+        storage: Arc<dyn Storage>,
+        state: &State,
+        names: &[String],
+        committed_max: u64,
+    ) -> Result<Option<Self>> {
         let shard = ShardId(state.shard);
         let files = LogFiles::new(Arc::clone(&storage), state)?;
         if older_state(&files.storage, state, &files.segments)?.is_some() {
@@ -402,6 +411,7 @@ impl DamagedLog {
         // After a crash, the stored watermark lags. Without the cursors, an old backup would seem
         // to repair a lost end in full, and the log would then take nothing from a newer copy.
         let committed_seq = Consumers::of_files(Arc::clone(&storage), shard).proven_seq(state)?;
+        let committed_seq = committed_seq.min(committed_max);
         let mut damage = Damage::of(&files, committed_seq)?;
         if damage.holes.is_empty() {
             // A scrub reads past the page cache, which may hide the damage that it has reported.
