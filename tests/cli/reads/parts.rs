@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use ringwal::{Log, Seq};
+
 use super::{nine_records, printed, run_line, time_of};
 use crate::command::{assert_exit, new_dir, segments, stderr};
 use crate::operator::{flip_bit_in, stdout};
@@ -50,6 +52,36 @@ fn a_part_that_may_have_records_of_a_missing_segment_fails() {
     ] {
         assert_exit(&run_line(line, &dir), 1);
     }
+}
+
+#[test]
+fn a_range_that_ends_before_the_first_record_is_not_silently_empty() {
+    let (_parent, dir) = new_dir();
+    nine_records(&dir);
+    let [first, fourth, fifth] = [1, 4, 5].map(|seq| format!("--until {}", time_of(&dir, seq)));
+    let check = |range: &str, records: usize, is_reported: bool| {
+        for (command, header) in [("dump", 0), ("dump --reverse", 0), ("export", 1)] {
+            let output = run_line(&format!("{command} {range}"), &dir);
+            assert_exit(&output, 0);
+            assert_eq!(stdout(&output).lines().count(), header + records, "{command} {range}");
+            let notices = stderr(&output).matches("the log begins at record").count();
+            assert_eq!(notices, usize::from(is_reported), "{command} {range}");
+        }
+    };
+    check(&first, 0, false);
+    let free_before = |seq| Log::open(&dir).unwrap().truncate_before(Seq::new(seq)).unwrap();
+    free_before(4);
+    for range in ["--to 3", "--from 0 --to 1", "--to 3 --since 1h", &first, &fourth] {
+        check(range, 0, true);
+    }
+    for range in ["--to 0", "--from 3 --to 2", "--to 3 --limit 0", &format!("--from 4 {fourth}")] {
+        check(range, 0, false);
+    }
+    check("--to 4", 1, false);
+    check(&fifth, 1, false);
+    free_before(10);
+    check("--to 9", 0, true);
+    check(&fifth, 0, true);
 }
 
 #[test]

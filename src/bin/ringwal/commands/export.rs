@@ -51,14 +51,15 @@ Examples:
   ringwal import --from jsonl log.jsonl /srv/copy
 
 The first line describes the log: its id, history, kind, label, shard, last checkpoint, vote,
-consumers and bounds, and whether a salvage has marked it. Every other line is a record, such as
+consumers and bounds, and whether it comes from a salvage, an edited import or an excerpt of an
+archive. Every other line is a record, such as
 {\"seq\":1,\"time_nanos\":\"1766026800000000000\",\"data_b64\":\"b25l\"}. Integers from 2^53 on are
 strings, because many JSON readers would round them. The last line also has the field
 export_records, without which `import` refuses the export as incomplete, and export_digest, by which
 it notices changed records.
 
-With a range or a limit, export reads only that part and the last segment. With --since, standard
-error says if records of that time may have been freed.
+With a range or a limit, export reads only that part and the last segment. Standard error says if
+records from the time of --since on, or all records of the range, may have been freed.
 
 An export takes no lock, changes nothing, and is one state of the log, even while the log is being
 written. If the writer overtakes the output and frees its next record, the exit code is 1: make a

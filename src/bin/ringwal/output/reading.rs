@@ -84,10 +84,7 @@ impl<'a> Reading<'a> {
     ) -> Result<ExitCode, Failure> {
         let reported = report_losses(self.recovery());
         let limit = usize::try_from(self.range.limit.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
-        let from = *self.range.seqs().start();
-        if let Some(since) = self.range.since {
-            report_freed(&self.view, since, from);
-        }
+        self.explain_missing();
         let bounds = [self.range.since, self.range.until];
         report_doubt(&self.view, self.selection.searched.clone(), bounds);
         let later = from_fn(|| read(&mut self.selection, &mut self.view, self.chooses));
@@ -111,6 +108,25 @@ impl<'a> Reading<'a> {
                 Err(failure)
             }
             (Err(failure), _) => Err(failure),
+        }
+    }
+
+    /// Says so if the output may lack records because they were freed. A freed `--from` is an error
+    /// instead. A range without a start begins with the log, so it needs a notice only if that
+    /// leaves nothing: it would look like a range that never had records.
+    fn explain_missing(&self) {
+        let (from, to) = self.range.seqs().into_inner();
+        let first = self.recovery().first_seq;
+        let is_empty = self.first.is_none() && self.range.limit != Some(0);
+        if let Some(since) = self.range.since {
+            report_freed(&self.view, since, from);
+        } else if is_empty && (from.max(Seq::FIRST)..first).contains(&to) {
+            say_also(format_args!(
+                "ringwal: the log begins at record {first}, after the end of that range; a backup \
+                 or an archive may still have its records"
+            ));
+        } else if is_empty && let Some(until) = self.range.until {
+            report_freed(&self.view, until, from);
         }
     }
 }

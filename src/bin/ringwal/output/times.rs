@@ -31,10 +31,10 @@ pub(crate) fn start_at_time<T>(
     Ok(started)
 }
 
-/// Says so if the log may have freed records from `from` on that were written at or after `since`.
-pub(crate) fn report_freed(view: &View, since: u64, from: Seq) {
+/// Says so if the log may have freed records from `from` on that were written at `time`.
+pub(crate) fn report_freed(view: &View, time: u64, from: Seq) {
     let first = view.recovery().first_seq;
-    if first > from.max(Seq::FIRST) && !begins_before(view, since) {
+    if first > from.max(Seq::FIRST) && !begins_before(view, time) {
         say_also(format_args!(
             "ringwal: the log begins at record {first}, so records of that time may have been \
              freed; a backup or an archive may still have them"

@@ -45,8 +45,8 @@ Pipes and files get the exact bytes.
 differ from it until the log is reopened.
 
 With a range, a limit or --reverse, dump reads only what it prints and the last segment. It stops
-with exit code 1 at any damage that it meets; `ringwal verify` checks the whole log. With --since,
-standard error says if records of that time may have been freed.
+with exit code 1 at any damage that it meets; `ringwal verify` checks the whole log. Standard error
+says if records from the time of --since on, or all records of the range, may have been freed.
 
 dump takes no lock and can run while the log is being written. If the writer overtakes the output
 and frees its next record, the exit code is 1: make a `ringwal backup`, and dump that copy.")]
