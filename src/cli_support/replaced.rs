@@ -2,10 +2,10 @@
 
 use crate::cli_support::left_out::list;
 use crate::shell::shell_word;
-use crate::{DisplacedCursor, Replaced};
+use crate::{DisplacedCursor, Log, Replaced};
 
 /// What the copies of a log need once it has gone back to an earlier state.
-pub const AFTER_RESTORE: &str = "\
+const AFTER_RESTORE: &str = "\
 next:     Start the service. Run its archiver once with --take-over. If a standby's follower stops,
           run it once with --start-anew. A sink keeps its bookmark, and needs no reset:
           `consumer_after` tells it which records to undo.";
@@ -38,6 +38,37 @@ pub fn describe(done: &Replaced) -> String {
         );
     }
     text
+}
+
+/// The last lines of a restore: whether its source may be a wrong one, and what remains to do.
+pub fn after_restore(done: &Replaced) -> String {
+    let Some(&first) = done.unrelated.first() else { return AFTER_RESTORE.to_owned() };
+    let shards = list(done.unrelated.iter().map(ToString::to_string));
+    let shards = shards.filter(|_| done.shards.len() > 1);
+    let shards = shards.map_or(String::new(), |shards| format!("shard {shards} of "));
+    let lineage = Log::builder(&done.dir).shard(first).consumers().lineage();
+    let has_mark = lineage.is_ok_and(|lineage| lineage.has_mark());
+    let (doubt, next) = match has_mark {
+        true => (
+            "comes from a salvage, an edited import or an excerpt of an archive.\
+             \n          It may lack records, the checkpoint and consumers. An excerpt is only for\
+             \n          reading: in its place, restore a backup, or the archive without a start.",
+            AFTER_SALVAGE,
+        ),
+        false => ("is not known to be a copy of the old one. Check the source.", AFTER_RESTORE),
+    };
+    let mut text = format!("warning:  {shards}the new log {doubt}");
+    if let Some(old_dir) = &done.old_dir {
+        let option =
+            if done.shards.len() > 1 { String::new() } else { format!(" --shard {first}") };
+        text += &format!(
+            "\n          To go back to the old log, unless it is damaged:\
+             \n          ringwal restore {} {}{option}",
+            shell_word(old_dir),
+            shell_word(&done.dir)
+        );
+    }
+    format!("{text}\n{next}")
 }
 
 /// The value of the JSON field `old_dir`.

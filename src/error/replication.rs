@@ -60,7 +60,7 @@ pub enum ReplicationError {
         last_common: Option<Seq>,
     },
     /// The leader serves another log or shard than the one that the replica copies. A
-    /// [salvaged](crate::manual::recovery#after-a-salvage) log counts as another.
+    /// [salvaged](crate::manual::recovery#after-a-salvage) log or an excerpt counts as another.
     OtherLog,
     /// The peer uses another version of the protocol.
     Version {
@@ -164,9 +164,10 @@ impl fmt::Display for ReplicationError {
             ),
             ReplicationError::OtherLog => f.write_str(
                 "the leader serves another log than the one that this replica copies; check the \
-                 leader's directory and the shard, and whether one of the two was salvaged; to \
-                 copy that other log, follow into an empty directory, and keep this replica, which \
-                 may have records that the leader has lost",
+                 leader's directory and the shard, and whether one of the two was salvaged or \
+                 edited, or is an excerpt of an archive; to copy that other log, follow into an \
+                 empty directory, and keep this replica, which may have records that the leader \
+                 lacks",
             ),
             ReplicationError::Version { found, supported } => write!(
                 f,

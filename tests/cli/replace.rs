@@ -63,6 +63,44 @@ fn a_restore_names_the_position_that_the_cursor_of_an_unrelated_log_displaces() 
 }
 
 #[test]
+fn a_restore_warns_of_a_source_that_is_no_copy_of_the_log_and_names_the_way_back() {
+    let import = |filter: &str| {
+        format!("ringwal export log | {filter} > lines && ringwal import --from jsonl lines backup")
+    };
+    for (make_source, warning) in [
+        ("ringwal backup log backup", None),
+        (&import("cat"), None),
+        ("ringwal salvage log --to backup", None),
+        ("echo other | ringwal append backup", Some("is not known to be a copy")),
+        (
+            &import("sed s/export_digest/other/"),
+            Some("comes from a salvage, an edited import or an excerpt"),
+        ),
+    ] {
+        for has_state in [true, false] {
+            let (root, dir) = new_dir();
+            raw_log(&dir, 5);
+            assert_eq!(paste(make_source, root.path()), 0);
+            if !has_state {
+                fs::remove_file(dir.join("state")).unwrap();
+            }
+            assert_eq!(paste(&format!("{RESTORE} 2> report"), root.path()), 0);
+            let report = fs::read_to_string(root.path().join("report")).unwrap();
+            assert_eq!(report.contains("warning:"), warning.is_some(), "{make_source}: {report}");
+            let Some(warning) = warning else { continue };
+            assert!(report.contains(warning), "{report}");
+            // No archive of the old log accepts a marked one, even with --take-over.
+            assert_eq!(report.contains("new prefix"), warning.contains("salvage"), "{report}");
+            if has_state {
+                let back = report.lines().find(|line| line.contains("ringwal restore"));
+                assert_eq!(paste(back.expect(&report), root.path()), 0);
+                assert_eq!(records(&dir), 5);
+            }
+        }
+    }
+}
+
+#[test]
 fn nothing_is_replaced_while_a_writer_or_a_consumer_runs() {
     for command in [RESTORE, SALVAGE, ANEW] {
         let (root, dir) = new_dir();

@@ -116,6 +116,27 @@ impl Consumers {
         Ok(displaced)
     }
 
+    /// Whether this log may be a wrong one for the place of `old`, which may be missing or damaged.
+    ///
+    /// That is no reason to refuse it. A salvage belongs in that place and an excerpt does not, but
+    /// both have the mark, and both can have the old log's epochs.
+    pub(crate) fn is_unrelated_to(&self, old: Option<&Consumers>) -> Result<bool> {
+        let (lineage, history) = (self.lineage()?, self.history()?);
+        let old_history = old.and_then(|old| old.history_even_without_state().ok());
+        let old_history = old_history.unwrap_or_default();
+        let old_id = old.and_then(|old| old.state().ok()).map(|state| state.log_id);
+        let Some(old_id) = old_id.or(old_history.origin()) else {
+            // With no log to compare, only what every excerpt has in common can show a mistake.
+            let is_bare = self.state()?.checkpoint.is_none() && self.0.dir.names()?.is_empty();
+            return Ok(lineage.has_mark() && is_bare);
+        };
+        let old_lineage = Lineage::new(old_id, old_history.origin());
+        // An unchanged import has only its epochs in common with the exported log.
+        let is_related =
+            lineage.is_related_to(old_lineage) || history.shares_epoch(&old_history.links());
+        Ok(!is_related || lineage.excludes(old_lineage))
+    }
+
     /// The history of a log that may be damaged.
     fn history_even_without_state(&self) -> Result<History> {
         let CursorDir { storage, shard, .. } = &self.0.dir;

@@ -36,6 +36,9 @@ impl Log {
     /// The log has the [consumers](crate::manual::backup#consumers-in-a-copy) of the backup and
     /// those of the replaced log.
     ///
+    /// `backup` may be any log of the same kind and label, such as a salvage. Check
+    /// [`Replaced::unrelated`] if you expect a copy of the replaced log.
+    ///
     /// After a crash, `dir` has the old log or the new one, or an open fails with
     /// [`Error::Replacing`]. Repeat the call then; the directories may have other paths by now.
     ///

@@ -142,6 +142,42 @@ fn assert_other_log(it: &Fixture, leader: &str, replica: &str) {
     let mut follower = Follower::new(it.log(replica).replica().unwrap(), replica).unwrap();
     let error = follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap_err();
     assert!(matches!(error, LogError::Replication(ReplicationError::OtherLog)), "{error}");
+    assert!(error.to_string().contains("excerpt"), "{error}");
+}
+
+#[test]
+fn a_restore_reports_an_excerpt_and_the_old_log_can_return() {
+    for (first, last) in [(1, 15), (11, 15), (3, 7)] {
+        let it = with_freed_records();
+        it.json(&format!("restore URL excerpt --from-seq {first} --to-seq {last}"));
+        it.json("restore URL plain");
+        it.log("excerpt").backup_to(it.path("copy")).unwrap();
+        std::fs::create_dir(it.path("empty")).unwrap();
+        let restore = |from: &str, to: &str| Log::restore(it.path(from), it.path(to)).unwrap();
+        for (from, to) in [("plain", "new"), ("log", "plain")] {
+            assert_eq!(restore(from, to).unrelated, [], "{from} to {to}");
+        }
+        for (from, to) in [("excerpt", "missing"), ("excerpt", "empty"), ("copy", "plain")] {
+            assert_eq!(restore(from, to).unrelated, [ShardId::SINGLE], "{from} to {to}");
+        }
+
+        let done = restore("excerpt", "log");
+        assert_eq!(done.unrelated, [ShardId::SINGLE]);
+        Log::restore(done.old_dir.unwrap(), it.path("log")).unwrap();
+        assert_eq!(it.contents("log"), records(11..=15));
+        assert!(it.log("log").consumers().list().unwrap().iter().all(|it| it.error.is_none()));
+        it.json("run log URL --once --take-over");
+    }
+}
+
+#[test]
+fn a_restore_from_the_archive_warns_only_if_it_replaces_another_log() {
+    let it = Fixture::archived();
+    it.append("other", 1..=3);
+    for (dir, is_other) in [("log", false), ("missing", false), ("other", true)] {
+        let (_, said) = it.exits(0, &format!("restore URL {dir} --replace"));
+        assert_eq!(said.contains("not known to be a copy"), is_other, "{said}");
+    }
 }
 
 #[test]

@@ -98,9 +98,10 @@ pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
             "unknown",
             format!(
                 "{name} and {other_name} are different logs, because one of them comes from a \
-                 salvage, or is an excerpt from an archive; after a salvage, keep the older one, \
-                 which may have the lost records; a standby must start anew (ringwal follow \
-                 --start-anew), and an archive under a new prefix"
+                 salvage, an edited import or an excerpt of an archive; keep the original, which \
+                 may have more records; an excerpt is only for reading, but if one of the others \
+                 replaces the original, a standby must start anew (ringwal follow --start-anew), \
+                 and an archive under a new prefix"
             ),
         ),
         None => ("unknown", format!("{name} and {other_name} share no epoch and no record")),

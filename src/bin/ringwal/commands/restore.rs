@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use ringwal::cli_support::ShardSet;
 use ringwal::cli_support::kept::omits_consumers;
 use ringwal::cli_support::left_out::{CREATE_CONSUMERS, list};
-use ringwal::cli_support::replaced::{AFTER_RESTORE, describe};
+use ringwal::cli_support::replaced::{after_restore, describe};
 use ringwal::replication::ShardId;
 use ringwal::{Log, Replaced};
 
@@ -27,7 +27,8 @@ Stop the service, its archiver, its followers and its consumers first; the comma
 of them runs. It copies the backup into DIR and verifies the copy, so both logs must fit on that
 disk. It then moves the old files to a subdirectory, which it names, and deletes nothing.
 
-The log gets the consumers of the backup and of the replaced log, each at its newer position.
+The log gets the consumers of the backup and of the replaced log, each at its newer position. The
+command warns if BACKUP is another log, a salvage or an excerpt of an archive.
 
 DIR itself, other files in it, and the shards that are not restored stay as they are. If the command
 is interrupted, repeat it.")]
@@ -72,7 +73,7 @@ pub(crate) fn run(args: &RestoreArgs) -> Result<ExitCode, Failure> {
         report_files(&dir, &names)?;
     }
     report_encryption(&backup, &done.dir)?;
-    say(AFTER_RESTORE)?;
+    say(after_restore(&done))?;
     Ok(ExitCode::SUCCESS)
 }
 

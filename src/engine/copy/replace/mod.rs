@@ -132,7 +132,7 @@ impl Replacement {
                 return Ok(None);
             }
         }
-        Ok(Some(Replaced { shards: new.shards.iter().copied().collect(), ..done.clone() }))
+        Ok(Some(Replaced::of(&done.dir, &new.shards, done.old_dir.clone())))
     }
 
     /// Locks the shards, and calls `make` with a missing or empty directory. If that returns true,

@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::engine::consumer::replaced::DisplacedCursor;
+use crate::engine::copy::replace::locks::consumers;
 use crate::engine::dir::look::exists;
+use crate::engine::dir::shard_files::ShardFiles;
 use crate::engine::manifest::summary::LogIdentity;
+use crate::error::Result;
 use crate::kind::Kind;
 use crate::shard::ShardId;
 
@@ -23,15 +26,35 @@ pub struct Replaced {
     /// The positions in the new log that gave way to later ones of an unrelated old log. It is
     /// empty if the call has only finished an interrupted one.
     pub displaced: Vec<DisplacedCursor>,
+    /// The shards whose new log is not known to be a copy of the old one, ascending. It is another
+    /// log, a salvage, an edited import or an excerpt of an archive, so it may lack records that a
+    /// backup would have. If there was no old log, a shard is listed only if it may be an excerpt.
+    pub unrelated: Vec<ShardId>,
 }
 
 impl Replaced {
     pub(super) fn of(dir: &Path, shards: &BTreeSet<ShardId>, aside: Option<PathBuf>) -> Replaced {
         // The work is done, so a failed look must not make it fail, nor hide the old log.
         let old_dir = aside.filter(|aside| exists(aside).unwrap_or(true));
-        let shards = shards.iter().copied().collect();
-        Replaced { dir: dir.to_path_buf(), shards, old_dir, displaced: Vec::new() }
+        let shards = Vec::from_iter(shards.iter().copied());
+        let unrelated =
+            unrelated(dir, &shards, old_dir.as_deref()).unwrap_or_else(|_| shards.clone());
+        Replaced { dir: dir.to_path_buf(), shards, old_dir, displaced: Vec::new(), unrelated }
     }
+}
+
+/// Compares the logs where they are now, so that a repeated call reports what an interrupted one
+/// would have.
+fn unrelated(dir: &Path, shards: &[ShardId], old_dir: Option<&Path>) -> Result<Vec<ShardId>> {
+    let (new_files, old_files) = (ShardFiles::of(dir)?, old_dir.map(ShardFiles::of).transpose()?);
+    let mut found = Vec::new();
+    for &shard in shards {
+        let old = old_files.as_ref().map(|files| consumers(files, shard));
+        if consumers(&new_files, shard).is_unrelated_to(old.as_ref())? {
+            found.push(shard);
+        }
+    }
+    Ok(found)
 }
 
 /// What is known of a new log before it is made.

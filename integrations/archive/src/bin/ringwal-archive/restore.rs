@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::cli_support::private::ModeBefore;
-use ringwal::cli_support::replaced::{AFTER_RESTORE, describe, old_dir};
+use ringwal::cli_support::replaced::{after_restore, describe, old_dir};
 use ringwal::cli_support::{Maker, Replacement, absolute_word, argument_word, is_harmless, time};
 use ringwal::{Replaced, Seq};
 use ringwal_archive::{Archive, Error, Plan, Target, has_excerpts};
@@ -170,7 +170,7 @@ fn report_replaced(done: &Replaced) {
     describe(done)
         .lines()
         .chain(kept.lines())
-        .chain(AFTER_RESTORE.lines())
+        .chain(after_restore(done).lines())
         .for_each(output::say_plain);
 }
 

@@ -346,11 +346,11 @@ impl<'a> Importer<'a> {
         if is_edited || self.was_marked {
             let reason = match is_edited {
                 true => "no digest proves that the input is one whole, unchanged export",
-                false => "the exported log was marked",
+                false => "the exported log comes from a salvage, an edited import or an excerpt",
             };
             say(format_args!(
-                "marked:   as another log, because {reason}; standbys and archives of the exported \
-                 log must start anew"
+                "marked:   as another log, because {reason}; if it replaces the exported log, \
+                 that log's standbys and archives must start anew"
             ))?;
         }
         if let Some(kept) = kept_consumers(dir, &[shard]) {

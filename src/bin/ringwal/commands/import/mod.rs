@@ -37,7 +37,7 @@ Examples:
 The output of `ringwal export` recreates the log with its sequence numbers, times, kind, label,
 shard, last checkpoint, vote, consumers and history. An incomplete export, empty input, and a part
 of a store, of streams or of a state machine are errors. If the records were changed or came from a
-salvage, the old log's standbys and archives refuse the new one.
+salvage or an excerpt, the old log's standbys and archives refuse the new one.
 
 In your own lines, a record needs data_b64 or text; seq defaults to the next number and time_nanos
 to the current time. Such a log takes the kind of the first program that opens it.
