@@ -1,6 +1,9 @@
 //! The engine on files written through the page cache.
 
+use crate::Durability;
 use crate::engine::Log;
+use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::tests::busy::settle;
 use crate::io::{SimDisk, SimFault, Strategy};
 
 /// The system reports a failed writeback to only one sync of the open file. If two syncs were in
@@ -37,4 +40,30 @@ fn a_failed_writeback_through_the_page_cache_fails_the_batch_that_it_hit() {
         }
     }
     assert!(struck > 100, "{struck} faults");
+}
+
+#[test]
+fn a_switch_leaves_written_records_unsynced_until_a_sync_is_due() {
+    let syncs: [fn(&Log); 3] = [
+        |log| _ = log.flush().unwrap(),
+        |log| _ = log.append("synced").unwrap(),
+        |log| _ = log.rotate().unwrap(),
+    ];
+    for seed in 0..30 {
+        let builder = Log::builder("sim").segment_bytes(65_536).sync_after(None).direct_io(true);
+        let log = builder.open_sim(&SimDisk::new(seed)).unwrap();
+        let (shared, unsynced) = (&log.inner.shared, log.at(Durability::Written));
+        for is_cached in [true, false] {
+            let durable = log.append("first").unwrap();
+            unsynced.append("before the request").unwrap();
+            shared.control(Control::Cache(is_cached));
+            settle(&log);
+            unsynced.append("after the request").unwrap();
+            settle(&log);
+            assert_eq!((log.durable_seq(), shared.is_cached()), (durable, !is_cached), "{seed}");
+            syncs[seed as usize % syncs.len()](&log);
+            unsynced.append("after the sync").unwrap();
+            assert_eq!(shared.is_cached(), is_cached, "{seed}");
+        }
+    }
 }

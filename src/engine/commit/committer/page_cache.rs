@@ -4,6 +4,9 @@
 //! Buffered writes allow only one sync at a time (P7), and that holds for as long as any of their
 //! pages is dirty. So the committer takes no more batches, makes the submitted ones durable, and
 //! only then changes the files.
+//!
+//! It begins that only when a sync is due anyway. Otherwise any reader in another process could
+//! sync records that were to wait for a flush or for `sync_after`.
 
 use std::sync::Arc;
 
@@ -16,13 +19,17 @@ impl Committer {
         self.next_is_cached = (is_cached != self.config.one_sync).then_some(is_cached);
     }
 
-    /// Makes a requested switch, or requests the sync for which it waits.
+    /// Whether the next batch must wait for a switch.
+    pub(super) fn is_switching(&self) -> bool {
+        self.next_is_cached.is_some() && !self.pipeline.stays_unsynced()
+    }
+
+    /// Makes a switch that has begun, or requests the sync for which it waits.
     pub(super) fn switch_if_settled(&mut self, shared: &SharedState) {
-        let Some(wants_cached) = self.next_is_cached else { return };
-        if !self.pipeline.settle() || self.replacement.is_some() {
+        if !self.is_switching() || !self.pipeline.settle() || self.replacement.is_some() {
             return;
         }
-        self.next_is_cached = None;
+        let wants_cached = self.next_is_cached.take().expect("a switch was requested");
         // The rules for buffered writes suit direct ones too. So they apply if any file may be
         // buffered, and a refused call does not stop the log.
         let mut is_cached = wants_cached;
