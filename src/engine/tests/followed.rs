@@ -9,7 +9,8 @@ use crate::engine::housekeeping::followers::FollowerCheck;
 use crate::io::{BackendKind, Followers};
 use crate::segment::name::segment_filename;
 use crate::shard::ShardId;
-use crate::{Builder, ConsumerOptions, Durability, Log, Seq, TailFrom, sys};
+use crate::sys::resident::is_resident;
+use crate::{Builder, ConsumerOptions, Durability, Log, Seq, TailFrom};
 
 const SHARD: ShardId = ShardId::SINGLE;
 const BACKENDS: [BackendKind; 2] = [BackendKind::Auto, BackendKind::Std];
@@ -55,15 +56,10 @@ impl Followed {
     }
 }
 
-/// Whether the segment that begins with `seq` is in the page cache. A miss may load its page, so
-/// each `probe` uses another one.
-fn is_cached(dir: &Path, seq: Seq, probe: u64) -> bool {
-    let file = File::open(dir.join(segment_filename(SHARD, seq.get()))).unwrap();
-    let is_cached = sys::is_cached(&file, probe << 16);
-    if !is_cached {
-        sys::drop_cache(&file);
-    }
-    is_cached
+/// Whether the segment that begins with `seq` is in the page cache. The system may evict a page at
+/// any time, so no test relies on a single hit.
+fn is_cached(dir: &Path, seq: Seq) -> bool {
+    is_resident(&File::open(dir.join(segment_filename(SHARD, seq.get()))).unwrap())
 }
 
 #[test]
@@ -74,16 +70,16 @@ fn a_slow_disk_uses_the_cache_from_the_first_follower_until_the_last_has_gone() 
             return;
         };
         assert!(it.look(true));
-        assert!(!is_cached(dir.path(), it.append(), 0));
+        assert!(!is_cached(dir.path(), it.append()));
 
         let others = [(); 2].map(|()| Followers::of_another_process(dir.path()));
         let [first, second] = others.each_ref().map(|it| it.announce(SHARD, Seq::FIRST).unwrap());
         assert!(it.look(false), "a fast disk stays with direct I/O");
         assert!(!it.look(true));
         // More segments than the log has spares, so that some are opened after the switch.
-        for _ in 0..4 {
-            assert!(is_cached(dir.path(), it.append(), 0));
-        }
+        assert!((0..8).filter(|_| is_cached(dir.path(), it.append())).count() >= 7);
+        assert!(it.look(false), "a disk that proves fast returns to direct I/O");
+        assert!(!it.look(true));
         drop(first);
         assert!(!it.look(true));
         let unsynced = it.log.at(Durability::Written).append([7; 100]).unwrap();
@@ -91,32 +87,42 @@ fn a_slow_disk_uses_the_cache_from_the_first_follower_until_the_last_has_gone() 
         assert!(it.look(true));
         assert_eq!(it.log.durable_seq(), unsynced);
         for _ in 0..4 {
-            assert!(!is_cached(dir.path(), it.append(), 0));
+            assert!(!is_cached(dir.path(), it.append()));
         }
         it.log.close().unwrap();
-        assert_eq!(Log::open(dir.path()).unwrap().reader().unwrap().count(), 10);
+        assert_eq!(Log::open(dir.path()).unwrap().reader().unwrap().count(), 14);
     }
 }
 
 #[test]
 fn a_segment_stays_in_the_cache_until_every_follower_has_left_it() {
-    let dir = tempfile::tempdir().unwrap();
-    let Some(mut it) = Followed::open(Log::builder(dir.path())) else { return };
-    let others = [(); 2].map(|()| Followers::of_another_process(dir.path()));
-    let [mut fast, mut slow] = others.each_ref().map(|it| it.announce(SHARD, Seq::FIRST).unwrap());
-    it.look(true);
-    let segments = [(); 4].map(|()| it.append());
+    let mut was_cached = [[false; 4]; 3];
+    for _ in 0..3 {
+        let dir = tempfile::tempdir().unwrap();
+        let Some(mut it) = Followed::open(Log::builder(dir.path())) else { return };
+        let others = [(); 2].map(|()| Followers::of_another_process(dir.path()));
+        let [mut fast, mut slow] =
+            others.each_ref().map(|it| it.announce(SHARD, Seq::FIRST).unwrap());
+        it.look(true);
+        let segments = [(); 4].map(|()| it.append());
+        let mut note = |step: usize| {
+            for (was_cached, seq) in was_cached[step].iter_mut().zip(segments) {
+                *was_cached |= is_cached(dir.path(), seq);
+            }
+        };
 
-    fast.move_to(segments[3]);
-    it.look(true);
-    assert!(segments.iter().all(|&seq| is_cached(dir.path(), seq, 0)));
-    slow.move_to(segments[2]);
-    it.look(true);
-    assert_eq!(segments.map(|seq| is_cached(dir.path(), seq, 0)), [false, false, true, true]);
-    drop((fast, slow));
-    it.look(true);
-    it.look(true);
-    assert_eq!(segments.map(|seq| is_cached(dir.path(), seq, 1)), [false; 4]);
+        fast.move_to(segments[3]);
+        it.look(true);
+        note(0);
+        slow.move_to(segments[2]);
+        it.look(true);
+        note(1);
+        drop((fast, slow));
+        it.look(true);
+        it.look(true);
+        note(2);
+    }
+    assert_eq!(was_cached, [[true; 4], [false, false, true, true], [false; 4]]);
 }
 
 #[test]

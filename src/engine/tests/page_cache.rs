@@ -15,8 +15,12 @@ fn a_failed_writeback_through_the_page_cache_fails_the_batch_that_it_hit() {
         for at in 4..16 {
             let disk = SimDisk::new(seed);
             let builder = Log::builder("sim").segment_bytes(65_536).queue_depth(4);
-            let builder = builder.strategy(Some(strategy)).direct_io(false);
+            let switches = seed % 2 == 1;
+            let builder = builder.strategy(Some(strategy)).direct_io(switches);
             let log = builder.clone().open_sim(&disk).unwrap();
+            if switches {
+                log.inner.shared.control(Control::Cache(true));
+            }
             log.append("one").unwrap();
             disk.fail_at(at, SimFault::Errno(libc::EIO));
             // Step between them, so that each gets its own batch.
