@@ -1,7 +1,7 @@
 //! Many independent streams in one log, with shared group commit: a Raft log per group, a queue per
 //! partition, a journal per tenant.
 //!
-//! A separate log for each would cost three threads, file descriptors and its own syncs. Here all
+//! A separate log for each would cost four threads, file descriptors and its own syncs. Here all
 //! streams share one [`Log`](crate::Log), so concurrent appends share a sync even if they go to
 //! different streams. A stream is created by its first write.
 //!

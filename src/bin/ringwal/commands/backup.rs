@@ -39,7 +39,8 @@ Shards are copied one after the other, not at one instant. If one is missing, th
 others, and the exit code is 1.
 
 Other files in DIR are not copied; the command lists them. If a log is damaged, nothing is copied
-(exit code 1): use `ringwal salvage`. The manual's page on backups compares other methods.")]
+(exit code 1): use `ringwal repair` or `ringwal salvage`. The manual's page on backups compares
+other methods.")]
 pub(crate) struct BackupArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,

@@ -15,7 +15,7 @@ Examples:
   ringwal salvage /srv/log --replace --up-to-damage --max-loss 100
   ringwal salvage /srv/log --to /srv/log.saved
 
-If a backup has the lost records, restore that instead.
+If a copy has the lost records, use `ringwal repair` instead.
 
 --replace makes the new log inside DIR, and then moves the damaged one to a subdirectory, which it
 names. It deletes nothing, and leaves other files and shards as they are. It refuses while a writer,
