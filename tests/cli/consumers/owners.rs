@@ -181,6 +181,9 @@ mod rights {
         let program = parent.path().join("ringwal");
         assert_exit(&Command::new("cp").arg(PROGRAM).arg(&program).output().unwrap(), 0);
         chmod(&program, 0o755);
+        if Command::new(&program).arg("--version").uid(READER).gid(READERS).output().is_err() {
+            return support::skipped!("the cursor of another user: TMPDIR is private");
+        }
         let output = tail_with_umask("077", &program, &dir).uid(READER).gid(READERS).output();
         assert_exit(&output.unwrap(), 0);
         let cursor = dir.join("consumer-audit.cursor");

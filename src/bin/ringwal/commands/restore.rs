@@ -27,8 +27,9 @@ Stop the service, its archiver, its followers and its consumers first; the comma
 of them runs. It copies the backup into DIR and verifies the copy, so both logs must fit on that
 disk. It then moves the old files to a subdirectory, which it names, and deletes nothing.
 
-The log gets the consumers of the backup and of the replaced log, each at its newer position. The
-command warns if BACKUP is another log, a salvage or an excerpt of an archive.
+The log gets the consumers of the backup and of the replaced log, each at the position that was
+committed or reset last. The command warns if BACKUP is another log, a salvage or an excerpt of an
+archive.
 
 DIR itself, other files in it, and the shards that are not restored stay as they are. If the command
 is interrupted, repeat it.")]

@@ -30,8 +30,8 @@ Example, on the standby:
 ship is started by `ringwal follow`, and ends with it. The log may be in use. The follower is a \
 named consumer, so ship needs write access to DIR, and the log keeps the records that the follower \
 still needs, up to the limits. The records that the log had when the follower first connected do \
-not count against them. Other files in DIR are not copied; ship names them on standard \
-error.")]
+not count against them. A follower whose replica has consumers has no default limits. Other files \
+in DIR are not copied; ship names them on standard error.")]
 pub(crate) struct ShipArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
