@@ -115,8 +115,8 @@ impl CommitPolicy {
         // No flush can overlap that of a thread that leads, and a follower needs whole groups.
         let split = if self.overlap.is_disk_fast() && threads == 0 && !is_confirmed {
             let appends = batch.appends + queued.appends + in_flight.appends;
-            let group = Group { appends, pace: self.delay.pace() };
-            self.splitter.split(group, took, self.typical_flush)
+            let group = Group { appends, returning: batch.appends, pace: self.delay.pace() };
+            self.splitter.split(group, took, self.typical_flush, now)
         } else {
             Split::Whole
         };

@@ -1,4 +1,4 @@
-//! Exponential backoff for optimizations that may not pay off: overlap, spins and yields.
+//! Exponential backoff for optimizations that may not pay off: overlap, parts, spins and yields.
 
 const SKIPPED_MAX: u32 = 63;
 

@@ -172,15 +172,42 @@ fn a_group_that_is_slow_to_return_is_not_waited_for_on_a_fast_disk() {
 }
 
 #[test]
-fn parts_pause_while_the_disk_throttles() {
-    let mut splitter = Splitter::default();
-    let group = Group { appends: 300, pace: Duration::from_nanos(500) };
-    let typical = Duration::from_micros(200);
-    let mut split = |micros| splitter.split(group, Duration::from_micros(micros), typical);
-    assert_eq!([400, 200, 400, 200].map(&mut split), [Split::Parts(100); 4]);
-    assert_eq!([4000, 200].map(&mut split), [Split::Whole, Split::Parts(100)]);
-    assert_eq!([400, 400].map(&mut split), [Split::Parts(100); 2]);
-    assert_eq!((0..1000).position(|_| split(200) != Split::Whole), Some(63));
+fn a_group_is_split_only_while_that_does_not_slow_it_down() {
+    let (mut splitter, mut now, mut split) = (Splitter::default(), Instant::now(), Split::Whole);
+    let flush = Duration::from_micros(250);
+    // The percentage of flushes that are split, if the group takes these times to go round.
+    let mut percent_split = |whole_micros: u64, split_micros: u64| {
+        let is_split = |_: &u32| {
+            let (returning, micros) = match split {
+                Split::Whole => (300, whole_micros),
+                _ => (100, split_micros / 3),
+            };
+            now += Duration::from_micros(micros);
+            let group = Group { appends: 300, returning, pace: Duration::from_nanos(500) };
+            split = splitter.split(group, flush, flush, now);
+            split == Split::Parts(100)
+        };
+        (0..20_000).filter(is_split).count() / 200
+    };
+    assert!(percent_split(400, 300) > 90);
+    assert!(percent_split(400, 900) < 3, "the disk limits the writes");
+    assert!(percent_split(540, 450) > 90, "the disk is slower either way");
+    assert!(percent_split(300, 450) < 10, "the whole group has become faster");
+}
+
+#[test]
+fn a_stalled_disk_gets_no_parts() {
+    let mut log = Driver::new(Duration::MAX, Depth::DEFAULT);
+    let mut part_appends = |flush_micros| {
+        log.flush(300, 0, Duration::from_micros(flush_micros));
+        for _ in 0..300 {
+            log.now += Duration::from_nanos(500);
+            log.append(1);
+        }
+        log.policy.part_appends
+    };
+    assert!((0..100).any(|_| part_appends(180) == 100));
+    assert_eq!([4000, 180].map(part_appends), [u32::MAX, 100]);
 }
 
 #[test]
