@@ -69,6 +69,23 @@ fn a_truncation_before_the_first_record_fails_no_dump() {
 }
 
 #[test]
+fn a_check_that_is_overtaken_beyond_its_open_segments_finds_a_sound_log() {
+    if !can_pause("a_check_that_is_overtaken_beyond_its_open_segments_finds_a_sound_log") {
+        return;
+    }
+    let backup = memory_dir();
+    add_segments(backup.path(), 1);
+    for line in ["verify", &format!("repair --dry-run --from {}", backup.path().display())] {
+        let dir = memory_dir();
+        add_segments(dir.path(), 30);
+        let mut command = Paused::with_few_descriptors(line, dir.path(), &segments(dir.path())[1]);
+        assert!(command.run_to_pause());
+        free_before(dir.path(), 85);
+        assert_exit(&command.finish(), 0);
+    }
+}
+
+#[test]
 fn a_cut_before_the_first_record_fails_no_dump() {
     if !can_pause("a_cut_before_the_first_record_fails_no_dump") {
         return;

@@ -64,6 +64,14 @@ impl Paused {
         Paused::start(line, dir, &[&only, "-etrace=openat", &inject])
     }
 
+    /// Starts a command that has 64 descriptors, and pauses at its first read of `file`.
+    pub(super) fn with_few_descriptors(line: &str, dir: &Path, file: &Path) -> Paused {
+        let only = format!("-P{}", file.display());
+        let pause = [&only, "-etrace=pread64", "-einject=pread64:signal=STOP:when=1"];
+        let shell = ["sh", "-c", "ulimit -n 64 && exec \"$0\" \"$@\""];
+        Paused::start(line, dir, &[pause, shell].concat())
+    }
+
     /// Lets the command run to its next pause. Returns false if it ends instead.
     pub(super) fn run_to_pause(&mut self) -> bool {
         if self.pauses > 0 && self.process.0.try_wait().unwrap().is_none() {

@@ -190,7 +190,13 @@ impl Repairing {
         }
         if let Some(state) = state {
             repair.options.identity.check(view.dir(), &state, Mode::ReadOnly)?;
-            repair.log = DamagedLog::find(view, &state, &names, committed_max)?;
+            repair.log = match DamagedLog::find(view, &state, &names, committed_max) {
+                // A writer can free more segments than a snapshot holds open. Recovery keeps up.
+                Err(error) if is_dry_run && error.is_missing() => {
+                    return repair.verdict(Skip::Nothing)?.map_or(Ok(repair), |_| Err(error));
+                }
+                found => found?,
+            };
         }
         if repair.log.is_none() {
             if let Some(damage) = repair.verdict(Skip::Nothing)? {
