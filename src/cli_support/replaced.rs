@@ -58,17 +58,27 @@ pub fn after_restore(done: &Replaced) -> String {
         false => ("is not known to be a copy of the old one. Check the source.", AFTER_RESTORE),
     };
     let mut text = format!("warning:  {shards}the new log {doubt}");
-    if let Some(old_dir) = &done.old_dir {
-        let option =
-            if done.shards.len() > 1 { String::new() } else { format!(" --shard {first}") };
-        text += &format!(
-            "\n          To go back to the old log, unless it is damaged:\
-             \n          ringwal restore {} {}{option}",
-            shell_word(old_dir),
-            shell_word(&done.dir)
-        );
+    if let Some(command) = way_back(done) {
+        text += "\n          To go back to the old log, unless it is damaged:";
+        text += &format!("\n          {command}");
     }
     format!("{text}\n{next}")
+}
+
+/// The command that restores the old log. A restored log is writable, so a replica must also be
+/// demoted, or its leader's log would have two writers. `None` if the old log cannot be examined.
+fn way_back(done: &Replaced) -> Option<String> {
+    let (old_dir, dir) = (done.old_dir.as_ref()?, shell_word(&done.dir));
+    let mut command = format!("ringwal restore {} {dir}", shell_word(old_dir));
+    if let [only] = done.shards[..] {
+        command += &format!(" --shard {only}");
+    }
+    for &shard in &done.shards {
+        if Log::builder(old_dir).shard(shard).consumers().is_replica().ok()? {
+            command += &format!(" && ringwal demote {dir} --shard {shard}");
+        }
+    }
+    Some(command)
 }
 
 /// The value of the JSON field `old_dir`.

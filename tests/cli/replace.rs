@@ -101,6 +101,22 @@ fn a_restore_warns_of_a_source_that_is_no_copy_of_the_log_and_names_the_way_back
 }
 
 #[test]
+fn the_way_back_from_a_wrong_restore_leaves_a_standby_a_standby() {
+    let (root, dir) = new_dir();
+    raw_log(&root.path().join("leader"), 5);
+    let follow = "ringwal follow log --name db2 --once -- ringwal ship leader";
+    for line in [follow, "echo other | ringwal append backup", &format!("{RESTORE} 2> report")] {
+        assert_eq!(paste(line, root.path()), 0, "{line}");
+    }
+    let report = fs::read_to_string(root.path().join("report")).unwrap();
+    let back = report.lines().find(|line| line.contains("ringwal restore"));
+    assert_eq!(paste(back.expect(&report), root.path()), 0);
+    assert!(Log::builder(&dir).consumers().is_replica().unwrap());
+    assert_eq!(paste(follow, root.path()), 0);
+    assert_eq!(records(&dir), 5);
+}
+
+#[test]
 fn nothing_is_replaced_while_a_writer_or_a_consumer_runs() {
     for command in [RESTORE, SALVAGE, ANEW] {
         let (root, dir) = new_dir();

@@ -1,5 +1,5 @@
 //! Lets the log's owner open the files that others create in the log: root, and its consumers.
-//! Keeps every new file as private as `state`.
+//! Gives no new file a wider mode than `state` has.
 
 use std::fs::{self, File, Metadata, Permissions};
 use std::io;

@@ -28,8 +28,7 @@ of them runs. It copies the backup into DIR and verifies the copy, so both logs 
 disk. It then moves the old files to a subdirectory, which it names, and deletes nothing.
 
 The log gets the consumers of the backup and of the replaced log, each at the position that was
-committed or reset last. The command warns if BACKUP is another log, a salvage or an excerpt of an
-archive.
+committed or reset last. The command warns if BACKUP is not known to be a copy of that log.
 
 DIR itself, other files in it, and the shards that are not restored stay as they are. If the command
 is interrupted, repeat it.")]
