@@ -51,7 +51,7 @@ fn a_switch_leaves_written_records_unsynced_until_a_sync_is_due() {
     let syncs: [fn(&Log); 3] = [
         |log| _ = log.flush().unwrap(),
         |log| _ = log.append("synced").unwrap(),
-        |log| _ = log.rotate().unwrap(),
+        |log| log.rotate().unwrap(),
     ];
     for seed in 0..30 {
         let builder = Log::builder("sim").segment_bytes(65_536).sync_after(None).direct_io(true);

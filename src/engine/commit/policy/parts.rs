@@ -17,8 +17,8 @@
 //! each of which waits for the other's flush.
 //!
 //! A split takes more writes, so it loses on a disk that limits them. The time of a flush does not
-//! show that limit, because a disk on a busy host is just as slow without one. So the log tries both
-//! ways, and splits only while that acknowledges appends about as fast.
+//! show that limit, because a disk on a busy host is just as slow without one. So the log tries
+//! both ways, and splits only while that acknowledges appends about as fast.
 
 use std::time::{Duration, Instant};
 
