@@ -3,7 +3,6 @@
 use crate::Durability;
 use crate::engine::Log;
 use crate::engine::commit::ring_thread::control::Control;
-use crate::engine::tests::busy::settle;
 use crate::io::{SimDisk, SimFault, Strategy};
 
 /// The system reports a failed writeback to only one sync of the open file. If two syncs were in
@@ -61,9 +60,9 @@ fn a_switch_leaves_written_records_unsynced_until_a_sync_is_due() {
             let durable = log.append("first").unwrap();
             unsynced.append("before the request").unwrap();
             shared.control(Control::Cache(is_cached));
-            settle(&log);
+            repeat_while!(log.step());
             unsynced.append("after the request").unwrap();
-            settle(&log);
+            repeat_while!(log.step());
             assert_eq!((log.durable_seq(), shared.is_cached()), (durable, !is_cached), "{seed}");
             syncs[seed as usize % syncs.len()](&log);
             unsynced.append("after the sync").unwrap();
