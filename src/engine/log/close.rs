@@ -84,6 +84,7 @@ impl OpenLog {
         self.run_until(|| false);
         self.settle_if_ended();
         let joined = running.thread.take().map_or(Ok(()), JoinHandle::join);
+        self.shared.wait_for_leader_sync();
         let recycled = self.shared.queue().supply.take_recycled();
         let marked = quiesced.and_then(|()| {
             for name in recycled {

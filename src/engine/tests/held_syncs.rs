@@ -194,6 +194,35 @@ fn a_rotation_and_a_close_wait_for_the_sync_of_a_leader_and_learn_of_its_failure
 }
 
 #[test]
+fn a_close_waits_for_the_sync_of_a_leader_although_the_operations_were_given_up() {
+    let failures: [fn(&Log); 2] = [
+        |log| log.shared().give_up(Error::io("enter", "ring", ErrorKind::Other.into())),
+        |log| log.shared().panicked("another thread"),
+    ];
+    for fail in failures {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, holds) = open_slow(quiet(dir.path()), "spare");
+        log.append("first").unwrap();
+        // An appender leads only if the ring thread does not hold the committer's lock just then.
+        spin_until!(!log.shared().committer().is_working());
+        std::thread::scope(|scope| {
+            let append = || log.at(Durability::Synced).append("synced").unwrap_err();
+            let release = hold_back(&holds, || drop(scope.spawn(append)));
+            fail(&log);
+            let closer = scope.spawn(|| log.close());
+            spin_until!(log.shared().committer().is_stopping());
+            // This only gives a close that does not wait the time to return.
+            crossbeam_channel::after(Duration::from_millis(50)).recv().unwrap();
+            let second = quiet(dir.path()).open();
+            release.send(Ok(())).unwrap();
+            assert!(matches!(second, Err(Error::Locked { .. })), "{second:?}");
+            assert!(matches!(closer.join().unwrap(), Err(Error::Poisoned(_))));
+        });
+        assert_eq!(quiet(dir.path()).open().unwrap().appended_seq(), Seq::new(2));
+    }
+}
+
+#[test]
 fn syncs_start_by_bytes_unless_background_syncs_are_off() {
     for sync_after in [None, Some(Duration::from_secs(3600))] {
         let dir = tempfile::tempdir().unwrap();
