@@ -125,7 +125,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
         Err(Failure::Output(_)) => Ok(()),
         Err(_) => print(format_args!("{end}}}\n")),
     };
-    with_covered_hint(printed, &args.dir, shard)?;
+    let code = with_covered_hint(printed, &args.dir, shard)?;
     ended?;
     if let Some(table) = consumers.filter(|table| table.names().len() > 0) {
         say(format_args!("kept:     consumers: {}", Vec::from_iter(table.names()).join(", ")))?;
@@ -136,7 +136,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     if output.is_file() {
         report_encryption(&dir, output)?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(code)
 }
 
 /// Marks the bounds of batches that the times of their records do not show.
