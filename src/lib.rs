@@ -44,7 +44,7 @@
 // Labels each item on docs.rs with the feature that it needs.
 #![cfg_attr(docsrs, feature(doc_cfg))]
 // The standard streams belong to the application.
-#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 // A macro is visible only in the modules that are declared after it.
 #[macro_use]

@@ -47,8 +47,8 @@ jobs:
         with:
           # scripts/releases/run.sh builds the earlier releases.
           fetch-depth: 0
-      - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt
-      - run: rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt
+      - run: rustup default 1.100
       - if: contains(matrix.command, 'fuzz') || contains(matrix.command, 'sanitizers')
         run: rustup toolchain install nightly --profile minimal --component rust-src
       # The scripts install their servers and linters with it.
@@ -85,6 +85,6 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal
-      - run: rustup default 1.95
+      - run: rustup toolchain install 1.100 --profile minimal
+      - run: rustup default 1.100
       - run: ci/test.sh

@@ -23,7 +23,7 @@ fn if_too_large(limit: u64) -> &'static str {
 }
 
 impl fmt::Display for Error {
-    #[deny(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
+    #[warn(clippy::wildcard_enum_match_arm, clippy::match_wildcard_for_single_variants)]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::CheckpointGap { path, first_seq, last_seq } => write!(

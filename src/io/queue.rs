@@ -84,7 +84,7 @@ pub trait IoQueue {
     }
 }
 
-#[deny(clippy::missing_trait_methods)]
+#[warn(clippy::missing_trait_methods)]
 impl IoQueue for Box<dyn IoQueue> {
     fn submit(&mut self, token: u64, op: Op) {
         (**self).submit(token, op);

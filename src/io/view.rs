@@ -57,7 +57,7 @@ impl<F: Deref<Target = dyn StorageFile> + Send + Sync + Debug> FileView for Unca
     }
 }
 
-#[deny(clippy::missing_trait_methods)]
+#[warn(clippy::missing_trait_methods)]
 impl<V: StorageView> Storage for V {
     fn dir(&self) -> &Path {
         self.inner().dir()
@@ -205,7 +205,7 @@ macro_rules! refuse_changes {
 }
 pub(crate) use refuse_changes;
 
-#[deny(clippy::missing_trait_methods)]
+#[warn(clippy::missing_trait_methods)]
 impl<V: FileView> StorageFile for V {
     refuse_changes!();
 

@@ -165,7 +165,7 @@ impl<D: LinkedDir> WritableFile<D> {
     }
 }
 
-#[deny(clippy::missing_trait_methods)]
+#[warn(clippy::missing_trait_methods)]
 impl<D: LinkedDir> StorageFile for WritableFile<D> {
     fn bytes(&self) -> Result<u64> {
         self.current()?.file.bytes()

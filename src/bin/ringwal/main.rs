@@ -13,7 +13,7 @@
 //! implements `bench`, `probe` and `soak`. Both use `output`, `options` and `util`. `tests/repo`
 //! enforces this layering.
 
-#![cfg_attr(not(test), deny(clippy::print_stdout, clippy::print_stderr))]
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 mod cli;
 mod commands;

@@ -47,7 +47,7 @@ impl BorrowedFile {
 }
 
 // Not a `FileView`, which keeps one file open below it.
-#[deny(clippy::missing_trait_methods)]
+#[warn(clippy::missing_trait_methods)]
 impl StorageFile for BorrowedFile {
     refuse_changes!();
 

@@ -177,7 +177,7 @@ impl Stream {
         // that memory, and abort the process.
         let is_wide = bytes > NARROW_BYTES_MAX
             && !has_memory_limit()
-            && WIDE_FILES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
+            && WIDE_FILES.try_update(Ordering::Relaxed, Ordering::Relaxed, one_more).is_ok();
         let shape = if is_wide { WIDE } else { NARROW };
         Stream { shape, lanes: Vec::new(), at: 0, current: None }
     }

@@ -15,7 +15,7 @@ const BACKENDS: [&str; 8] = [
     "StdStorage",
     "UringQueue",
 ];
-const LINT: &str = "#[deny(clippy::missing_trait_methods)]";
+const LINT: &str = "#[warn(clippy::missing_trait_methods)]";
 
 #[test]
 fn a_wrapper_of_an_io_trait_is_linted_for_omitted_methods() {

@@ -38,7 +38,7 @@ impl TimeSlices {
     pub(super) fn begin(&self, slice: usize) {
         self.arrived.store(0, Ordering::Relaxed);
         let next = |state| Some(state & OVER | slice);
-        let _always = self.state.fetch_update(Ordering::Release, Ordering::Relaxed, next);
+        let _always = self.state.try_update(Ordering::Release, Ordering::Relaxed, next);
     }
 
     pub(super) fn arrived(&self) -> usize {
