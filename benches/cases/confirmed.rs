@@ -49,7 +49,7 @@ enum Link {
 
 pub(crate) fn confirm(shipper: Option<&WalShipper>, seq: Seq) -> Outcome<()> {
     let is_confirmed = shipper.map_or(Ok(true), |shipper| shipper.wait_for(NAME, seq, LONG))?;
-    Ok(is_confirmed.then_some(()).ok_or("the follower has stopped")?)
+    Ok(is_confirmed.ok_or("the follower has stopped")?)
 }
 
 /// Runs a load whose records have `BYTES` bytes, on a new log with `file_bytes` prepared.
@@ -67,7 +67,7 @@ fn measure<const BYTES: usize>(
     };
     let shipper = WalShipper::new(log.consumers());
     let run = || {
-        let shipper = Some(&shipper).filter(|_| !matches!(link, Link::None));
+        let shipper = (!matches!(link, Link::None)).then_some(&shipper);
         let measured = confirm(shipper, Seq::NONE).and_then(|()| load(&log, shipper));
         log.close()?;
         measured

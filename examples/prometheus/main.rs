@@ -7,7 +7,6 @@
 //!
 //! A tokio service can use the exporter's own server instead (its feature `http-listener`).
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -82,7 +81,7 @@ fn answer(client: &TcpStream, recorder: &PrometheusHandle) -> std::io::Result<()
 }
 
 /// Simulates the service. It truncates the log as it goes, so that disk use stays bounded.
-fn append_requests(log: &Log) -> ringwal::Result<Infallible> {
+fn append_requests(log: &Log) -> ringwal::Result<!> {
     loop {
         let seq = log.append("a request that was answered")?;
         if seq.get().is_multiple_of(CHECKPOINT_EVERY) {

@@ -146,7 +146,7 @@ fn date_and_time(text: &str) -> Result<Timestamp, String> {
 }
 
 fn age(text: &str) -> Result<Duration, String> {
-    let age = text.strip_suffix("ago").unwrap_or(text).trim_end();
+    let age = text.trim_suffix("ago").trim_end();
     if age == "0" || text == "now" {
         return Ok(Duration::ZERO);
     }
@@ -168,7 +168,7 @@ fn unsigned(text: &str) -> Result<&str, String> {
     if has_comma_in_number(text) {
         return Err("a comma is ambiguous: write 1.5 for a fraction, 1500 for thousands".to_owned());
     }
-    Ok(text.strip_prefix('+').unwrap_or(text))
+    Ok(text.trim_prefix('+'))
 }
 
 fn has_comma_in_number(text: &str) -> bool {

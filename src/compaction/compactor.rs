@@ -4,6 +4,7 @@
 //! limit, and after it was refused for lack of disk space. In both it holds no lock and no place in
 //! the engine's queue, so the compactor never waits for it.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -265,17 +266,9 @@ impl Compactor {
     }
 }
 
-/// Releases waiting writers when the thread exits, even by a panic.
-struct StopGuard<'a>(&'a Throttle);
-
-impl Drop for StopGuard<'_> {
-    fn drop(&mut self) {
-        self.0.stop();
-    }
-}
-
 fn run(store: &impl Compact, woken: &Receiver<()>, scheduler: &mut Scheduler) {
-    let _guard = StopGuard(&store.space().throttle);
+    // Releases waiting writers when the thread exits, even by a panic.
+    let _stop = DropGuard::new(&store.space().throttle, Throttle::stop);
     let mut deferred_until: Option<Instant> = None;
     loop {
         // Only writers wake this thread, but work also arises without them: garbage from before the

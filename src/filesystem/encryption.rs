@@ -12,7 +12,7 @@ use crate::sys::is_encrypted;
 pub fn no_log_in(dir: &Path, reason: &str) -> Error {
     let mut reason = reason.to_owned();
     // The last ancestor of a relative path is empty.
-    let mut ancestors = dir.ancestors().map(|it| if it == "" { Path::new(".") } else { it });
+    let mut ancestors = dir.ancestors().map(|it| if it.is_empty() { Path::new(".") } else { it });
     if let Some((nearest, found)) = ancestors.find_map(|it| Some((it, it.metadata().ok()?)))
         && found.is_dir()
         && is_encrypted(nearest) == Some(true)

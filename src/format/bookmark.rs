@@ -80,8 +80,9 @@ impl StoredBookmark {
             return Err(format!("it has {found} bytes, and should have {expected}; {unchanged}"));
         }
         let (signed, stored_digest) = bytes.split_at(signed_bytes);
-        let link = |bytes: &[u8]| EpochLink { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
-        let links = Vec::from_iter(signed[HEADER_BYTES..].chunks_exact(LINK_BYTES).map(link));
+        let link =
+            |bytes: &[u8; LINK_BYTES]| EpochLink { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
+        let links = Vec::from_iter(signed[HEADER_BYTES..].as_chunks().0.iter().map(link));
         let trail = Trail::of(&links);
         if version != VERSION || stored_digest != digest(signed) || trail.links() != links {
             return Err(format!("it is damaged; {unchanged}"));

@@ -303,8 +303,8 @@ impl Cursor {
             self.lag_bytes_max,
             self.idle_nanos_max,
         ];
-        for (word, bytes) in words.iter().zip(slot[8..].chunks_exact_mut(8)) {
-            bytes.copy_from_slice(&word.to_le_bytes());
+        for (word, bytes) in words.iter().zip(slot[8..].as_chunks_mut().0) {
+            *bytes = word.to_le_bytes();
         }
         let first_copy_end = self.first_copy_end.to_le_bytes();
         slot[FIRST_COPY_LOW_AT..][..4].copy_from_slice(&first_copy_end[..4]);
@@ -322,8 +322,8 @@ impl Cursor {
         let first =
             if self.role == CursorRole::Consumer { self.placed_seq } else { self.start_seq };
         let words = [first].into_iter().chain(links);
-        for (word, bytes) in words.zip(slot[TRAIL_AT - 8..].chunks_exact_mut(8)) {
-            bytes.copy_from_slice(&word.to_le_bytes());
+        for (word, bytes) in words.zip(slot[TRAIL_AT - 8..].as_chunks_mut().0) {
+            *bytes = word.to_le_bytes();
         }
         sign(&mut slot, EXTENSION_DIGEST_AT);
         slot
@@ -389,8 +389,8 @@ impl Cursor {
         let slot = bytes.first_chunk::<CURSOR_SLOT_BYTES>()?;
         let [EXTENSION_VERSION, role, len] = slot[SLOT_BYTES..][..3] else { return None };
         let links = slot[TRAIL_AT..EXTENSION_DIGEST_AT].get(..16 * usize::from(len))?;
-        let link = |bytes: &[u8]| EpochLink { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
-        let trail = Trail::of(&links.chunks_exact(16).map(link).collect::<Vec<_>>());
+        let link = |bytes: &[u8; 16]| EpochLink { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
+        let trail = Trail::of(&links.as_chunks().0.iter().map(link).collect::<Vec<_>>());
         let role = *ROLES.get(usize::from(role))?;
         let first = u64_at(slot, TRAIL_AT - 8);
         let (start_seq, placed_seq) =

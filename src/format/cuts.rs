@@ -33,8 +33,8 @@ impl Cut {
 
     /// Decodes a list of cuts; `None` if they are out of range or order.
     pub(super) fn decode_all(bytes: &[u8]) -> Option<Vec<Cut>> {
-        let read = |at: &[u8]| Cut { seq: u64_at(at, 0), count: u64_at(at, 8) };
-        let cuts: Vec<_> = bytes.chunks_exact(CUT_BYTES).map(read).collect();
+        let read = |at: &[u8; CUT_BYTES]| Cut { seq: u64_at(at, 0), count: u64_at(at, 8) };
+        let cuts: Vec<_> = bytes.as_chunks().0.iter().map(read).collect();
         let is_valid =
             cuts.is_sorted_by(Cut::precedes) && cuts.first().is_none_or(|cut| cut.count > 0);
         is_valid.then_some(cuts)
@@ -241,7 +241,7 @@ impl CutHistory {
     /// Encodes the newest cuts into zeroed bytes. Returns their number.
     pub(super) fn encode(&self, bytes: &mut [u8]) -> u8 {
         let newest = &self.cuts[self.older().len()..];
-        for (cut, at) in newest.iter().zip(bytes.chunks_exact_mut(CUT_BYTES)) {
+        for (cut, at) in newest.iter().zip(bytes.as_chunks_mut::<CUT_BYTES>().0) {
             cut.encode(at);
         }
         newest.len() as u8

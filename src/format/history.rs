@@ -247,7 +247,7 @@ impl History {
             return None;
         }
         let (epochs, time) = signed[HEADER_BYTES..].split_at(count * EPOCH_BYTES);
-        let epochs = epochs.chunks_exact(EPOCH_BYTES).map(decode_epoch).collect::<Option<_>>()?;
+        let epochs = epochs.as_chunks().0.iter().map(decode_epoch).collect::<Option<_>>()?;
         Some(History { origin: array_at(header, 8), epochs, time: LogTime::decode(time) })
     }
 }
@@ -256,7 +256,7 @@ const fn signed_bytes(epochs: usize, periods: usize) -> usize {
     HEADER_BYTES + epochs * EPOCH_BYTES + LogTime::encoded_bytes(periods)
 }
 
-fn decode_epoch(bytes: &[u8]) -> Option<Epoch> {
+fn decode_epoch(bytes: &[u8; EPOCH_BYTES]) -> Option<Epoch> {
     let epoch = Epoch {
         id: u64_at(bytes, 0),
         after: Seq::new(u64_at(bytes, 8)),

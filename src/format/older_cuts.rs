@@ -25,7 +25,7 @@ pub(crate) fn encode(log_id: [u8; 16], cuts: &[Cut]) -> Vec<u8> {
     let mut bytes = [&HEAD[..], &log_id].concat();
     let cuts_at = bytes.len();
     bytes.resize(cuts_at + cuts.len() * CUT_BYTES, 0);
-    for (cut, at) in cuts.iter().zip(bytes[cuts_at..].chunks_exact_mut(CUT_BYTES)) {
+    for (cut, at) in cuts.iter().zip(bytes[cuts_at..].as_chunks_mut::<CUT_BYTES>().0) {
         cut.encode(at);
     }
     let digest = blake3::hash(&bytes);

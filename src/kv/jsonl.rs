@@ -196,7 +196,7 @@ fn for_each_line(
         if read.map_err(|error| Error::io("read", path, error))? == 0 {
             break;
         }
-        let text = line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&line);
+        let text = line.trim_prefix(BYTE_ORDER_MARK);
         let parsed = match text {
             _ if line.len() > LINE_BYTES_MAX => {
                 Err(format!("it is longer than {LINE_BYTES_MAX} bytes"))

@@ -530,6 +530,6 @@ impl<'a> Fields<'a> {
     }
 
     fn end(self) -> Result<()> {
-        if self.0.is_empty() { Ok(()) } else { Err(violation("a message is too long")) }
+        self.0.is_empty().ok_or_else(|| violation("a message is too long"))
     }
 }

@@ -57,7 +57,7 @@ pub(crate) fn is_aside(name: &str) -> bool {
 /// are held meanwhile, and spares because they have no records.
 pub(crate) fn is_replaced_with_log(name: &str) -> bool {
     let shard = ShardId::of_file(name);
-    let name = name.strip_suffix(UNSHARE_SUFFIX).unwrap_or(name);
+    let name = name.trim_suffix(UNSHARE_SUFFIX);
     let stays = [lock_name, replaced_history_name].iter().any(|own| own(shard) == name)
         || ConsumerFile::Lock.parse(shard, name).is_some();
     parse_segment(shard, name).is_some() || is_auxiliary(shard, name) && !stays

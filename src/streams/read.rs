@@ -153,7 +153,7 @@ impl Entries {
         let next = next?;
         let shared = Arc::clone(shared);
         let stream = Arc::clone(stream);
-        let pin = Some(pin).filter(|_| !slots.is_empty());
+        let pin = (!slots.is_empty()).then_some(pin);
         Ok(Entries {
             shared,
             stream,

@@ -209,7 +209,7 @@ impl StreamState {
             Step::Beginning { .. } => {
                 let gone = (self.bounds.first - first).min(self.slots.len() as u64);
                 self.slots.drain(..gone as usize).chain(self.beginning).for_each(mark_dead);
-                self.beginning = Some(slot).filter(|_| !self.bounds.are_implied());
+                self.beginning = (!self.bounds.are_implied()).then_some(slot);
             }
             Step::End { .. } => {
                 self.slots.drain((self.bounds.next - first) as usize..).for_each(mark_dead);

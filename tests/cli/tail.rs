@@ -114,7 +114,8 @@ fn damage_hides_neither_the_last_records_behind_it_nor_those_before_it() {
         std::fs::remove_file(&segments(&dir)[lost]).unwrap();
         assert_eq!(last(&dir, told), lines(shown));
     }
-    let (_parent, dir) = log(&[1..=19]);
+    let one_batch = 1..=19;
+    let (_parent, dir) = log(&[one_batch]);
     assert_eq!(damage_the_middle(&dir), 9);
     assert_eq!(last(&dir, "records 10 to 19"), lines(&(1..=9).collect::<Vec<_>>()));
 }

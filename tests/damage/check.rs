@@ -408,7 +408,7 @@ fn goes_on(disk: &SimDisk, log: Log, shown: &Records) -> Check<()> {
 }
 
 pub(crate) fn ensure(holds: bool, otherwise: impl FnOnce() -> String) -> Check<()> {
-    if holds { Ok(()) } else { Err(otherwise()) }
+    holds.ok_or_else(otherwise)
 }
 
 pub(crate) fn read(log: &Log) -> Check<Records> {

@@ -374,15 +374,10 @@ fn a_batch_is_numbered_in_order_and_becomes_one_batch_on_disk() {
 
 #[test]
 fn tickets_can_be_awaited() {
-    struct Nobody;
-    impl std::task::Wake for Nobody {
-        fn wake(self: Arc<Self>) {}
-    }
     for variant in few_variants("awaited") {
         let dir = tempfile::tempdir().unwrap();
         let (wal, _, _) = open(variant, dir.path());
-        let waker = std::task::Waker::from(Arc::new(Nobody));
-        let mut context = std::task::Context::from_waker(&waker);
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
         let mut seqs = BTreeSet::new();
         for n in [0, 1, 1, 2, 0] {
             let mut ticket = std::pin::pin!(wal.submit(event(n)).unwrap());

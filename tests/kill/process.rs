@@ -87,7 +87,7 @@ pub(crate) fn hear(
     }
     child.wait().unwrap();
     outcome?;
-    if killed { Ok(()) } else { Err("the writer ended by itself".to_owned()) }
+    killed.ok_or_else(|| "the writer ended by itself".to_owned())
 }
 
 /// How often writers were killed where.

@@ -370,7 +370,9 @@ fn the_metrics_add_up() {
 struct Owner(#[expect(dead_code, reason = "it is there to be dropped")] Log);
 
 impl Wake for Owner {
-    fn wake(self: Arc<Self>) {}
+    fn wake(self: Arc<Self>) {
+        drop(self);
+    }
 }
 
 // Checks promise 14.

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::mem::DropGuard;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -59,15 +60,9 @@ fn beside(load: &[&(dyn Fn() + Sync)], copy: impl FnOnce()) {
             part();
         }
     };
-    /// Stops the load, even if `copy` panics.
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, Ordering::Relaxed);
-        }
-    }
     thread::scope(|scope| {
-        let _stop = Stop(&stop);
+        // Stops the load, even if `copy` panics.
+        let _stop = DropGuard::new(&stop, |stop| stop.store(true, Ordering::Relaxed));
         for part in load {
             scope.spawn(|| until(*part));
         }

@@ -318,10 +318,13 @@ fn a_waker_that_would_wait_for_its_log_is_told_so() {
     }
 }
 
+/// A waker whose references can be counted, unlike those of `Waker::noop`.
 struct Quiet;
 
 impl std::task::Wake for Quiet {
-    fn wake(self: std::sync::Arc<Self>) {}
+    fn wake(self: std::sync::Arc<Self>) {
+        drop(self);
+    }
 }
 
 // Checks promise 20.

@@ -56,7 +56,7 @@ fn stand_alone(seq: u64, rng: &mut Rng) -> Vec<u8> {
 /// Beginnings of batches in other versions of the format, one at each block.
 fn versions(len: usize, rng: &mut Rng) -> Vec<u8> {
     let mut bytes = vec![0x33; len];
-    for block in bytes.chunks_exact_mut(512) {
+    for block in bytes.as_chunks_mut::<512>().0 {
         block[..4].copy_from_slice(b"RWAL");
         block[4] = rng.pick(&[0, 1, VERSION, VERSION + 1, 9, 255]);
     }

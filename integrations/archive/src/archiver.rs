@@ -3,6 +3,7 @@
 //! The thread has its own runtime, so the application needs none. The lag is computed when it is
 //! asked for, so it keeps growing if an upload hangs.
 
+use std::mem::DropGuard;
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::sync::Arc;
@@ -213,10 +214,11 @@ impl ArchiverBuilder {
         }
         let no_thread = |error| ringwal::Error::io("start a thread", "ringwal-archive", error);
         let shared = Arc::new(Shared::new(self.source.consumers.clone()));
-        let ended = Ended(Arc::clone(&shared));
+        // Wakes the waiters when the thread ends, even by a panic.
+        let ended = DropGuard::new(Arc::clone(&shared), |shared| shared.end(Error::Stopped));
         let run = move || match crate::runtime::start() {
-            Ok(runtime) => runtime.block_on(self.run(&ended.0)),
-            Err(error) => ended.0.end(no_thread(error).into()),
+            Ok(runtime) => runtime.block_on(self.run(&ended)),
+            Err(error) => ended.end(no_thread(error).into()),
         };
         let thread = std::thread::Builder::new().name("ringwal-archive".to_owned()).spawn(run);
         let thread = Some(thread.map_err(no_thread)?);
@@ -343,15 +345,6 @@ impl ArchiverBuilder {
                 started => return started,
             }
         }
-    }
-}
-
-/// Wakes the waiters when the thread ends, even by a panic.
-struct Ended(Arc<Shared>);
-
-impl Drop for Ended {
-    fn drop(&mut self) {
-        self.0.end(Error::Stopped);
     }
 }
 

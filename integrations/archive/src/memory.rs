@@ -47,7 +47,7 @@ pub(crate) fn require(bytes: usize) -> Result<()> {
             .is_none_or(|limit| wanted <= limit.saturating_sub(used_bytes().unwrap_or(0)));
     // The compiler may remove an allocation that nothing uses.
     std::hint::black_box(&probe);
-    if fits { Ok(()) } else { Err(Error::Memory { bytes: wanted as u64 }) }
+    fits.ok_or(Error::Memory { bytes: wanted as u64 })
 }
 
 #[cfg(test)]

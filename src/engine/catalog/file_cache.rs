@@ -165,7 +165,7 @@ impl FileCache {
             Err(Error::Replacing { .. }) => false,
             Err(error) => return Err(error),
         };
-        if is_same { Ok(()) } else { Err(Error::Closed) }
+        is_same.ok_or(Error::Closed)
     }
 
     /// The sealed segment that should contain `seq`, if recovery skipped it.

@@ -14,10 +14,13 @@ use crate::wakers::block_on;
 /// Only a hang reaches this timeout.
 const PATIENCE: Duration = Duration::from_secs(30);
 
+/// A waker whose references can be counted, unlike those of `Waker::noop`.
 struct Task;
 
 impl Wake for Task {
-    fn wake(self: Arc<Self>) {}
+    fn wake(self: Arc<Self>) {
+        drop(self);
+    }
 }
 
 fn poll<F: Future>(future: std::pin::Pin<&mut F>, task: &Arc<Task>) -> Poll<F::Output> {

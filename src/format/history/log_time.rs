@@ -286,7 +286,7 @@ impl LogTime {
         let [wall_nanos, boot, uptime_nanos, gap_nanos_max] =
             [0, 8, 16, 24].map(|at| u64_at(header, at));
         let mut periods = Vec::<Period>::new();
-        for bytes in stored.chunks_exact(PERIOD_BYTES) {
+        for bytes in stored.as_chunks::<PERIOD_BYTES>().0 {
             let after = u64_at(bytes, 0);
             let start_nanos = u64_at(bytes, 8);
             let offset_nanos = u64_at(bytes, 16) as i64;

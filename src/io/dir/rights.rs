@@ -72,7 +72,7 @@ impl Rights {
             Err(error) if error.kind() == ErrorKind::NotFound => return Err(error),
             Err(_) => return Ok(Rights::of_mode(0, found.gid())),
         };
-        for entry in list.strip_prefix(&VERSION).unwrap_or_default().chunks_exact(ENTRY_BYTES) {
+        for entry in list.strip_prefix(&VERSION).unwrap_or_default().as_chunks::<ENTRY_BYTES>().0 {
             let granted = u32::from(entry[2]) & ALL;
             let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
             match u16::from_le_bytes([entry[0], entry[1]]) {

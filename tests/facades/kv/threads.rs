@@ -2,6 +2,7 @@
 //! survive reopening, even with concurrent compaction.
 
 use std::collections::{BTreeMap, HashSet};
+use std::mem::DropGuard;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -115,15 +116,6 @@ fn race(store: &DataWal, round: u64, keys: u64, values: &AtomicU64) -> Vec<Vec<E
     histories.into_iter().map(|history| history.into_inner().unwrap()).collect()
 }
 
-/// Stops the threads that check it, even if the test fails.
-struct Stop<'a>(&'a AtomicBool);
-
-impl Drop for Stop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 #[test]
 fn the_history_of_each_key_could_have_happened_one_call_after_the_other() {
     on_backends("the_history_of_each_key", |_, builder| {
@@ -137,7 +129,8 @@ fn the_history_of_each_key_could_have_happened_one_call_after_the_other() {
                     store.compact().unwrap();
                 }
             });
-            let _stop = Stop(&done);
+            // Stops the other threads, even if the test fails.
+            let _stop = DropGuard::new(&done, |done| done.store(true, Ordering::Relaxed));
             let mut last = BTreeMap::new();
             for round in 0..support::short_or_full(20_u64, 100) {
                 let histories = race(&store, round, KEYS, &values);

@@ -1,6 +1,7 @@
 //! Several updates in flight, and the files that a replica writes for them.
 
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
+use std::mem::DropGuard;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -61,12 +62,6 @@ fn connected(
     (near, far): (impl Transport + Send, impl Transport + Send),
     work: impl FnOnce(&AtomicU64),
 ) -> (Result<()>, Result<()>) {
-    struct Stop<'a>(&'a AtomicBool);
-    impl Drop for Stop<'_> {
-        fn drop(&mut self) {
-            self.0.store(true, SeqCst);
-        }
-    }
     let (durable, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let mut follower = Follower::open(replica, NAME).unwrap();
     thread::scope(|scope| {
@@ -81,7 +76,7 @@ fn connected(
                 }
             })
         });
-        let stop = Stop(&is_over);
+        let stop = DropGuard::new(&is_over, |is_over| is_over.store(true, SeqCst));
         work(&durable);
         drop(stop);
         (serving.join().unwrap(), following.join().unwrap().map(drop))

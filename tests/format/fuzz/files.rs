@@ -140,7 +140,7 @@ pub fn gathered(file: &[u8]) -> Vec<u8> {
 /// Makes the digests of the slots of a `state` file hold.
 pub fn sign_slots(bytes: &mut [u8]) {
     const DIGEST: std::ops::Range<usize> = 88..104;
-    for slot in bytes.chunks_exact_mut(SLOT_BYTES).take(2) {
+    for slot in bytes.as_chunks_mut::<SLOT_BYTES>().0.iter_mut().take(2) {
         let digest = digest(None, &slot[..DIGEST.start], &slot[DIGEST.end..]);
         slot[DIGEST].copy_from_slice(&digest);
     }

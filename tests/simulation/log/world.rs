@@ -243,7 +243,7 @@ impl World {
             .record_bytes_max(10_000)
             .recovery(rng.pick(&[RecoveryPolicy::Strict, RecoveryPolicy::TolerateTail]))
             // The default mixes linked batches with inline commits.
-            .strategy(self.strategy.or(Some(strategy).filter(|_| batch_bytes != 8192)))
+            .strategy(self.strategy.or((batch_bytes != 8192).then_some(strategy)))
             .preallocate(Some(blocks));
         let layout = rng.below(100);
         let builder = if self.is_dense || layout >= 70 {

@@ -59,7 +59,7 @@ pub(crate) struct VerifyArgs {
 
 /// Parses a size, which may end in `/s`.
 fn parse_rate(text: &str) -> Result<u64, String> {
-    match parse_bytes(text.strip_suffix("/s").unwrap_or(text))? {
+    match parse_bytes(text.trim_suffix("/s"))? {
         rate @ 65_536.. => Ok(rate),
         _ => Err("the rate must be at least 64KiB per second".to_owned()),
     }

@@ -73,7 +73,7 @@ impl ExportFile {
                 return Err(self.bad_line(reason));
             }
             // Each of several concatenated files may start with a byte-order mark.
-            let text = self.line.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&self.line);
+            let text = self.line.trim_prefix(BYTE_ORDER_MARK);
             if text.trim_ascii().is_empty() {
                 continue;
             }

@@ -98,7 +98,7 @@ impl AllShards<'_> {
 
     /// Fails if the shard has vanished.
     pub(crate) fn require_present(&self, shard: ShardId) -> Result<(), Failure> {
-        if self.found.has(shard) { Ok(()) } else { Err(self.missing("it", shard)) }
+        self.found.has(shard).ok_or_else(|| self.missing("it", shard))
     }
 
     /// The failure for `subject`, with the proof that `shard` has existed.

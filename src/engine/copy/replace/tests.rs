@@ -349,7 +349,8 @@ fn a_consumer_that_starts_during_the_copy_is_kept_or_stops_the_replacement() {
         let mut open = None;
         let replaced = start(&dir, Maker::Restore).run_blocking(&new_log(), |target| {
             copy_backup(&backup, target);
-            open = Some(builder(&dir, SHARDS[1]).consumer("late")?).filter(|_| stays_open);
+            let late = builder(&dir, SHARDS[1]).consumer("late")?;
+            open = stays_open.then_some(late);
             Ok::<_, Error>(true)
         });
         let is_refused = matches!(replaced, Err(Error::Consumer(ConsumerError::InUse { .. })));

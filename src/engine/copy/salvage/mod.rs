@@ -244,7 +244,8 @@ impl Salvage {
         }
         if let Some(last) = covered.last().map(|covered| *covered.end()) {
             let first = self.runs.first().map_or(last, |run| run.first_seq);
-            *covered = vec![first.min(*covered[0].start())..=last];
+            let freed = first.min(*covered[0].start())..=last;
+            *covered = vec![freed];
             self.runs.retain(|run| run.first_seq > last);
         }
         if let Some(first) = uncovered.first().map(|lost| *lost.start()) {
@@ -253,7 +254,8 @@ impl Salvage {
             let end = self.atomic_end(first);
             self.runs.retain(|run| run.first_seq < end);
             self.runs.iter_mut().for_each(|run| run.last_seq = run.last_seq.min(end - 1));
-            self.missing.uncovered = vec![end..=last];
+            let dropped = end..=last;
+            self.missing.uncovered = vec![dropped];
             // If no record and no checkpoint depends on the numbers, none is reused.
             let is_empty = self.runs.is_empty() && self.checkpoint_seq() == Seq::NONE;
             self.next_seq = if is_empty { Seq::new(last).next() } else { Seq::new(end) };

@@ -194,46 +194,47 @@ mod tests {
     fn assert_plan(
         found: &[Run],
         (first_seq, proven_seq, cuts): (u64, u64, &[u64]),
-        kept: &[RangeInclusive<u64>],
-        lost: &[RangeInclusive<u64>],
+        kept: &[(u64, u64)],
+        lost: &[(u64, u64)],
     ) {
         let mut history = CutHistory::default();
         cuts.iter().for_each(|&seq| history.add(seq));
         let bounds = Bounds { first_seq, cuts: &history, proven_seq };
         let plan = Plan::of(found.to_vec(), &bounds);
-        let saved: Vec<_> = plan.runs.iter().map(|run| run.first_seq..=run.last_seq).collect();
-        assert_eq!((saved.as_slice(), plan.lost.as_slice()), (kept, lost));
+        let saved: Vec<_> = plan.runs.iter().map(|run| (run.first_seq, run.last_seq)).collect();
+        let missing: Vec<_> = plan.lost.into_iter().map(RangeInclusive::into_inner).collect();
+        assert_eq!((saved.as_slice(), missing.as_slice()), (kept, lost));
     }
 
     #[test]
     fn what_lies_between_valid_batches_is_lost_if_something_proves_it() {
         let found = [run(1, 1..=3, 2), run(1, 6..=9, 5)];
-        assert_plan(&found, (1, 0, &[]), &[1..=3, 6..=9], &[4..=5]);
+        assert_plan(&found, (1, 0, &[]), &[(1, 3), (6, 9)], &[(4, 5)]);
         // Nothing proves that 4 was acknowledged: the log ended with 3.
         let found = [run(1, 1..=3, 2), run(1, 6..=9, 3)];
-        assert_plan(&found, (1, 0, &[]), &[1..=3], &[]);
-        assert_plan(&found, (1, 4, &[]), &[1..=3, 6..=9], &[4..=5]);
+        assert_plan(&found, (1, 0, &[]), &[(1, 3)], &[]);
+        assert_plan(&found, (1, 4, &[]), &[(1, 3), (6, 9)], &[(4, 5)]);
     }
 
     #[test]
     fn the_name_of_a_later_segment_proves_what_came_before_it() {
         let found = [run(1, 1..=3, 2), run(6, 6..=6, 0)];
-        assert_plan(&found, (1, 0, &[]), &[1..=3, 6..=6], &[4..=5]);
-        assert_plan(&[], (4, 9, &[]), &[], &[4..=9]);
-        assert_plan(&[run(5, 5..=6, 4)], (2, 0, &[]), &[5..=6], &[2..=4]);
+        assert_plan(&found, (1, 0, &[]), &[(1, 3), (6, 6)], &[(4, 5)]);
+        assert_plan(&[], (4, 9, &[]), &[], &[(4, 9)]);
+        assert_plan(&[run(5, 5..=6, 4)], (2, 0, &[]), &[(5, 6)], &[(2, 4)]);
     }
 
     #[test]
     fn records_that_were_truncated_or_replaced_do_not_come_back() {
         let found = [run(1, 1..=9, 8), run(5, 5..=6, 4)];
-        assert_plan(&found, (3, 0, &[4]), &[3..=4, 5..=6], &[]);
+        assert_plan(&found, (3, 0, &[4]), &[(3, 4), (5, 6)], &[]);
         // The segment that replaced them is gone; the cut is remembered.
-        assert_plan(&found[..1], (1, 0, &[4]), &[1..=4], &[]);
+        assert_plan(&found[..1], (1, 0, &[4]), &[(1, 4)], &[]);
     }
 
     #[test]
     fn copies_of_a_batch_count_once() {
         let found = [run(1, 2..=3, 1), run(1, 1..=3, 2), run(1, 1..=1, 0), run(1, 3..=5, 2)];
-        assert_plan(&found, (1, 0, &[]), &[1..=3, 4..=5], &[]);
+        assert_plan(&found, (1, 0, &[]), &[(1, 3), (4, 5)], &[]);
     }
 }

@@ -4,7 +4,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -124,7 +123,7 @@ async fn upload(
     (store, source, mut take_over): (&Faulty, &Source, bool),
     report: &RefCell<Report>,
     rng: &mut Rng,
-) -> Result<Infallible> {
+) -> Result<!> {
     let mut writer = Writer::start(store.archive(), source.clone(), take_over).await?;
     let mut reported = 0;
     loop {

@@ -59,10 +59,7 @@ impl Batch {
         let is_clean = reader.recovery().is_some_and(|found| found.verdict == Verdict::Clean);
         let (first, last) = (reader.next_seq().get(), reader.end_seq().get());
         if is_clean && !(first..=last).contains(&seq) {
-            return Err(Failure::Request(outside(
-                seq,
-                Some((first, last)).filter(|_| first <= last),
-            )));
+            return Err(Failure::Request(outside(seq, (first <= last).then_some((first, last)))));
         }
         Batch::by_headers(dir, shard, seq)
     }

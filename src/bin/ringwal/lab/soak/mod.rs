@@ -150,5 +150,5 @@ fn finish(run: &mut Run<'_>, log_dir: &Path) -> Result<(), Failure> {
     bounds.iter().for_each(|bound| say(format_args!("bound: {bound}")));
     let broken = bounds.iter().filter(|bound| !bound.holds()).map(ToString::to_string);
     let broken: Vec<_> = broken.collect();
-    if broken.is_empty() { Ok(()) } else { Err(Failure::Invariant(broken.join("; "))) }
+    broken.is_empty().ok_or_else(|| Failure::Invariant(broken.join("; ")))
 }

@@ -44,7 +44,7 @@ impl Child {
     /// Asks the child to close the log and exit.
     pub(crate) fn finish(&mut self) -> Result<(), Failure> {
         let status = self.0.wait().map_err(failed)?;
-        if status.success() { Ok(()) } else { Err(ended(status)) }
+        status.success().ok_or_else(|| ended(status))
     }
 
     fn figures<T: FromStr<Err = Failure>>(&mut self, ask: Request) -> Result<T, Failure> {

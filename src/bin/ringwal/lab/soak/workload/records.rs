@@ -92,7 +92,7 @@ fn changed(path: &Path, number: usize, what: &str) -> Failure {
 }
 
 fn parse(line: &[u8]) -> Result<(Vec<u8>, Vec<u8>), String> {
-    let line = line.strip_prefix("\u{feff}".as_bytes()).unwrap_or(line);
+    let line = line.trim_prefix("\u{feff}".as_bytes());
     let object: serde_json::Value =
         serde_json::from_slice(line).map_err(|error| format!("not JSON: {error}"))?;
     let bytes = |name: &str| {
