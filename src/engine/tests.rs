@@ -28,6 +28,7 @@ mod state_machine;
 #[cfg(not(ringwal_model))]
 pub(crate) mod waits;
 
+use std::assert_matches;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -209,7 +210,7 @@ fn what_was_acknowledged_before_a_failure_is_there_after_reopening() {
                 };
                 match rig.log.at(level).append(n.to_le_bytes()) {
                     Ok(seq) => acknowledged = seq.get(),
-                    Err(error) => assert!(matches!(error, Error::Poisoned(_)), "{error}"),
+                    Err(error) => assert_matches!(error, Error::Poisoned(_)),
                 }
             }
             let failed = rig.log.close();
@@ -237,7 +238,7 @@ fn a_full_disk_rejects_appends_until_space_is_freed() {
     rig.log.append(record).unwrap();
     for _ in 0..3 {
         let error = rig.log.append(record).unwrap_err();
-        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        assert_matches!(error, Error::NoSpace { .. });
         assert!(error.to_string().contains("free some space and retry"));
         assert_eq!(rig.log.appended_seq(), Seq::new(2), "no number was given");
     }
@@ -262,7 +263,7 @@ fn try_submit_never_waits_and_reports_a_full_disk() {
             other => break other,
         }
     };
-    assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Error::NoSpace { .. }));
 }
 
 #[test]

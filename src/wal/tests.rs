@@ -2,6 +2,8 @@
 
 mod window;
 
+use std::assert_matches;
+
 use crate::sync::plain::Mutex;
 use std::io;
 use std::sync::{Arc, Barrier};
@@ -44,7 +46,7 @@ fn a_failure_reaches_every_thread_that_appends_with_its_root_cause() {
                         match wal.append(event(number)) {
                             Ok(_) => acknowledged.push(number),
                             Err(error) => {
-                                assert!(matches!(error, Error::Poisoned(_)), "{error}");
+                                assert_matches!(error, Error::Poisoned(_));
                                 let cause = error.root_cause();
                                 let named = matches!(cause, Error::Io { op, .. } if *op == kind);
                                 assert!(named, "{error}");
@@ -63,7 +65,7 @@ fn a_failure_reaches_every_thread_that_appends_with_its_root_cause() {
             wal.truncate_before(0).unwrap_err(),
             wal.append(&[event(99_999)]).unwrap_err(),
         ] {
-            assert!(matches!(error, Error::Poisoned(_)), "{error}");
+            assert_matches!(error, Error::Poisoned(_));
         }
         // Every acknowledged event is there.
         let found = crate::wal::reader::recover(&log_dir).unwrap().events;

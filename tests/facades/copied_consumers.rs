@@ -7,6 +7,7 @@ mod kinds;
 mod replaced;
 mod salvages;
 
+use std::assert_matches;
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -76,7 +77,7 @@ fn last_common(dir: &Path, name: &str) -> u64 {
 #[track_caller]
 fn assert_unmatched(opened: Result<Consumer>) {
     let error = opened.unwrap_err();
-    assert!(matches!(error, Error::Unmatched { .. }), "{error}");
+    assert_matches!(error, Error::Unmatched { .. });
     assert!(!error.to_string().contains("undo"), "{error}");
 }
 

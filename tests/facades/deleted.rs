@@ -2,6 +2,7 @@
 //!
 //! Each test opens all its logs first, so that it waits for their checks only once.
 
+use std::assert_matches;
 use std::fs;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
@@ -39,7 +40,7 @@ fn three_segments(dir: &Path, backend: BackendKind) -> Log {
 
 #[track_caller]
 fn assert_lost(error: &Error, dir: &Path) {
-    assert!(matches!(error, Error::Poisoned(_)), "{error}");
+    assert_matches!(error, Error::Poisoned(_));
     let message = error.root_cause().to_string();
     assert!(message.contains(dir.to_str().unwrap()), "{message}");
     // A spare that is being prepared may find the loss first.

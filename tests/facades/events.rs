@@ -11,6 +11,7 @@ mod replay;
 mod shutdown;
 mod tasks;
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
@@ -154,7 +155,7 @@ fn a_log_that_is_open_cannot_be_opened_again() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _, _) = WalHandle::open(config(dir.path())).unwrap();
     let again = WalHandle::open(config(dir.path())).unwrap_err();
-    assert!(matches!(again, Error::Locked { .. }), "{again}");
+    assert_matches!(again, Error::Locked { .. });
     assert!(again.to_string().contains("in use by"), "{again}");
     wal.shutdown().unwrap();
     WalHandle::open(config(dir.path())).unwrap();
@@ -203,7 +204,7 @@ fn the_fields_of_a_configuration_are_checked_by_name() {
     ];
     for (field, config) in bad {
         let error = WalHandle::open(config).unwrap_err();
-        assert!(matches!(error, Error::Option { name, .. } if name == field), "{error}");
+        assert_matches!(error, Error::Option { name, .. } if name == field);
         assert!(error.to_string().starts_with(&format!("option {field} is ")), "{error}");
     }
     let error = WalHandle::builder(ok.clone()).dedup_entries(0).open().unwrap_err();
@@ -228,7 +229,7 @@ fn events_after_the_checkpoint_are_replayed_and_no_others() {
         let (seq, time_nanos) = CheckpointManager::read(&log_dir).unwrap().unwrap();
         assert!(seq == 4 && time_nanos > 0);
         let backwards = wal.checkpoint(3).unwrap_err();
-        assert!(matches!(backwards, Error::OutOfRange { op: "checkpoint", .. }), "{backwards}");
+        assert_matches!(backwards, Error::OutOfRange { op: "checkpoint", .. });
         let ahead = wal.checkpoint(11).unwrap_err();
         assert!(ahead.to_string().contains("expected 4 to 10"), "{ahead}");
         assert_eq!(CheckpointManager::read(&log_dir).unwrap(), Some((4, time_nanos)));
@@ -349,7 +350,7 @@ fn a_log_of_other_records_is_named_with_the_first_that_is_no_event() {
     let opened = WalHandle::open(config(dir.path())).unwrap_err();
     let read = ringwal::wal::reader::recover(&log_dir).unwrap_err();
     for error in [opened, read] {
-        assert!(matches!(error, Error::NotALog { .. }), "{error:?}");
+        assert_matches!(error, Error::NotALog { .. });
         assert!(error.to_string().contains("record 2 has 5 bytes"), "{error}");
     }
     assert_eq!(support::contents(&Log::open(&log_dir).unwrap()).len(), 2);

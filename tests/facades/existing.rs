@@ -1,6 +1,7 @@
 //! With `create_if_missing(false)`, every kind of log opens only if it exists. A new one begins
 //! only in a directory whose other entries are harmless.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -44,7 +45,7 @@ fn is_events(open: Open) -> bool {
 #[track_caller]
 fn assert_missing<T>(opened: Result<T>) {
     let error = opened.err().unwrap();
-    assert!(matches!(error, Error::NotALog { .. }), "{error}");
+    assert_matches!(error, Error::NotALog { .. });
     assert!(error.to_string().contains("create_if_missing(true)"), "{error}");
 }
 
@@ -99,7 +100,7 @@ fn any_other_hidden_file_refuses_a_new_log_with_advice_that_works() {
             let given = if is_events { root.path() } else { &dir };
             let before = tree(&dir);
             let error = open(given, ShardId::SINGLE, true).unwrap_err();
-            assert!(matches!(error, Error::NotALog { .. }), "{error}");
+            assert_matches!(error, Error::NotALog { .. });
             let said = error.to_string();
             assert!(said.contains(&format!("{name:?}")) && said.contains("subdirectory"), "{said}");
             assert_eq!(tree(&dir), before);

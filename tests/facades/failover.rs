@@ -1,5 +1,6 @@
 //! Copies after a cut, a restore or a promotion, and what a shipper confirms.
 
+use std::assert_matches;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
@@ -57,7 +58,7 @@ fn a_cut_after_a_restore_leaves_the_replica_its_records() {
     restored.truncate_after(Seq::new(2)).unwrap();
     let expected = ReplicationError::Diverged { seq: Seq::new(6), last_common: Some(Seq::new(2)) };
     let error = replicate(&restored, &at("replica")).unwrap_err();
-    assert!(matches!(&error, Error::Replication(found) if *found == expected), "{error}");
+    assert_matches!(&error, Error::Replication(found) if *found == expected);
     assert_eq!(Follower::open(at("replica"), NAME).unwrap().promote().unwrap().get(), 6);
 }
 
@@ -203,7 +204,7 @@ fn a_follower_stops_and_confirms_no_more_once_its_segment_or_directory_is_gone()
             scope.spawn(|| shipper.serve(near));
             follower.follow(far, remove)
         });
-        assert!(matches!(followed, Err(Error::Io { .. })), "{followed:?}");
+        assert_matches!(followed, Err(Error::Io { .. }));
         assert_eq!((updates, shipper.position(NAME).unwrap()), (1, Some(Seq::FIRST)));
     }
 }

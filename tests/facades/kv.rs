@@ -1,5 +1,6 @@
 //! The guarantees of the key-value log, on both backends.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
@@ -145,7 +146,7 @@ fn what_is_outside_of_the_limits_is_an_error_and_changes_nothing() {
             assert!(!store.contains_key(key).unwrap());
         }
         let error = store.put("k", &large).unwrap_err();
-        assert!(matches!(error, Error::ValueTooLarge { bytes: 67_108_865, .. }), "{error}");
+        assert_matches!(error, Error::ValueTooLarge { bytes: 67_108_865, .. });
         let mut batch = WriteBatch::new();
         batch.put("a", "b").unwrap();
         assert!(matches!(batch.put("k", &large), Err(Error::ValueTooLarge { .. })));
@@ -160,7 +161,7 @@ fn what_is_outside_of_the_limits_is_an_error_and_changes_nothing() {
         let large = vec![1; VALUE_BYTES_MAX / 2];
         batch.put("l", &large).unwrap().put("m", &large).unwrap().put("n", [0; 70_000]).unwrap();
         let error = store.write(&batch).unwrap_err();
-        assert!(matches!(error, Error::BatchTooLarge { .. }), "{error}");
+        assert_matches!(error, Error::BatchTooLarge { .. });
         let message = error.to_string();
         assert!(message.ends_with("split it"), "no option that a store does not have: {message}");
         assert_eq!(stats_of(&store), before);

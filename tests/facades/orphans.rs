@@ -1,5 +1,6 @@
 //! A replacement in two renames is interrupted, so that a file exists only as its `.unshare` copy.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -67,7 +68,7 @@ fn every_open_refuses_without_a_change_and_its_command_repairs_the_log() {
                 assert_eq!(builder().verify().unwrap().corruption.as_ref(), Some(&damage));
                 for is_fast in [false, true] {
                     let error = builder().fast_open(is_fast).open().unwrap_err();
-                    assert!(matches!(&error, Error::Corrupt(it) if *it == damage), "{error}");
+                    assert_matches!(&error, Error::Corrupt(it) if *it == damage);
                 }
             }
             assert!(snapshot(&dir) == before, "{name}");

@@ -1,5 +1,6 @@
 //! Repairs that give up records refuse to do so where a log still needs its oldest data.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -40,7 +41,7 @@ fn assert_refused<T>(dir: &Path, why: &str, repair: impl FnOnce() -> Result<T>) 
     let data = || snapshot(dir).into_iter().filter(|(name, _)| name != "lock").collect::<Vec<_>>();
     let before = data();
     let error = repair().err().expect("a refusal");
-    assert!(matches!(error, Error::Corrupt(_)), "{error}");
+    assert_matches!(error, Error::Corrupt(_));
     let told = error.to_string();
     assert!(told.contains(why) && told.contains("`ringwal repair`, or salvage"), "{told}");
     assert!(data() == before);
@@ -135,7 +136,7 @@ fn an_intact_store_is_not_truncated_either() {
     let (_parent, dir) = new_dir();
     filled_store(&dir).close().unwrap();
     let refused = Log::builder(&dir).truncate_damaged(Seq::new(KEYS as u64 + 2));
-    assert!(matches!(refused, Err(Error::OtherKind { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Error::OtherKind { .. }));
     assert_eq!(DataReader::open(&dir).unwrap().len(), KEYS);
 }
 

@@ -219,6 +219,8 @@ fn tasks_on_one_thread_get_through_a_full_queue_and_full_shares_while_others_giv
 
 #[cfg(feature = "sim")]
 mod on_a_simulated_disk {
+    use std::assert_matches;
+
     use super::*;
     use ringwal::streams::Stream;
     use ringwal::{SimDisk, SimFault};
@@ -283,7 +285,7 @@ mod on_a_simulated_disk {
                 Err(refused) => break refused,
             }
         };
-        assert!(matches!(refused, Error::NoSpace { .. }), "{refused}");
+        assert_matches!(refused, Error::NoSpace { .. });
         assert!(count > 500, "{count}");
         // Nine streams give up all but their last record, so every segment has live ones.
         for id in 0..9 {
@@ -357,7 +359,7 @@ mod on_a_simulated_disk {
         let at = content.windows(9).position(|bytes| bytes == b"damaged: ").unwrap();
         disk.damage(&name, at as u64, b"D");
         let refused = streams.compact().unwrap_err();
-        assert!(matches!(refused, Error::Corrupt(_)), "{refused}");
+        assert_matches!(refused, Error::Corrupt(_));
         assert!(matches!(damaged.read(0), Err(Error::Corrupt(_))));
         assert_eq!(other.read(19).unwrap().data(), [7; 4000]);
         damaged.truncate_before(1).unwrap();

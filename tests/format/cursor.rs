@@ -1,5 +1,6 @@
 //! The golden cursor file of a consumer, and one of a newer version.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -56,10 +57,7 @@ fn a_cursor_of_a_newer_version_is_refused_and_keeps_its_records() {
     fs::write(log.dir().join(FILE), &newer).unwrap();
     let reset = log.consumers().reset("golden", TailFrom::END).unwrap_err();
     for error in [log.consumer("golden").unwrap_err(), reset] {
-        assert!(
-            matches!(error, Error::UnsupportedVersion { version: 2, newest: 1, .. }),
-            "{error}"
-        );
+        assert_matches!(error, Error::UnsupportedVersion { version: 2, newest: 1, .. });
     }
     assert_eq!(log.truncate_before(Seq::new(44)).unwrap().held_segments, 1);
     assert_eq!(fs::read(log.dir().join(FILE)).unwrap(), newer);

@@ -3,6 +3,7 @@
 //! `v1-log.batch` has the records of a whole log, as one stand-alone batch. `encoding-2.batch` has
 //! those of values with a prefix. The types below wrote them, and may only gain variants.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::fs;
@@ -290,6 +291,6 @@ fn a_command_of_deeply_nested_variants_is_refused_and_does_not_overflow_the_stac
     assert_eq!(open_nested(120).unwrap().0, 1);
     for depth in [200_000, 129] {
         let refused = open_nested(depth);
-        assert!(matches!(refused, Err(Error::Machine(MachineError::Decode { .. }))), "{refused:?}");
+        assert_matches!(refused, Err(Error::Machine(MachineError::Decode { .. })));
     }
 }

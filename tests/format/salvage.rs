@@ -1,6 +1,7 @@
 //! The mark in the id of a salvaged log. The golden log is the salvage of one that had lost
 //! record 2 of 3.
 
+use std::assert_matches;
 use std::path::Path;
 
 use ringwal::replication::{Follower, WalShipper};
@@ -41,8 +42,5 @@ fn a_log_with_the_same_last_record_is_not_taken_for_a_copy_of_the_golden_salvage
     let mut follower = Follower::new(Log::builder(&other).demote().unwrap(), "other").unwrap();
     let followed =
         support::catch_up(&mut follower, &WalShipper::new(Log::builder(&dir).consumers()));
-    assert!(
-        matches!(followed, Err(Error::Replication(ReplicationError::OtherLog))),
-        "{followed:?}"
-    );
+    assert_matches!(followed, Err(Error::Replication(ReplicationError::OtherLog)));
 }

@@ -1,5 +1,6 @@
 //! A log while the process has no descriptors left.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -71,7 +72,7 @@ fn no_descriptors_at_rotation(dir: &Path, backend: BackendKind) {
     assert_names(&error, dir, "Too many open files");
     assert_names(&error, dir, "not enough file descriptors");
     // Naming and sealing a segment needs no descriptor; the next spare does, and that can wait.
-    assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+    assert_matches!(error, Error::NoSpace { .. });
     assert!(log.durable_seq().get() >= SEGMENT_BYTES / batch_bytes(&log), "none was filled");
     Limit::Descriptors.set(None);
     // A spare that was being prepared may fail one more append, but no later one.
@@ -135,7 +136,7 @@ fn no_descriptors_to_copy(dir: &Path, backend: BackendKind) {
     let refused = log.checkpoint(Seq::FIRST, "");
     Limit::Descriptors.set(None);
     let error = refused.unwrap_err();
-    assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+    assert_matches!(error, Error::NoSpace { .. });
     assert_names(&error, dir, "not enough file descriptors");
     log.checkpoint(Seq::FIRST, "").unwrap();
 }

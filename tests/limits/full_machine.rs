@@ -1,5 +1,6 @@
 //! A state machine on a full disk, and the manual's way out.
 
+use std::assert_matches;
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
@@ -64,7 +65,7 @@ fn goes_on(dir: &Path, backend: BackendKind) {
     assert!(matches!(text.execute(&command), Err(Error::NoSpace { .. })));
     support::poll_until(|| {
         let executed = text.execute(&command);
-        assert!(matches!(executed, Ok(()) | Err(Error::NoSpace { .. })), "{executed:?}");
+        assert_matches!(executed, Ok(()) | Err(Error::NoSpace { .. }));
         executed.is_ok()
     });
     assert_eq!(text.read(|text| text.commands).unwrap(), 57);

@@ -1,5 +1,6 @@
 //! A store that is full to the last block of its disk.
 
+use std::assert_matches;
 use std::path::Path;
 
 use ringwal::kv::{DataWal, WriteBatch};
@@ -39,7 +40,7 @@ fn full_store(dir: &Path, backend: BackendKind) {
             Err(error) => break error,
         }
     };
-    assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+    assert_matches!(error, Error::NoSpace { .. });
     assert_eq!(store.stats().reserve_segments, 2);
     assert!(matches!(store.put("one more", value(0)), Err(Error::NoSpace { .. })));
     for n in 0..20 {
@@ -99,7 +100,7 @@ fn filled_while_closed(dir: &Path, backend: BackendKind) {
         store = open().unwrap();
         for key in keys.by_ref().rev().take(100) {
             if let Err(error) = store.delete(key.to_le_bytes()) {
-                assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+                assert_matches!(error, Error::NoSpace { .. });
                 compactions += store.compact().unwrap().freed_segments.min(1);
                 assert!(store.delete(key.to_le_bytes()).unwrap());
             }

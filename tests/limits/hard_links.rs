@@ -1,5 +1,7 @@
 //! A file with another hard link, and limits on making its copy.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -27,7 +29,7 @@ fn no_space_for_a_copy(dir: &Path, backend: BackendKind) {
     let cut = Seq::new(7);
     for refused in [log.checkpoint(Seq::FIRST, ""), log.truncate_after(cut)] {
         let error = refused.unwrap_err();
-        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        assert_matches!(error, Error::NoSpace { .. });
         assert!(error.to_string().contains("hard link"), "{error}");
     }
     assert_content(&log, Seq::new(10));

@@ -1,5 +1,6 @@
 //! Mounts on which a sync does not make data durable, such as a tmpfs.
 
+use std::assert_matches;
 use std::os::unix::fs::MetadataExt;
 
 use super::*;
@@ -289,7 +290,7 @@ fn a_tmpfs_refuses_a_spare_without_allocating_its_free_pages() {
         let builder = builder(&dir, backend).segment_bytes(4 << 20);
         let log = builder.first_segment_bytes(1 << 20).open().unwrap();
         let error = append_until_refused(&log);
-        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        assert_matches!(error, Error::NoSpace { .. });
     };
     run_case("a_tmpfs_refuses_a_spare_without_allocating_its_free_pages", case, Some(EXT4));
 }

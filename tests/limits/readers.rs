@@ -1,6 +1,8 @@
 //! Readers give back disk space and memory. Those from a `Builder` use only the log's files, as in
 //! another process.
 
+use std::assert_matches;
+
 use ringwal::{ConsumerOptions, Durability, Retention, TailFrom};
 use support::poll_until;
 use support::usage::{deleted_segments, proc_number};
@@ -116,10 +118,7 @@ fn a_feed_that_is_not_called_keeps_no_freed_segment_and_then_reports_the_gap() {
     assert_eq!(held(dir.path()), 0);
     for mut feed in feeds {
         let error = (0..3).find_map(|_| feed.next(Duration::ZERO).err()).unwrap();
-        assert!(
-            matches!(error, Error::Replication(ringwal::ReplicationError::Gap { .. })),
-            "{error}"
-        );
+        assert_matches!(error, Error::Replication(ringwal::ReplicationError::Gap { .. }));
     }
 }
 

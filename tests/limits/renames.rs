@@ -1,5 +1,6 @@
 //! Renames on a full disk. A new name may need another block for the directory.
 
+use std::assert_matches;
 use std::os::unix::fs::MetadataExt;
 
 use super::*;
@@ -32,7 +33,7 @@ fn install(dir: &Path, backend: BackendKind) {
         append(&log, 1);
         assert!(headroom() > held / 2, "{} of {held} sectors are left", headroom());
         let error = append_until_refused(&log);
-        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        assert_matches!(error, Error::NoSpace { .. });
         crowd.iter().for_each(|path| make_room(path));
     }
     let last = log.appended_seq();

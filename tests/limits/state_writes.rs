@@ -1,5 +1,7 @@
 //! Writes to `state` that fail for lack of space.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -78,7 +80,7 @@ fn no_room_for_state(dir: &Path, backend: BackendKind) {
             let seen = || (log.first_seq(), log.durable_seq(), log.last_checkpoint());
             let before = seen();
             let refused = change(&log).unwrap_err();
-            assert!(matches!(refused, Error::NoSpace { .. }), "{refused}");
+            assert_matches!(refused, Error::NoSpace { .. });
             assert_names(&refused, &dir.join("state"), "too large");
             assert_eq!(seen(), before);
             append(&log, 1);

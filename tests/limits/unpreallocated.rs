@@ -1,5 +1,6 @@
 //! The way out of a full disk or a quota, where the segments of a log are not preallocated.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -145,7 +146,7 @@ fn open_store_frees_space(dir: &Path, backend: BackendKind) {
     store.fsync().unwrap();
     take_free_space(dir);
     let refused = (100..100_000).find_map(|key| put(key).err());
-    assert!(matches!(refused, Some(Error::NoSpace { .. })), "{refused:?}");
+    assert_matches!(refused, Some(Error::NoSpace { .. }));
     for key in 0..10 {
         assert!(store.delete(key.to_string()).unwrap());
     }
@@ -245,7 +246,7 @@ fn beyond(dir: &Path, backend: BackendKind) {
     btrfs(&["quota", "rescan", "-w"], disk);
     btrfs(&["qgroup", "limit", "64K"], disk);
     let error = builder(dir, backend).open().unwrap_err();
-    assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+    assert_matches!(error, Error::NoSpace { .. });
     assert_eq!(builder(dir, backend).read_only().unwrap().count() as u64, count);
     btrfs(&["qgroup", "limit", "2M", "0/5"], &unlimited);
     let log = builder(dir, backend).open().unwrap();

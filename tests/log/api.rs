@@ -2,6 +2,7 @@
 
 mod truncation;
 
+use std::assert_matches;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -298,7 +299,7 @@ fn whoever_waits_hears_of_the_close() {
             assert!(matches!(future.join().unwrap(), Err(Error::Closed)));
             for writer in writers {
                 let error = writer.join().unwrap();
-                assert!(matches!(error, Error::Closed), "{error}");
+                assert_matches!(error, Error::Closed);
             }
         });
         let durable = log.durable_seq();

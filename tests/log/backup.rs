@@ -2,6 +2,7 @@
 //! truncations and recycling. Every copy must open strictly and have all records that were
 //! acknowledged before it began.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::mem::DropGuard;
@@ -324,9 +325,9 @@ fn a_backup_replaces_nothing_and_leaves_nothing_half_done() {
         let inside = log.backup_to(dir.join("copy")).unwrap_err().to_string();
         assert!(inside.contains("inside the log"), "{inside}");
         let nowhere = log.backup_to(parent.path().join("absent/copy")).unwrap_err();
-        assert!(matches!(nowhere, Error::Io { .. }), "{nowhere}");
+        assert_matches!(nowhere, Error::Io { .. });
         let no_log = Log::builder(&full).backup_to(parent.path().join("copy"));
-        assert!(matches!(no_log, Err(Error::NotALog { .. })), "{no_log:?}");
+        assert_matches!(no_log, Err(Error::NotALog { .. }));
     }
     assert_eq!(names(), before);
     log.backup_to(&empty).unwrap();

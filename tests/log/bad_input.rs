@@ -1,5 +1,6 @@
 //! Bad input gets a clear error, and nothing on disk changes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ringwal::{Batch, Error, Log, Seq};
@@ -27,7 +28,7 @@ fn options_out_of_range_are_named_and_nothing_is_created() {
     ];
     for (option, builder) in cases {
         let error = builder.open().unwrap_err();
-        assert!(matches!(&error, Error::Option { name, .. } if *name == option), "{error}");
+        assert_matches!(&error, Error::Option { name, .. } if *name == option);
         assert!(error.to_string().contains(option), "{error}");
         assert!(!at.exists(), "{option}");
     }
@@ -39,13 +40,13 @@ fn a_path_that_is_no_log_is_left_alone() {
     let file = dir.path().join("file");
     std::fs::write(&file, "hello").unwrap();
     let error = Log::open(&file).unwrap_err();
-    assert!(matches!(error, Error::NotALog { .. }), "{error}");
+    assert_matches!(error, Error::NotALog { .. });
     let error = Log::open(dir.path()).unwrap_err();
-    assert!(matches!(error, Error::NotALog { .. }), "{error}");
+    assert_matches!(error, Error::NotALog { .. });
     assert!(error.to_string().contains("\"file\""), "{error}");
     assert_eq!(snapshot(dir.path()), [("file".to_owned(), b"hello".to_vec())]);
     let error = Log::builder(dir.path().join("missing")).verify().unwrap_err();
-    assert!(matches!(error, Error::NotALog { .. }), "{error}");
+    assert_matches!(error, Error::NotALog { .. });
     assert_eq!(files(dir.path()), ["file"]);
 }
 
@@ -64,7 +65,7 @@ fn an_open_log_cannot_be_opened_again_and_the_holder_is_named() {
     let before = settled();
     let error = Log::open(dir.path()).unwrap_err();
     let pid = std::process::id();
-    assert!(matches!(error, Error::Locked { pid: Some(holder), .. } if holder == pid), "{error}");
+    assert_matches!(error, Error::Locked { pid: Some(holder), .. } if holder == pid);
     assert!(error.to_string().contains(&pid.to_string()));
     assert!(settled() == before);
     log.append("two").unwrap();
@@ -110,7 +111,7 @@ fn sequence_numbers_out_of_range_change_nothing() {
     let before = log.reader().unwrap().count();
     let out_of_range = |result: Result<(), Error>| {
         let error = result.unwrap_err();
-        assert!(matches!(error, Error::OutOfRange { .. }), "{error}");
+        assert_matches!(error, Error::OutOfRange { .. });
     };
     out_of_range(log.truncate_before(Seq::new(12)).map(drop));
     out_of_range(log.truncate_after(Seq::new(11)));
@@ -119,7 +120,7 @@ fn sequence_numbers_out_of_range_change_nothing() {
     out_of_range(log.reader_from(Seq::new(12)).map(drop));
     out_of_range(log.reader_from(Seq::NONE).map(drop));
     let gone = log.reader_from(Seq::FIRST);
-    assert!(matches!(gone, Err(Error::Truncated { .. })), "{gone:?}");
+    assert_matches!(gone, Err(Error::Truncated { .. }));
     assert_eq!(log.reader().unwrap().count(), before);
     assert_eq!(log.append("next").unwrap(), Seq::new(11));
 }
@@ -144,17 +145,17 @@ fn a_record_or_batch_over_the_limit_gets_no_number() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::builder(dir.path()).record_bytes_max(100).batch_bytes(4096).open().unwrap();
     let error = log.append([0; 101]).unwrap_err();
-    assert!(matches!(error, Error::RecordTooLarge { bytes: 101, limit: 100 }), "{error}");
+    assert_matches!(error, Error::RecordTooLarge { bytes: 101, limit: 100 });
     let mut batch = Batch::new();
     for _ in 0..50 {
         batch.push([0; 100]).unwrap();
     }
     let error = log.append(&batch).unwrap_err();
-    assert!(matches!(error, Error::BatchTooLarge { .. }), "{error}");
+    assert_matches!(error, Error::BatchTooLarge { .. });
     batch.clear();
     batch.push("short").unwrap().push([0; 101]).unwrap();
     let error = log.append(&batch).unwrap_err();
-    assert!(matches!(error, Error::RecordTooLarge { bytes: 101, limit: 100 }), "{error}");
+    assert_matches!(error, Error::RecordTooLarge { bytes: 101, limit: 100 });
     assert_eq!(log.append([0; 100]).unwrap(), Seq::FIRST);
 }
 
@@ -172,5 +173,5 @@ fn a_directory_without_permission_is_a_clear_error() {
     }
     let error = Log::open(&inner).unwrap_err();
     assert!(error.to_string().contains("sealed"), "{error}");
-    assert!(matches!(error, Error::Io { .. }), "{error}");
+    assert_matches!(error, Error::Io { .. });
 }

@@ -1,5 +1,6 @@
 //! Named consumers on a real disk: delivery, limits, histories that differ, and bad input.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -139,7 +140,7 @@ fn a_log_restored_from_a_backup_says_where_the_histories_differ() {
         assert!(error.to_string().contains("differ from record 4 on"), "{error}");
         // A position alone does not say which of the log's pasts it is from.
         let error = builder(&copy).tail_after(position).unwrap_err();
-        assert!(matches!(error, Error::Unmatched { consumer: None, .. }), "{error}");
+        assert_matches!(error, Error::Unmatched { consumer: None, .. });
     }
     assert_eq!(free_all(&restored), 4, "the records that it has never seen stay");
     let error = restored.consumer("billing").unwrap_err();

@@ -1,5 +1,6 @@
 //! Edge cases: user code called by a log, the last sequence numbers, and other processes.
 
+use std::assert_matches;
 use std::future::Future;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,7 +45,7 @@ fn a_callback_of_a_ticket_is_called_once_and_may_submit_but_not_wait() {
                     let inside = log.clone();
                     log.at(durability).submit("one").unwrap().on_done(move |outcome| {
                         let refused = inside.append("never").unwrap_err();
-                        assert!(matches!(refused, Error::InWaker), "{refused}");
+                        assert_matches!(refused, Error::InWaker);
                         let next = inside.submit("two").unwrap();
                         told.send((outcome.unwrap(), next)).unwrap();
                         panic!("as the test asks for: it ends nothing");
@@ -83,7 +84,7 @@ fn after_the_last_number_appends_are_refused_and_the_log_stays_whole() {
         assert_eq!(log.append("last but one").unwrap().get(), u64::MAX - 2);
         assert_eq!(log.append("last").unwrap().get(), u64::MAX - 1);
         for refused in [log.append("more").unwrap_err(), log.try_submit("more").unwrap_err()] {
-            assert!(matches!(refused, Error::SeqsUsedUp { .. }), "{refused}");
+            assert_matches!(refused, Error::SeqsUsedUp { .. });
         }
         assert_eq!(log.flush().unwrap().get(), u64::MAX - 1);
         log.close().unwrap();
@@ -126,7 +127,7 @@ fn a_state_that_cannot_be_counted_on_refuses_changes_before_they_begin() {
             log.truncate_before(Seq::new(2)).map(drop),
             log.truncate_after(Seq::FIRST),
         ] {
-            assert!(matches!(refused, Err(Error::StatesUsedUp)), "{refused:?}");
+            assert_matches!(refused, Err(Error::StatesUsedUp));
         }
         log.append("three").unwrap();
         log.close().unwrap();
@@ -214,7 +215,7 @@ fn a_second_writer_is_refused_although_the_lock_file_was_deleted() {
             let locks = locks.filter(|path| path.to_str().unwrap().ends_with("lock"));
             locks.for_each(|path| std::fs::remove_file(path).unwrap());
             let refused = builder().open().map(|_| ()).unwrap_err();
-            assert!(matches!(refused, Error::Locked { pid: None, .. }), "{refused}");
+            assert_matches!(refused, Error::Locked { pid: None, .. });
             assert!(refused.to_string().contains("state"), "{refused}");
             assert_eq!(log.append(event(round)).unwrap(), round);
         }
@@ -448,7 +449,7 @@ fn a_record_is_not_at_an_offset_that_no_file_has() {
         log.append("one").unwrap();
         for offset in [1 << 40, i64::MAX as u64, u64::MAX] {
             let refused = log.read(ringwal::RecordRef::new(Seq::FIRST, Seq::FIRST, offset, 3));
-            assert!(matches!(refused, Err(Error::NotThere { .. })), "{refused:?}");
+            assert_matches!(refused, Err(Error::NotThere { .. }));
         }
     }
 }
@@ -516,7 +517,7 @@ fn a_reader_without_the_lock_is_told_what_the_writer_cut_off() {
             log.append([200 - n; 100]).unwrap();
         }
         let refused = reader.read(place).unwrap_err();
-        assert!(matches!(refused, Error::Truncated { .. }), "{refused}");
+        assert_matches!(refused, Error::Truncated { .. });
         reader.seek(Seq::new(11));
         let (shown, last): (Vec<_>, Vec<_>) = reader.partition(Result::is_ok);
         assert_eq!(shown.len(), 5);

@@ -1,5 +1,6 @@
 //! A log names its kind in `state`, and opening it as another kind fails.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -138,7 +139,7 @@ fn whoever_names_another_label_is_refused_and_who_names_none_is_not() {
     let other = || builder().label(*b"invoices");
     for refused in [other().open().map(drop), other().read_only().map(drop)] {
         let refused = refused.unwrap_err();
-        assert!(matches!(refused, Error::OtherLabel { .. }), "{refused}");
+        assert_matches!(refused, Error::OtherLabel { .. });
         let message = refused.to_string();
         assert!(message.contains("\"orders\"") && message.contains("\"invoices\""), "{message}");
     }
@@ -152,7 +153,7 @@ fn whoever_names_another_label_is_refused_and_who_names_none_is_not() {
     labelled(*b"v1\0\0\0\0\0\0").open().unwrap().compact_to(&copy).unwrap();
     for dir in [&store, &copy] {
         let other = DataWal::builder(dir).label([9; 8]).open().unwrap_err();
-        assert!(matches!(other, Error::OtherLabel { .. }), "{other}");
+        assert_matches!(other, Error::OtherLabel { .. });
         assert!(other.to_string().contains("\\t\\t"), "{other}");
     }
 }

@@ -1,5 +1,7 @@
 //! Replay at open, reads by position, and the memory that records use.
 
+use std::assert_matches;
+
 use ringwal::format::{State, newest};
 use ringwal::{BackendKind, Batch, Error, Log, Record, RecordRef, RecoveryPolicy, Seq};
 
@@ -51,7 +53,7 @@ fn opening_shows_every_record_once_in_order_with_its_place() {
         .unwrap();
     assert_eq!(seqs, (11..=30).collect::<Vec<_>>());
     let gone = reader.read(shown[3].0).unwrap_err();
-    assert!(matches!(gone, Error::Truncated { .. }), "{gone}");
+    assert_matches!(gone, Error::Truncated { .. });
     let later = RecordRef::new(Seq::new(31), Seq::new(21), 0, 1);
     assert!(matches!(reader.read(later), Err(Error::OutOfRange { .. })));
 }

@@ -1,5 +1,6 @@
 //! A retention that refuses appends at its byte limit.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -29,7 +30,7 @@ fn builder(dir: &Path) -> Builder {
 #[track_caller]
 fn assert_full<T>(result: Result<T>, advice: &str) {
     let error = result.err().expect("the log is full");
-    assert!(matches!(error, Error::LogFull { limit: LIMIT, .. }), "{error}");
+    assert_matches!(error, Error::LogFull { limit: LIMIT, .. });
     assert!(error.to_string().contains(advice), "{error}");
 }
 
@@ -239,7 +240,7 @@ fn a_record_that_can_never_fit_frees_nothing_and_stops_no_other() {
     let mut consumer = log.consumer("fast").unwrap();
     for _ in 0..5 {
         let refused = log.append(vec![7; LIMIT as usize]).unwrap_err();
-        assert!(matches!(refused, Error::RecordTooLarge { limit: ..LIMIT, .. }), "{refused}");
+        assert_matches!(refused, Error::RecordTooLarge { limit: ..LIMIT, .. });
         log.append(RECORD).unwrap();
         catch_up(&log, &mut consumer);
     }

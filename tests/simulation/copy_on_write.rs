@@ -1,5 +1,6 @@
 //! A full disk that copies on write has a way out, wherever the power is cut.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ringwal::io::Storage;
@@ -126,7 +127,7 @@ fn records_get_no_segment_until_the_ballast_is_complete() {
     disk.set_capacity(Some(disk.used_bytes() + (108 << 10)));
     let log = open(&disk).unwrap();
     let refused = log.append("record");
-    assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Error::NoSpace { .. }));
     disk.set_capacity(None);
     assert_eq!(log.append("record").unwrap(), Seq::new(13));
 }

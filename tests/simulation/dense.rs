@@ -1,5 +1,6 @@
 //! Dense segments: their gaps, their copies, and changes of the layout.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -164,7 +165,7 @@ fn a_full_disk_refuses_before_anything_is_written_and_honours_a_permit() {
         disk.set_capacity(Some(disk.used_bytes()));
         let refused = (2..100)
             .try_for_each(|seq| log.at(rng.pick(&[Synced, Written])).submit(record(seq)).map(drop));
-        assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
+        assert_matches!(refused, Err(Error::NoSpace { .. }));
         let mut last = log.flush().unwrap();
         if let Some(permit) = permit {
             last = permit.submit(record(last.get() + 1)).unwrap().seq();

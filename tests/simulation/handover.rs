@@ -1,5 +1,6 @@
 //! Cursors when two machines change roles, and cursors that vanish.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ringwal::io::Storage;
@@ -140,7 +141,7 @@ fn a_running_consumer_stops_a_promotion_only_if_it_would_skip_records() {
     }
     let running = consume(&standby, NAME, 6, 1);
     let refused = replica(&standby).promote();
-    assert!(matches!(refused, Err(Error::Consumer(ConsumerError::InUse { .. }))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Consumer(ConsumerError::InUse { .. })));
     follow(&standby, "db2", &leader).unwrap();
     drop(running);
     replica(&standby).promote().unwrap();

@@ -4,6 +4,8 @@ mod copies;
 mod full_disk;
 mod service;
 
+use std::assert_matches;
+
 use ringwal::machine::Durable;
 use ringwal::{Error, MachineError, Result, SimDisk, SimFault};
 use support::executor::block_on;
@@ -22,7 +24,7 @@ fn used_disk(seed: u64) -> (SimDisk, Promise) {
     service.serve_during(Durable::snapshot).unwrap();
     service.execute().unwrap();
     let abandoned = service.abandon_snapshot();
-    assert!(matches!(abandoned, Err(Error::Machine(MachineError::Encode { .. }))), "{abandoned:?}");
+    assert_matches!(abandoned, Err(Error::Machine(MachineError::Encode { .. })));
     service.serve(8);
     (disk.kill(), service.promise())
 }
@@ -56,7 +58,7 @@ fn run(service: &Service, disk: &SimDisk) -> Result<()> {
             assert!(service.machine.snapshot_failure().is_some());
         }
         Err(error) => {
-            assert!(matches!(error, Error::Poisoned(_)), "{error}");
+            assert_matches!(error, Error::Poisoned(_));
             return Err(error);
         }
     }

@@ -1,5 +1,6 @@
 //! More cuts than `state` holds: the records that the oldest one removed never return.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use ringwal::Durability::{Synced, Written};
@@ -47,7 +48,7 @@ fn assert_knows_the_oldest_cut(disk: &SimDisk) {
     let damage = builder().verify_sim(&disk).unwrap().corruption.unwrap();
     assert_eq!((damage.first_seq.get(), damage.last_seq.get()), (2, 2));
     let backup = builder().backup_sim(&disk, &SimDisk::new(2));
-    assert!(matches!(backup, Err(Error::Corrupt(_))), "{backup:?}");
+    assert_matches!(backup, Err(Error::Corrupt(_)));
 
     let mut tail = builder().tail_sim(&disk, TailFrom::First).unwrap();
     assert_eq!(tail.next_timeout(Duration::ZERO).unwrap().unwrap().data(), b"kept");
@@ -58,7 +59,7 @@ fn assert_knows_the_oldest_cut(disk: &SimDisk) {
     assert_eq!((salvage.records(), salvage.records_lost()), (records - 1, 1));
     for is_fast in [false, true] {
         let opened = builder().fast_open(is_fast).open_sim(&disk.fork());
-        assert!(matches!(opened, Err(Error::Corrupt(_))), "{opened:?}");
+        assert_matches!(opened, Err(Error::Corrupt(_)));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Log shipping in single scenarios, and of a compacted store. The simulation in
 //! `integrations/archive` has followers together with every other feature.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -106,7 +107,7 @@ fn assert_diverges(follower: &mut Follower, log: &Log, common: u64) {
     let error = catch_up(follower, &WalShipper::new(log.consumers())).unwrap_err();
     let (seq, last_common) = (Seq::new(5), Some(Seq::new(common)));
     let expected = ReplicationError::Diverged { seq, last_common };
-    assert!(matches!(&error, Error::Replication(found) if *found == expected), "{error}");
+    assert_matches!(&error, Error::Replication(found) if *found == expected);
     assert_eq!(follower.position().unwrap().seq(), seq);
 }
 
@@ -159,7 +160,7 @@ fn a_promotion_that_the_history_cannot_record_fails_and_changes_nothing() {
     let (follower, names) = (follower_on(&builder, &disk), disk.names());
     disk.set_capacity(Some(0));
     let refused = follower.promote();
-    assert!(matches!(refused, Err(Error::NoSpace { .. })), "{refused:?}");
+    assert_matches!(refused, Err(Error::NoSpace { .. }));
     assert_eq!(disk.names(), names);
     disk.set_capacity(None);
     follower_on(&builder, &disk).promote().unwrap();
@@ -179,7 +180,7 @@ fn an_incomplete_replica_that_begins_after_its_new_leader_stops() {
     let mut late = Follower::new(replica, "late").unwrap();
     let error = catch_up(&mut late, &WalShipper::new(whole.replica().consumers())).unwrap_err();
     let expected = ReplicationError::LateStart { start_seq: Seq::new(6), first_seq: Seq::FIRST };
-    assert!(matches!(&error, Error::Replication(found) if *found == expected), "{error}");
+    assert_matches!(&error, Error::Replication(found) if *found == expected);
     assert!(catch_up(&mut late, &WalShipper::new(old.consumers())).unwrap().is_complete);
 }
 

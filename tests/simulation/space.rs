@@ -6,6 +6,7 @@
 mod backlog;
 mod full_disk;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use ringwal::kv::{DataWal, WriteBatch};
@@ -178,7 +179,7 @@ impl World {
     fn fill(&mut self, rng: &mut Rng) {
         let refused =
             (1000..100_000).find_map(|slot| self.set(slot, Some(rng.between(1, 6000))).err());
-        assert!(matches!(refused, Some(Error::NoSpace { .. })), "{refused:?}");
+        assert_matches!(refused, Some(Error::NoSpace { .. }));
     }
 }
 
@@ -277,7 +278,7 @@ fn compaction_starts_when_a_spare_segment_is_refused_before_any_write_is() {
         let deadline = support::Deadline::start();
         while let Err(error) = store.try_submit(&batch) {
             deadline.check();
-            assert!(matches!(error, Error::QueueFull), "{error}");
+            assert_matches!(error, Error::QueueFull);
             store.step();
         }
         store.fsync().unwrap();

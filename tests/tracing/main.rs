@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
+use std::assert_matches;
 use std::fmt::Write;
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Mutex};
@@ -130,7 +131,7 @@ fn a_failure_is_answered_while_the_subscriber_is_blocked() {
         let ring_thread = scope.spawn(|| log.run_until(|| false));
         let outcome = callback.recv_timeout(Duration::from_secs(60));
         drop(held);
-        assert!(matches!(outcome, Ok(Err(Error::Poisoned(_)))), "{outcome:?}");
+        assert_matches!(outcome, Ok(Err(Error::Poisoned(_))));
         ring_thread.join().unwrap();
     });
     assert!(matches!(log.close(), Err(Error::Poisoned(_))));

@@ -1,5 +1,7 @@
 //! Tail truncations: the resulting files, and concurrent readers.
 
+use std::assert_matches;
+
 use crate::engine::Log;
 use crate::engine::append::batch::Batch;
 use crate::error::Error;
@@ -57,7 +59,7 @@ fn a_reader_elsewhere_shows_nothing_that_is_cut_in_the_segment_that_it_is_in() {
             assert_eq!(reader.next().unwrap().unwrap().seq(), Seq::new(seq));
         }
         let told = reader.next();
-        assert!(matches!(told, Some(Err(Error::Truncated { .. }))), "{told:?}");
+        assert_matches!(told, Some(Err(Error::Truncated { .. })));
     }
 }
 
@@ -76,7 +78,7 @@ fn a_drive_that_returns_a_block_of_a_former_segment_with_the_same_number_is_foun
     let mut file = std::fs::File::options().write(true).open(&path).unwrap();
     std::io::Write::write_all(&mut file, &former).unwrap();
     let told = log.reader_from(Seq::new(2)).unwrap().next();
-    assert!(matches!(told, Some(Err(Error::Corrupt(_)))), "{told:?}");
+    assert_matches!(told, Some(Err(Error::Corrupt(_))));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Appends continue while a sync that they do not need is held back.
 
+use std::assert_matches;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
@@ -215,7 +216,7 @@ fn a_close_waits_for_the_sync_of_a_leader_although_the_operations_were_given_up(
             crossbeam_channel::after(Duration::from_millis(50)).recv().unwrap();
             let second = quiet(dir.path()).open();
             release.send(Ok(())).unwrap();
-            assert!(matches!(second, Err(Error::Locked { .. })), "{second:?}");
+            assert_matches!(second, Err(Error::Locked { .. }));
             assert!(matches!(closer.join().unwrap(), Err(Error::Poisoned(_))));
         });
         assert_eq!(quiet(dir.path()).open().unwrap().appended_seq(), Seq::new(2));
@@ -258,7 +259,7 @@ fn a_background_sync_that_fails_poisons_the_log_and_a_close_waits_for_it() {
         match outcome {
             Ok(()) => assert_eq!(closed.map(|()| log.durable_seq()).unwrap(), last.next()),
             Err(_) => {
-                assert!(matches!(closed, Err(Error::Poisoned(_))), "{closed:?}");
+                assert_matches!(closed, Err(Error::Poisoned(_)));
                 assert_eq!(log.durable_seq(), Seq::NONE);
             }
         }

@@ -1,5 +1,7 @@
 //! How many spares a log keeps, and how they are allocated.
 
+use std::assert_matches;
+
 use super::*;
 use crate::engine::recovery::RecoveryPolicy;
 
@@ -39,7 +41,7 @@ fn a_log_without_a_first_segment_does_not_open_and_opens_once_it_can_have_one() 
     let dir = tempfile::tempdir().unwrap();
     let broken = Arc::new(Mutex::new(fault("prepare", 0, io::ErrorKind::Other)));
     let error = open_faulty(dir.path(), Log::builder(dir.path()), &broken).unwrap_err();
-    assert!(matches!(error, Error::Io { op: "prepare", .. }), "{error}");
+    assert_matches!(error, Error::Io { op: "prepare", .. });
     Log::open(dir.path()).unwrap().append("one").unwrap();
 }
 

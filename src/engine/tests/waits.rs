@@ -24,6 +24,7 @@ mod facades;
 mod logs;
 mod service;
 
+use std::assert_matches;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -190,11 +191,11 @@ fn run_round<S: Subject>(setup: &Setup, service: &Arc<Service>, ending: Ending) 
 
     let refusal = subject.write(service).unwrap_err();
     if let Ending::Failure(fault) = ending {
-        assert!(matches!(refusal, Error::Poisoned(_)), "{refusal}");
+        assert_matches!(refusal, Error::Poisoned(_));
         service.assert_errors(|error| fault.has_caused(error));
         close(&subject, service, S::CLOSE_REPORTS_FAILURE);
     } else {
-        assert!(matches!(refusal, Error::Closed), "{refusal}");
+        assert_matches!(refusal, Error::Closed);
         service.assert_errors(|error| {
             // A state machine refuses all calls after a panic of its code.
             let is_of_panic = ending == Ending::Panic && error.to_string().contains("panicked");

@@ -306,6 +306,8 @@ impl Wake for StdWake {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::io::FileOp;
     use crate::io::{Blocks, SimDisk, SimFault, Strategy};
@@ -341,7 +343,7 @@ mod tests {
         }
         for completion in done.drain(1..) {
             let error = completion.result.unwrap_err();
-            assert!(matches!(&error, Error::Io { op: "sync", .. }), "{error}");
+            assert_matches!(&error, Error::Io { op: "sync", .. });
             assert!(completion.buf.is_some());
         }
         let syncs = disk.trace().into_iter().filter(|call| call.contains("sync")).count();

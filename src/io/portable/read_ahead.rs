@@ -246,6 +246,8 @@ impl<F: StorageFile> FileView for ReadAhead<F> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::error::Error;
     use crate::io::{Access, StdStorage, Storage};
@@ -336,7 +338,7 @@ mod tests {
         for refused in
             [file.write_at(b"x", 0), file.write_zeros(0, 1), file.set_bytes(0), file.sync()]
         {
-            assert!(matches!(refused, Err(Error::ReadOnly)), "{refused:?}");
+            assert_matches!(refused, Err(Error::ReadOnly));
         }
         assert!(std::fs::read(dir.path().join("file")).unwrap() == content(LEN));
     }

@@ -1,6 +1,7 @@
 //! Async writes: concurrent with threads, with minimal queue capacity, and cancelled at every
 //! stage.
 
+use std::assert_matches;
 use std::io;
 use std::path::Path;
 use std::pin::Pin;
@@ -250,7 +251,7 @@ fn a_log_that_fails_fails_its_tasks_and_forgets_their_records() {
             }
         } else {
             for failed in block_on(all(puts)) {
-                assert!(matches!(failed, Err(Error::Poisoned(_))), "{failed:?}");
+                assert_matches!(failed, Err(Error::Poisoned(_)));
             }
         }
         // A dropped future does not hold up other writers.

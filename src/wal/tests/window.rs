@@ -1,5 +1,6 @@
 //! The default window forgets no event early: not when it is full, and not through a truncation.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ fn a_full_window_answers_duplicates_and_refuses_new_events_until_old_ones_expire
         block_on(wal.append_async(event(5))).map(drop),
         block_on(wal.reserve(1)).unwrap().submit(event(5)).map(drop),
     ] {
-        assert!(matches!(refused, Err(Error::DedupWindowFull { .. })), "{refused:?}");
+        assert_matches!(refused, Err(Error::DedupWindowFull { .. }));
     }
     assert_eq!(wal.append(&[1, 2, 3, 4].map(event)).unwrap(), [0; 4]);
     set_time(61);

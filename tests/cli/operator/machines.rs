@@ -1,5 +1,7 @@
 //! The commands on the log of a state machine.
 
+use std::assert_matches;
+
 use ringwal::machine::{Durable, StateMachine};
 use ringwal::{Error, Log, MachineError};
 use serde::{Deserialize, Serialize};
@@ -196,7 +198,7 @@ fn a_log_with_a_gap_in_its_commands_is_found_and_mended_as_its_error_advises() {
     let gapped = parent.path().join("gapped");
     Log::builder(&dir).salvage().unwrap().write_to(&gapped).unwrap();
     let refused = Durable::<Orders>::open(&gapped).unwrap_err();
-    assert!(matches!(refused, Error::Machine(MachineError::Missing { command: 7 })), "{refused}");
+    assert_matches!(refused, Error::Machine(MachineError::Missing { command: 7 }));
     assert!(stdout(&run(&["stat"], &gapped)).contains("commands are missing"));
     assert_exit(&run(&["verify"], &gapped), 1);
 

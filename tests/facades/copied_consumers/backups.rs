@@ -1,5 +1,6 @@
 //! What a backup or a rebuilt log makes of each kind of cursor, and what that cursor then holds.
 
+use std::assert_matches;
 use std::fs;
 use std::time::Duration;
 
@@ -198,7 +199,7 @@ fn in_a_seeded_replica_a_copied_cursor_holds_nothing_until_the_promotion() {
     replica.promote().unwrap();
     assert_eq!(names(&seed), ["archive", "billing", "prompt"]);
     let error = consumers(&seed).open("billing").unwrap_err();
-    assert!(matches!(error, Error::Consumer(ConsumerError::Lost { .. })), "{error}");
+    assert_matches!(error, Error::Consumer(ConsumerError::Lost { .. }));
     assert_eq!(backlog(&seed, "prompt"), [4]);
     consumers(&seed).remove("prompt").unwrap();
     assert_eq!(free_all(&builder(&seed).open().unwrap()), 4, "the archiver holds its records");

@@ -1,5 +1,6 @@
 //! A sink's bookmark decides where its consumer continues, whatever has happened to the log.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
@@ -64,7 +65,7 @@ fn skipped(dir: &Path, bookmark: &Bookmark, [first, last]: [u64; 2]) -> Bookmark
     let error = after(dir, bookmark).unwrap_err();
     let (first_seq, last_seq) = (Seq::new(first), Seq::new(last));
     let lost = ConsumerError::Lost { name: NAME.into(), first_seq, last_seq };
-    assert!(matches!(&error, Error::Consumer(it) if *it == lost), "{error}");
+    assert_matches!(&error, Error::Consumer(it) if *it == lost);
     consumers(dir).bookmark_past(bookmark, &error).unwrap()
 }
 
@@ -185,7 +186,7 @@ fn no_undo_is_advised_of_records_that_cannot_be_delivered_again() {
     log.consumers().reset(NAME, Seq::new(5)).unwrap();
     assert_eq!(free_all(&log), 5);
     let error = log.tail_after(marks[6].position()).unwrap_err();
-    assert!(matches!(error, Error::Truncated { .. }), "{error}");
+    assert_matches!(error, Error::Truncated { .. });
     log.close().unwrap();
     assert_eq!(backlog_after(&dir, skipped(&dir, &marks[6], [3, 4])), [15, 16, 17]);
 }
@@ -277,7 +278,7 @@ fn a_sink_does_not_move_the_cursor_of_a_follower() {
     let log = builder(&dir).open().unwrap();
     replicate(&log, &replica);
     let error = log.consumer_after("standby", &marks[2]).unwrap_err();
-    assert!(matches!(error, Error::Consumer(ConsumerError::Taken { .. })), "{error}");
+    assert_matches!(error, Error::Consumer(ConsumerError::Taken { .. }));
 }
 
 #[test]
@@ -286,7 +287,7 @@ fn a_sink_of_the_leader_does_not_run_on_a_replica() {
     let marks = billed(&dir);
     replicate(&builder(&dir).open().unwrap(), &replica);
     let error = after(&replica, &marks[2]).unwrap_err();
-    assert!(matches!(error, Error::Consumer(ConsumerError::OnLeader { .. })), "{error}");
+    assert_matches!(error, Error::Consumer(ConsumerError::OnLeader { .. }));
     assert!(names(&replica).is_empty());
     let here = ConsumerOptions::new().start(TailFrom::First);
     assert_eq!(consumers(&replica).open_after(NAME, &marks[2], here).unwrap().next_seq().get(), 3);

@@ -1,5 +1,6 @@
 //! A salvage moves each consumer with its records.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -87,7 +88,7 @@ fn a_consumer_that_was_lost_or_had_diverged_keeps_its_error() {
     found.write_to(&copy).unwrap();
 
     let error = consumers(&copy).open("lost").unwrap_err();
-    assert!(matches!(error, Error::Consumer(ConsumerError::Lost { .. })), "{error}");
+    assert_matches!(error, Error::Consumer(ConsumerError::Lost { .. }));
     assert_eq!(found.new_seq(Seq::new(3)), Seq::new(4));
     assert_eq!(last_common(&copy, "cut"), 4);
 }

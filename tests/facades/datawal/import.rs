@@ -1,5 +1,6 @@
 //! Directories of the crate datawal, moved to this one.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -259,12 +260,12 @@ fn an_import_wants_a_source_and_an_empty_target() {
     let old = store();
     let scratch = tempfile::tempdir().unwrap();
     let error = import(scratch.path(), old.new_dir()).unwrap_err();
-    assert!(matches!(error, Error::NotALog { .. }), "{error}");
+    assert_matches!(error, Error::NotALog { .. });
     let error = import(scratch.path().join("missing"), old.new_dir()).unwrap_err();
-    assert!(matches!(error, Error::Io { .. }), "{error}");
+    assert_matches!(error, Error::Io { .. });
     fs::write(scratch.path().join("file"), "").unwrap();
     let error = import(old.dir(), scratch.path()).unwrap_err();
-    assert!(matches!(error, Error::NotEmpty { .. }), "{error}");
+    assert_matches!(error, Error::NotEmpty { .. });
     assert!(!old.new_dir().exists());
     for inside in ["new", "new/er"] {
         let before = fs::read_dir(old.dir()).unwrap().count();

@@ -1,5 +1,6 @@
 //! Files that were cut short: the remaining events come back, and the log takes new ones.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -189,7 +190,7 @@ fn damage_before_the_end_is_an_error_and_loses_nothing_more() {
     fs::write(&path, bytes).unwrap();
     config.dir = copy.path().to_path_buf();
     let error = WalHandle::open(config).unwrap_err();
-    assert!(matches!(error, Error::Corrupt(_)), "{error:?}");
+    assert_matches!(error, Error::Corrupt(_));
     let found = recover(&copy.path().join("wal")).unwrap();
     let before = found.events.len() as u64;
     assert!(before > 0 && found.recovery.corruption.is_some(), "{:?}", found.recovery);
@@ -251,7 +252,7 @@ fn an_event_log_can_be_told_to_tolerate_nothing() {
         flipped(variant, dir.path());
         let before = support::files(&dir.path().join("wal"));
         let strict = builder(variant, config(dir.path())).recovery(RecoveryPolicy::Strict).open();
-        assert!(matches!(strict, Err(Error::Corrupt(_))), "{strict:?}");
+        assert_matches!(strict, Err(Error::Corrupt(_)));
         assert_eq!(support::files(&dir.path().join("wal")), before);
     }
 }

@@ -1,5 +1,6 @@
 //! Duplicates: recognised exactly, within the given window, across closes, crashes and kills.
 
+use std::assert_matches;
 use std::fs;
 use std::sync::{Arc, Barrier};
 use std::time::{Duration, SystemTime};
@@ -186,9 +187,9 @@ fn an_event_that_found_no_room_is_not_remembered() {
             .unwrap();
         for _ in 0..2 {
             let error = wal.append(event(1)).unwrap_err();
-            assert!(matches!(error, ringwal::Error::NoSpace { .. }), "{error:?}");
+            assert_matches!(error, ringwal::Error::NoSpace { .. });
             let error = wal.append(&events([2, 1, 2])).unwrap_err();
-            assert!(matches!(error, ringwal::Error::NoSpace { .. }), "{error:?}");
+            assert_matches!(error, ringwal::Error::NoSpace { .. });
         }
         assert_eq!(wal.dedup_entries(), 0);
         return;

@@ -1,5 +1,6 @@
 //! Replay during recovery must produce the same state as a separate pass over the records.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -232,7 +233,7 @@ fn a_record_that_is_no_event_is_told_before_anything_is_changed() {
     cut(&path, len - 5);
     let before = support::snapshot(&log_dir);
     let refused = WalHandle::open(config(dir.path())).unwrap_err();
-    assert!(matches!(refused, Error::NotALog { .. }), "{refused}");
+    assert_matches!(refused, Error::NotALog { .. });
     assert!(refused.to_string().contains("record 1 has 8 bytes"), "{refused}");
     assert_eq!(support::snapshot(&log_dir), before);
 }

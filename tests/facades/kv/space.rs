@@ -1,5 +1,6 @@
 //! Disk use follows live data while the background compactor runs.
 
+use std::assert_matches;
 use std::path::Path;
 
 use ringwal::kv::{DataWal, WriteBatch};
@@ -75,7 +76,7 @@ fn every_form_of_write_is_held_to_the_space_bound() {
                 let deadline = support::Deadline::start();
                 while let Err(error) = store.try_submit(&batch) {
                     deadline.check();
-                    assert!(matches!(error, Error::QueueFull), "{error}");
+                    assert_matches!(error, Error::QueueFull);
                     std::thread::yield_now();
                 }
             }

@@ -1,5 +1,6 @@
 //! State machines with a follower.
 
+use std::assert_matches;
 use std::ops::ControlFlow;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -101,7 +102,7 @@ fn a_read_after_a_change_succeeds_only_once_the_new_follower_has_every_command()
     for name in ["first", "second"] {
         diary.set_follower(Some((name, Duration::ZERO))).unwrap();
         let refused = diary.set_follower(Some(("no/name", Duration::ZERO)));
-        assert!(matches!(refused, Err(Error::Consumer(_))), "{refused:?}");
+        assert_matches!(refused, Err(Error::Consumer(_)));
         assert_fails(diary.read(|_| ()), name);
 
         let replica = parent.path().join(name);
@@ -125,7 +126,7 @@ fn a_close_does_not_tell_a_waiting_caller_that_its_command_changed_nothing() {
         diary.close().unwrap();
         for caller in callers {
             let error = machine_error(caller.join().unwrap());
-            assert!(matches!(error, MachineError::Unconfirmed { .. }), "{error}");
+            assert_matches!(error, MachineError::Unconfirmed { .. });
         }
     });
     assert_eq!(reopened::<Diary>(dir.path()).lines.len(), 2);
@@ -188,7 +189,7 @@ fn a_follower_and_its_own_survive_snapshots_that_are_larger_than_their_lag_limit
         diary.snapshot().unwrap();
     }
     let lost = catch_up(diary.shipper(), &mut first);
-    assert!(matches!(lost, Err(Error::Replication(ReplicationError::Gap { .. }))), "{lost:?}");
+    assert_matches!(lost, Err(Error::Replication(ReplicationError::Gap { .. })));
 }
 
 #[test]
@@ -262,7 +263,7 @@ fn an_old_leader_is_rewound_to_the_end_of_its_snapshot_although_it_freed_records
     let (mut old, last_common) = (Log::builder(&leader).demote().unwrap(), follower.promote());
     assert!(old.consumers().state().unwrap().first_seq > 1);
     let inside = old.rewind(last_common.as_ref().unwrap().prev());
-    assert!(matches!(inside, Err(Error::OutOfRange { .. })), "{inside:?}");
+    assert_matches!(inside, Err(Error::OutOfRange { .. }));
     old.rewind(last_common.unwrap()).and_then(|()| old.promote()).unwrap();
     assert_eq!(reopened::<Sum>(&leader), Sum(4 * 40_000));
 }

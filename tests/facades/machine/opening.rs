@@ -1,5 +1,7 @@
 //! Opening a state machine whose code has changed, or whose log is not whole.
 
+use std::assert_matches;
+
 use ringwal::{Kind, Seq};
 
 use super::*;
@@ -39,7 +41,7 @@ fn commands_of_another_version_are_refused_until_their_version_has_closed_the_lo
     // Neither the command nor, after a close, the snapshot opens with the earlier version.
     for _ in 0..2 {
         let refused = machine_error(Durable::<Diary>::open(dir.path()));
-        assert!(matches!(refused, MachineError::Version { found: 1, wanted: 0, .. }), "{refused}");
+        assert_matches!(refused, MachineError::Version { found: 1, wanted: 0, .. });
         Durable::<Later<1>>::open(dir.path()).unwrap().close().unwrap();
     }
     assert_eq!(reopened::<Later<2>>(dir.path()).shouted, 1);
@@ -102,7 +104,7 @@ fn closing_replaces_the_snapshot_of_an_earlier_version_without_any_command() {
     Durable::<Later<1>>::open(dir.path()).unwrap().close().unwrap();
     Durable::<Later<2>>::open(dir.path()).unwrap().close().unwrap();
     let refused = machine_error(Durable::<Later<1>>::open(dir.path()));
-    assert!(matches!(refused, MachineError::Version { found: 2, wanted: 1, .. }), "{refused}");
+    assert_matches!(refused, MachineError::Version { found: 2, wanted: 1, .. });
 }
 
 #[test]

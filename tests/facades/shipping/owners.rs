@@ -1,5 +1,6 @@
 //! Who may use a consumer's name, and what a leader keeps for the consumers of a replica.
 
+use std::assert_matches;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::Duration;
@@ -157,7 +158,7 @@ fn a_spool_frees_for_a_follower_only_once_its_replica_has_a_consumer() {
         }
         assert_eq!(log.apply_retention().unwrap().first_seq, Seq::FIRST);
     };
-    assert!(matches!(refusal, Error::LogFull { .. }), "{refusal}");
+    assert_matches!(refusal, Error::LogFull { .. });
     assert_eq!(log.apply_retention().unwrap().first_seq, Seq::FIRST);
 
     let mut sink = Log::builder(&replica).consumer("sink").unwrap();

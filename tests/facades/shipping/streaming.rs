@@ -1,5 +1,6 @@
 //! Several updates in flight, and the files that a replica writes for them.
 
+use std::assert_matches;
 use std::io::{self, PipeReader, PipeWriter, Read, Write};
 use std::mem::DropGuard;
 use std::ops::ControlFlow;
@@ -108,7 +109,7 @@ fn records_flow_while_acknowledgements_are_on_their_way() {
             drop(held);
             assert!(shipper.wait_for(NAME, Seq::NONE, LONG).unwrap());
         });
-    assert!(matches!(ended, (Ok(()), Ok(()))), "{ended:?}");
+    assert_matches!(ended, (Ok(()), Ok(())));
 }
 
 #[test]
@@ -148,7 +149,7 @@ fn the_last_records_of_a_closed_log_are_confirmed_before_the_stream_ends() {
         drop(held);
         poll_until(|| !cursors.is_open(NAME).unwrap());
     });
-    assert!(matches!(served, Err(Error::Closed)), "{served:?}");
+    assert_matches!(served, Err(Error::Closed));
     assert_eq!(WalShipper::new(cursors).position(NAME).unwrap(), Some(Seq::new(2)));
 }
 
@@ -243,7 +244,7 @@ fn the_replica_of_a_log_without_padding_is_as_small_as_its_leader() {
             confirm(&log, &shipper, "padded");
             confirm(&log, &shipper, "again");
         });
-        assert!(matches!(ended, (Ok(()), Ok(()))), "{ended:?}");
+        assert_matches!(ended, (Ok(()), Ok(())));
         assert!(disk_bytes(&replica) < own + (1 << 20), "{} for {own}", disk_bytes(&replica));
         promote(&replica).unwrap();
         assert!(contents(&Log::open(&replica).unwrap()) == contents(&log));
@@ -263,7 +264,7 @@ fn a_replica_keeps_no_zeros_in_a_segment_that_it_has_left() {
             }
         }
     });
-    assert!(matches!(ended, (Ok(()), Ok(()))), "{ended:?}");
+    assert_matches!(ended, (Ok(()), Ok(())));
     let segments: Vec<_> = files(&replica).into_iter().filter(|it| it.ends_with(".seg")).collect();
     assert_eq!(segments.len(), 2);
     for name in segments {

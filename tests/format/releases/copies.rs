@@ -15,6 +15,7 @@
 //! The archive's own tests use `archived`, `archive`, `standby`, `packed` and `packed-archive`.
 //! Release 19 has only those, because it is the last whose archives have no consumers.
 
+use std::assert_matches;
 use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
@@ -273,7 +274,7 @@ fn complete_and_reverse_failover(release: u8) {
 
     let error = follow(new(), old(), "old").unwrap_err();
     let expected = ReplicationError::Diverged { seq: Seq::new(8), last_common: Some(Seq::new(7)) };
-    assert!(matches!(&error, Error::Replication(it) if *it == expected), "{error}");
+    assert_matches!(&error, Error::Replication(it) if *it == expected);
     old().replica().unwrap().rewind(Seq::new(7)).unwrap();
 
     let mut consumer = new().consumer("behind").unwrap();

@@ -1,5 +1,7 @@
 //! Truncation at both ends, and its effect on record refs, readers and checkpoints.
 
+use std::assert_matches;
+
 use ringwal::{Batch, Error, Log, Seq, Verdict};
 
 use support::{contents, files, variants};
@@ -73,7 +75,7 @@ fn a_reader_survives_the_truncation_of_what_it_reads() {
         let rest: Vec<_> = reader.by_ref().collect();
         let (last, before) = rest.split_last().unwrap();
         assert!(before.iter().all(Result::is_ok));
-        assert!(matches!(last, Err(Error::Truncated { .. })), "{last:?}");
+        assert_matches!(last, Err(Error::Truncated { .. }));
         assert!(reader.next().is_none(), "nothing comes after an error");
     }
 }
@@ -125,11 +127,11 @@ fn a_checkpoint_survives_and_does_not_go_backwards() {
     }
     log.checkpoint(Seq::new(5), "five").unwrap();
     let backwards = log.checkpoint(Seq::new(4), "four");
-    assert!(matches!(backwards, Err(Error::OutOfRange { .. })), "{backwards:?}");
+    assert_matches!(backwards, Err(Error::OutOfRange { .. }));
     let ahead = log.checkpoint(Seq::new(11), "eleven");
-    assert!(matches!(ahead, Err(Error::OutOfRange { .. })), "{ahead:?}");
+    assert_matches!(ahead, Err(Error::OutOfRange { .. }));
     let cut = log.truncate_after(Seq::new(4));
-    assert!(matches!(cut, Err(Error::OutOfRange { .. })), "{cut:?}");
+    assert_matches!(cut, Err(Error::OutOfRange { .. }));
     log.checkpoint(Seq::new(7), [7; 3072]).unwrap();
     assert!(matches!(log.checkpoint(Seq::new(7), [7; 3073]), Err(Error::RecordTooLarge { .. })));
     drop(log);

@@ -1,5 +1,7 @@
 //! Directories with foreign files, paths that cannot be created, and replaced files.
 
+use std::assert_matches;
+
 use super::*;
 
 #[test]
@@ -51,7 +53,7 @@ fn a_log_whose_active_segment_was_replaced_goes_no_further_and_leaves_the_new_fi
         std::fs::rename(&restored, &path).unwrap();
         // The periodic check of the files may find the loss before this append.
         let appended = log.append("two");
-        assert!(matches!(appended, Ok(_) | Err(ringwal::Error::Poisoned(_))), "{appended:?}");
+        assert_matches!(appended, Ok(_) | Err(ringwal::Error::Poisoned(_)));
         let told = match closes {
             true => log.close(),
             false => (0..200).try_for_each(|_| log.append([7; 5000]).map(drop)),

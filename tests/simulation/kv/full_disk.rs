@@ -1,5 +1,6 @@
 //! Stores that are full to the last block of the disk.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 
 use ringwal::kv::{DataWal, WriteBatch};
@@ -111,7 +112,7 @@ fn deletes_cannot_take_what_is_held_back_for_compaction() {
         match store.delete(key(n)) {
             Ok(_) => drop(map.remove(&key(n))),
             Err(error) => {
-                assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+                assert_matches!(error, Error::NoSpace { .. });
                 break;
             }
         }

@@ -1,5 +1,7 @@
 //! The directory that a log is in: its own name has to survive as well.
 
+use std::assert_matches;
+
 use ringwal::io::Storage;
 use ringwal::{Log, SimDisk};
 
@@ -24,7 +26,7 @@ fn a_log_that_only_lost_its_lock_file_is_still_had_by_one() {
     let log = builder().open_sim(&disk).unwrap();
     disk.remove("lock").unwrap();
     let refused = builder().open_sim(&disk);
-    assert!(matches!(refused, Err(ringwal::Error::Locked { .. })), "{refused:?}");
+    assert_matches!(refused, Err(ringwal::Error::Locked { .. }));
     log.append("one").unwrap();
     log.close().unwrap();
     drop(log);

@@ -1,5 +1,7 @@
 //! Bugs that the simulation found, each as a minimal case.
 
+use std::assert_matches;
+
 use ringwal::{Builder, Durability, Error, Log, Seq, SimDisk, SimFault};
 
 fn builder() -> Builder {
@@ -69,7 +71,7 @@ fn a_log_whose_queue_failed_closes_although_it_has_a_spare() {
         // It would hang, which the simulated disk reports as a panic.
         let closed = log.close();
         if failed.is_err() {
-            assert!(matches!(closed, Err(Error::Poisoned(_))), "{closed:?}");
+            assert_matches!(closed, Err(Error::Poisoned(_)));
         }
     }
 }

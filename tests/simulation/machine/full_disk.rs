@@ -1,5 +1,6 @@
 //! State machines on a disk that fills up, and the way out.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use ringwal::format::machine::{Body, Entry, Survey};
@@ -80,7 +81,7 @@ impl Full {
         disk.set_capacity(Some(capacity_bytes));
         let service = Service::open(&disk, &promise, free_bytes).unwrap();
         let error = take_snapshot(&service).err()?;
-        assert!(matches!(error, Error::NoSpace { .. }), "{error}");
+        assert_matches!(error, Error::NoSpace { .. });
         let errors = service.errors();
         assert!(errors.iter().all(|it| matches!(it, Error::NoSpace { .. })), "{errors:?}");
         assert_commands_are_refused(&service);
@@ -128,7 +129,7 @@ fn assert_commands_are_refused(service: &Service) {
         let before = state();
         service.execute().err().inspect(|_| assert!(state() == before))
     });
-    assert!(matches!(refused, Some(Error::NoSpace { .. })), "{refused:?}");
+    assert_matches!(refused, Some(Error::NoSpace { .. }));
 }
 
 /// Runs `escape` at every capacity that is too small for a snapshot under load.

@@ -1,5 +1,7 @@
 //! Repairs at the end of a log, and with little to prove them.
 
+use std::assert_matches;
+
 use ringwal::io::Storage;
 use ringwal::{Durability, Error, Log, Seq, SimDisk};
 
@@ -115,7 +117,7 @@ fn a_clone_with_the_same_epoch_is_refused_by_a_neighbour_or_by_the_damaged_batch
             disk.damage(name, at + 8, b"?")
         }
         let refused = builder().repair_sim(&disk, &clone).unwrap_err();
-        assert!(matches!(refused, Error::WrongCopy { .. }), "{refused}");
+        assert_matches!(refused, Error::WrongCopy { .. });
         assert!(refused.to_string().contains("is not the log's"), "{refused}");
     }
 }

@@ -1,6 +1,8 @@
 //! A full disk has a way out: in any order of deletes, across restarts and crashes, and although
 //! another program takes the free space whenever the log is idle or closed.
 
+use std::assert_matches;
+
 use ringwal::kv::{DataWal, WriteBatch};
 use ringwal::streams::{StreamBatch, Streams};
 use ringwal::{Blocks, Error, Result, SimDisk, SimFault};
@@ -149,7 +151,7 @@ fn fill_and_empty(seed: u64) -> Vec<String> {
         0 if seed.is_multiple_of(4) => service.put(1, rng.between(1, 3 * segment_bytes)).err(),
         _ => service.put(rng.between(6, 12), bytes).err(),
     });
-    assert!(matches!(refused, Some(Error::NoSpace { .. })), "{refused:?}");
+    assert_matches!(refused, Some(Error::NoSpace { .. }));
     service.lose_free_space();
 
     let order = rng.below(3);

@@ -1,5 +1,6 @@
 //! Single scenarios: fencing, stores that must be refused, requests, and the archiver's thread.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -191,7 +192,7 @@ async fn an_entry_of_another_archive_is_never_restored() {
     stores[0].memory.put(&archive.path(LOG, 2), foreign.unwrap().into()).await.unwrap();
     for entry in [3, 2] {
         let planned = archive.restore().last_entry(entry).plan().await;
-        assert!(matches!(planned, Err(Error::Damaged { .. })), "{planned:?}");
+        assert_matches!(planned, Err(Error::Damaged { .. }));
     }
 }
 
@@ -252,7 +253,7 @@ async fn a_standby_follows_a_truncation_and_the_old_timeline_keeps_its_records()
     assert_eq!(standby.into_replica().position(), log.consumers().position(Seq::new(2)).unwrap());
     assert_eq!(archive.status().await.unwrap().timelines[1].reason, Reason::Truncation);
     let too_early = archive.restore().to(Target::TimeNanos(times[0] - 1)).plan().await;
-    assert!(matches!(too_early, Err(Error::NotRestorable { .. })), "{too_early:?}");
+    assert_matches!(too_early, Err(Error::NotRestorable { .. }));
     for (timeline, time, last_seq) in [(1, times[2], 3), (1, times[2] - 1, 2), (2, times[2], 1)] {
         let restore = archive.restore().timeline(timeline).to(Target::TimeNanos(time));
         assert_eq!(restore.plan().await.unwrap().last_seq.get(), last_seq);
@@ -282,10 +283,10 @@ async fn appends_continue_while_the_store_fails_and_an_idle_log_sends_no_request
 
     assert_eq!(store.direct().fence().await.unwrap(), seq);
     let fenced = archiver.wait_archived(log.append("four").unwrap()).await;
-    assert!(matches!(fenced, Err(Error::Fenced)), "{fenced:?}");
+    assert_matches!(fenced, Err(Error::Fenced));
     drop(archiver);
     let restarted = store.archive().archiver(log.consumers()).start().await;
-    assert!(matches!(restarted, Err(Error::Fenced)), "{restarted:?}");
+    assert_matches!(restarted, Err(Error::Fenced));
 }
 
 #[cfg(target_os = "linux")]

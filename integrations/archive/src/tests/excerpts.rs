@@ -1,5 +1,6 @@
 //! Restores that begin at a chosen record or time.
 
+use std::assert_matches;
 use std::ops::RangeInclusive;
 
 use object_store::ObjectStoreExt;
@@ -155,7 +156,7 @@ async fn an_excerpt_begins_after_the_pruned_records_or_is_refused() {
         assert_refused(since(&archive, nanos), "pass its first record as --from-seq").await;
     }
     let error = planned.read(|_| Ok(())).await.unwrap_err();
-    assert!(matches!(error, Error::NotRestorable { .. }), "{error}");
+    assert_matches!(error, Error::NotRestorable { .. });
 }
 
 #[tokio::test]
@@ -206,7 +207,7 @@ async fn a_lost_entry_fails_only_the_excerpts_that_need_it() {
     assert_eq!(range_of(from(&archive, 2).last_entry(lost - 1)).await, 2..=3);
     for restore in [from(&archive, 3), from(&archive, 4), since(&archive, times[3])] {
         let error = records_of(restore).await.unwrap_err();
-        assert!(matches!(error, Error::Damaged { entry, .. } if entry == lost), "{error}");
+        assert_matches!(error, Error::Damaged { entry, .. } if entry == lost);
     }
 }
 

@@ -1,5 +1,7 @@
 //! Standbys and followers whose log was promoted or restored.
 
+use std::assert_matches;
+
 use futures_util::FutureExt;
 use ringwal::io::Storage;
 use ringwal::replication::{Follower, Replica, WalShipper};
@@ -76,7 +78,7 @@ async fn a_follower_that_a_restored_log_has_left_behind_reports_a_gap() {
     for (log, expected) in [(restored, gap), (other, ReplicationError::OtherLog)] {
         log.restart_at(Seq::new(9), "").unwrap();
         let error = follow(&log, &replica, "standby").unwrap_err();
-        assert!(matches!(&error, ringwal::Error::Replication(it) if *it == expected), "{error}");
+        assert_matches!(&error, ringwal::Error::Replication(it) if *it == expected);
     }
 }
 
@@ -114,7 +116,7 @@ async fn a_displaced_archiver_starts_again_only_if_its_log_was_promoted_since() 
     replica_on(&disk).promote().unwrap();
     assert!(matches!(source.next_after(Error::Fenced, &archive, before).await, Ok(Next::Start)));
     let next = source.next_after(Error::Fenced, &archive, source.role().unwrap()).await;
-    assert!(matches!(next, Err(Error::Fenced)), "{next:?}");
+    assert_matches!(next, Err(Error::Fenced));
 }
 
 #[tokio::test]
@@ -165,7 +167,7 @@ async fn a_leader_that_may_be_superseded_begins_no_timeline_after_a_gap() {
     disk.remove("history").unwrap();
     let old = Log::builder("sim").open_sim(&disk).unwrap();
     let refusal = start(&store, &old, "archive").await.map(drop);
-    assert!(matches!(refusal, Err(Error::Diverged { last_common: None, .. })), "{refusal:?}");
+    assert_matches!(refusal, Err(Error::Diverged { last_common: None, .. }));
     let consumers = old.consumers();
     let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
     let writer = Writer::start(store.archive(), source, true).await.unwrap();

@@ -1,5 +1,6 @@
 //! The loss of one object costs at most the records in it and after it, and nothing if it had none.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use object_store::ObjectStoreExt;
@@ -122,7 +123,7 @@ async fn an_earlier_timeline_does_not_end_silently_before_a_lost_entry() {
     let (archive, lost) = (it.store.direct(), it.writer.head.timeline_entry - 1);
     archive.delete([archive.path(LOG, lost)]).await.unwrap();
     let planned = archive.restore().timeline(1).plan().await;
-    assert!(matches!(planned, Err(Error::Damaged { entry, .. }) if entry == lost), "{planned:?}");
+    assert_matches!(planned, Err(Error::Damaged { entry, .. }) if entry == lost);
 }
 
 #[tokio::test(start_paused = true)]

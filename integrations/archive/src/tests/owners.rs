@@ -1,5 +1,7 @@
 //! An archiver's consumer belongs to one archive.
 
+use std::assert_matches;
+
 use futures_util::TryStreamExt;
 use object_store::{ObjectStore, ObjectStoreExt};
 use ringwal::{ConsumerError, ConsumerOptions, Log, Seq};
@@ -93,6 +95,6 @@ async fn a_restored_log_keeps_the_name_for_an_archiver_of_any_archive() {
     it.add(2).await;
     let log = restored(it.store.direct().restore()).await;
     let error = log.consumer("archive").unwrap_err();
-    assert!(matches!(error, ringwal::Error::Consumer(ConsumerError::Taken { .. })), "{error}");
+    assert_matches!(error, ringwal::Error::Consumer(ConsumerError::Taken { .. }));
     archive_once(&Faulty::new(1), &log).await;
 }

@@ -1,5 +1,6 @@
 //! `wait_archived` means the same as a wait for a follower.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -58,7 +59,7 @@ async fn a_wait_syncs_its_record_fails_if_that_is_cut_and_outlasts_the_log() {
     store.state().is_down = false;
     archiver.wait_archived(seq).await.unwrap();
     let waited = cut.await;
-    assert!(matches!(waited, Err(Error::Log(ringwal::Error::Truncated { .. }))), "{waited:?}");
+    assert_matches!(waited, Err(Error::Log(ringwal::Error::Truncated { .. })));
 
     store.state().is_down = true;
     let last = log.append("last").unwrap();
@@ -83,7 +84,7 @@ async fn a_record_from_before_the_archive_is_not_archived() {
     log.truncate_before(log.append("kept").unwrap()).unwrap();
     let archiver = start(&store, log.consumers()).await;
     let waited = archiver.wait_archived(freed).await;
-    assert!(matches!(waited, Err(Error::NotArchived { seq }) if seq == freed), "{waited:?}");
+    assert_matches!(waited, Err(Error::NotArchived { seq }) if seq == freed);
     archiver.wait_archived(freed.next()).await.unwrap();
 }
 

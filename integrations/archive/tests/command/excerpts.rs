@@ -1,5 +1,6 @@
 //! `restore --from-seq` and `--from-time`, and what other commands make of the result.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -141,7 +142,7 @@ fn assert_other_log(it: &Fixture, leader: &str, replica: &str) {
     let mut session = WalShipper::new(it.log(leader).consumers()).session_sim();
     let mut follower = Follower::new(it.log(replica).replica().unwrap(), replica).unwrap();
     let error = follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap_err();
-    assert!(matches!(error, LogError::Replication(ReplicationError::OtherLog)), "{error}");
+    assert_matches!(error, LogError::Replication(ReplicationError::OtherLog));
     assert!(error.to_string().contains("excerpt"), "{error}");
 }
 

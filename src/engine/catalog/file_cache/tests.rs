@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::engine::Log;
 use crate::io::hooked::{Hooked, Point};
@@ -64,7 +66,7 @@ fn a_segment_recycled_during_a_read_gives_no_other_record() {
     let (read, seen) = read_while(&disk, &log, refs[1], recycle);
     let is_another = is_record(&seen, refs[1].bytes) && !seen.ends_with(&record(2));
     assert!(is_another, "the file was recycled, and has another record there: {seen:?}");
-    assert!(matches!(read, Err(Error::Truncated { .. })), "{read:?}");
+    assert_matches!(read, Err(Error::Truncated { .. }));
 }
 
 #[test]
@@ -130,7 +132,7 @@ fn a_ref_kept_across_a_cut_is_truncated_even_if_its_segment_was_made_again() {
     assert_eq!(again, refs[..4], "other records are at the same offsets");
     for record_ref in refs[..4].iter().chain(&read[5..9]) {
         let read = log.read(*record_ref);
-        assert!(matches!(read, Err(Error::Truncated { .. })), "{read:?}");
+        assert_matches!(read, Err(Error::Truncated { .. }));
     }
     for (n, record_ref) in (106..).zip(&again) {
         assert_eq!(log.read(*record_ref).unwrap().data(), record(n));
@@ -150,7 +152,7 @@ fn a_ref_that_the_log_never_gave_out_is_not_called_damage() {
     {
         let made_up = RecordRef::new(record_ref.seq, record_ref.segment, offset, bytes);
         let read = log.read(made_up);
-        assert!(matches!(read, Err(Error::NotThere { .. })), "{read:?}");
+        assert_matches!(read, Err(Error::NotThere { .. }));
     }
     let kept =
         RecordRef::new(record_ref.seq, record_ref.segment, record_ref.offset, record_ref.bytes);

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -203,7 +204,7 @@ fn damage_is_an_error_and_never_a_copy() {
     assert!(matches!(report, Err(Error::Corrupt(damage)) if damage.first_seq == Seq::new(5)));
     log.remove(&segment_filename(SINGLE, 5)).unwrap();
     let (_, _, report) = copy_while(&log, 0, |_| ());
-    assert!(matches!(report, Err(Error::Corrupt(_))), "{report:?}");
+    assert_matches!(report, Err(Error::Corrupt(_)));
 }
 
 #[test]

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::io::mem::Memory;
 use crate::io::{SimDisk, SimFault};
@@ -188,5 +190,5 @@ fn the_state_of_another_shard_is_unreadable() {
     create_new(&memory, ShardId(3)).unwrap();
     memory.put("state", memory.get("s00003-state").unwrap());
     let found = StateFile::open(&memory, ShardId::SINGLE, &memory.names(), false).unwrap();
-    assert!(matches!(found, StateOnDisk::Unreadable), "{found:?}");
+    assert_matches!(found, StateOnDisk::Unreadable);
 }

@@ -1,5 +1,6 @@
 //! Tails of an open log, and lock-free tails as another process would use them.
 
+use std::assert_matches;
 use std::path::Path;
 use std::task::Wake;
 use std::time::Duration;
@@ -249,7 +250,7 @@ fn a_tail_elsewhere_ends_when_the_log_is_removed_or_moved_away() {
         let follower = std::thread::spawn(move || tail.next_timeout(LONG));
         take_away(&dir);
         let ended = follower.join().unwrap();
-        assert!(matches!(&ended, Err(Error::Io { .. })), "{ended:?}");
+        assert_matches!(&ended, Err(Error::Io { .. }));
     }
 }
 
@@ -258,7 +259,7 @@ fn a_tail_of_what_is_no_log_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     for path in [dir.path().join("absent"), dir.path().to_path_buf()] {
         let refused = builder(&path).tail(TailFrom::First);
-        assert!(matches!(refused, Err(Error::NotALog { .. })), "{refused:?}");
+        assert_matches!(refused, Err(Error::NotALog { .. }));
     }
 }
 
@@ -350,7 +351,7 @@ fn a_log_that_begins_while_a_tail_looks_for_it_is_not_damaged() {
             let writer = scope.spawn(|| builder(dir.path()).open().unwrap());
             while !writer.is_finished() {
                 let error = builder(dir.path()).tail(TailFrom::First).err();
-                assert!(matches!(error, None | Some(Error::NotALog { .. })), "{error:?}");
+                assert_matches!(error, None | Some(Error::NotALog { .. }));
             }
         });
     }
@@ -369,7 +370,7 @@ fn damage_to_a_proven_record_is_told_although_it_hides_the_proof() {
     bytes[at] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let read = tail.next_timeout(Duration::ZERO);
-    assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
+    assert_matches!(read, Err(Error::Corrupt(_)));
 }
 
 #[test]
@@ -383,7 +384,7 @@ fn a_new_tail_reports_damage_that_only_a_later_batch_reveals() {
     bytes[0] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let read = builder(dir.path()).tail(TailFrom::First).unwrap().next_timeout(Duration::ZERO);
-    assert!(matches!(read, Err(Error::Corrupt(_))), "{read:?}");
+    assert_matches!(read, Err(Error::Corrupt(_)));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Compares every way to find a record with a plain scan.
 
+use std::assert_matches;
 use std::collections::VecDeque;
 use std::time::{Duration, SystemTime};
 
@@ -241,7 +242,7 @@ fn damage_fails_a_lookup_or_changes_nothing() {
                 let expected = first_at(&records, &times, time);
                 match reader.seq_at_time(system_time(time)) {
                     Ok(found) => assert_eq!(found, expected),
-                    Err(error) => assert!(matches!(error, Error::Corrupt(_)), "{error}"),
+                    Err(error) => assert_matches!(error, Error::Corrupt(_)),
                 }
             }
         }
@@ -283,7 +284,7 @@ fn after_a_flipped_bit_in_a_header_a_lookup_by_time_is_right_or_reports_damage()
                         let expected = timed.filter(|(_, time)| (since..=until).contains(time));
                         assert!(found.eq(expected.map(|it| it.0.seq().get())), "byte {in_header}");
                     }
-                    Err(error) => assert!(matches!(error, Error::Corrupt(_)), "{error}"),
+                    Err(error) => assert_matches!(error, Error::Corrupt(_)),
                 }
             }
         }

@@ -1,5 +1,7 @@
 //! Snapshots of a directory that a writer changes at the worst moments.
 
+use std::assert_matches;
+
 use super::*;
 use crate::format::{STATE_BYTES, state_file};
 use crate::io::hooked::{Hooked, Point};
@@ -112,7 +114,7 @@ fn nothing_can_be_changed_through_a_snapshot() {
         for refused in
             refused.into_iter().chain([snapshot.rename(name, "x"), snapshot.remove(name)])
         {
-            assert!(matches!(refused, Err(Error::ReadOnly)), "{refused:?}");
+            assert_matches!(refused, Err(Error::ReadOnly));
         }
         for access in [Access::Write, Access::Create] {
             assert!(matches!(snapshot.open(name, access), Err(Error::ReadOnly)));

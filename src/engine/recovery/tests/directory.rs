@@ -1,5 +1,7 @@
 //! One test for each row of the table of directories.
 
+use std::assert_matches;
+
 use super::*;
 use std::io;
 
@@ -28,7 +30,7 @@ fn nothing_begins_where_other_files_are_s_4() {
     memory.put("thesis.tex", vec![1]);
     for mode in [Mode::Repair, Mode::ReadOnly] {
         let error = run(&memory, RecoveryPolicy::TolerateTail, mode).unwrap_err();
-        assert!(matches!(error, Error::NotALog { .. }), "{error}");
+        assert_matches!(error, Error::NotALog { .. });
         assert!(error.to_string().contains("thesis.tex"));
     }
     assert_eq!(memory.changes(), [""; 0]);
@@ -53,12 +55,12 @@ fn a_path_that_is_no_directory_is_no_log() {
         let memory = Memory::default();
         memory.fail_list(kind);
         let error = run(&memory, RecoveryPolicy::Strict, Mode::ReadOnly).unwrap_err();
-        assert!(matches!(error, Error::NotALog { .. }), "{error}");
+        assert_matches!(error, Error::NotALog { .. });
     }
     let memory = Memory::default();
     memory.fail_list(io::ErrorKind::PermissionDenied);
     let error = run(&memory, RecoveryPolicy::Strict, Mode::ReadOnly).unwrap_err();
-    assert!(matches!(error, Error::Io { .. }), "{error}");
+    assert_matches!(error, Error::Io { .. });
 }
 
 #[test]
@@ -184,7 +186,7 @@ fn a_log_of_another_kind_is_refused_before_anything_is_changed() {
         [(Kind::Raw, Mode::Repair), (Kind::Events, Mode::Repair), (Kind::Events, Mode::ReadOnly)]
     {
         let refused = run_as(kind, mode).unwrap_err();
-        assert!(matches!(refused, Error::OtherKind { found: Kind::Kv, .. }), "{refused}");
+        assert_matches!(refused, Error::OtherKind { found: Kind::Kv, .. });
     }
     run_as(Kind::Raw, Mode::ReadOnly).unwrap();
     assert!(memory.changes().iter().all(|change| change == "sync state"));

@@ -1,5 +1,6 @@
 //! "Replacing a full replica": its steps either give a new replica, or stop and keep the old one.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -525,7 +526,7 @@ fn a_replica_that_is_promoted_on_a_full_disk_takes_writes_once_there_is_space() 
         let service = pair.hosts.promote_with_loss(0);
         service.assert_has(CONFIRMED_KEY, 1);
         let refused = service.put(LATE_KEY, 1).unwrap_err();
-        assert!(matches!(refused, Error::NoSpace { .. }), "{refused}");
+        assert_matches!(refused, Error::NoSpace { .. });
         db2.resize(4 * STANDBY_BYTES);
         support::poll_until(|| service.put(LATE_KEY, 2).is_ok());
         service.assert_has(LATE_KEY, 2);

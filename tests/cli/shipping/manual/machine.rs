@@ -1,5 +1,6 @@
 //! Runs the manual's procedures for state machines. The service `orders` runs in this process.
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::time::Duration;
@@ -193,7 +194,7 @@ fn the_backup_undoes_an_upgrade_on_both_machines() {
     let old = crate::replace::old_dir(&site.hosts.log("db2"));
     assert_exit(&crate::command::run(&["promote"], &old), 0);
     let refused = Durable::<Old<1>>::open(old);
-    assert!(matches!(refused, Err(Error::Machine(MachineError::Version { .. }))), "{refused:?}");
+    assert_matches!(refused, Err(Error::Machine(MachineError::Version { .. })));
     assert_eq!(site.service.order(3), 4);
     assert_eq!(site.fail_over::<1>("db2"), 4);
 }

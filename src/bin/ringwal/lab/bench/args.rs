@@ -417,6 +417,8 @@ fn parse_count<const MAX: usize>(text: &str) -> Result<NonZeroUsize, String> {
 
 #[cfg(test)]
 pub(crate) mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     use clap::Parser;
@@ -443,7 +445,7 @@ pub(crate) mod tests {
         assert!(args.cases().unwrap().iter().all(|case| case.mode == Mode::Blocking));
         assert!(parse(&["--size", "1"]).recoveries().unwrap().is_empty());
         let many = parse(&["--mode", "recovery", "--size", "1"]).recoveries();
-        assert!(matches!(many, Err(Failure::Request(_))), "{many:?}");
+        assert_matches!(many, Err(Failure::Request(_)));
     }
 
     #[test]
@@ -477,7 +479,7 @@ pub(crate) mod tests {
             found.iter().map(|case| (case.think.as_micros(), case.burst)).collect();
         assert_eq!(offered, [(0, 1), (70, 8)]);
         let never = cases(&["--burst", "8"]);
-        assert!(matches!(never, Err(Failure::Request(_))), "{never:?}");
+        assert_matches!(never, Err(Failure::Request(_)));
     }
 
     #[test]
@@ -490,7 +492,7 @@ pub(crate) mod tests {
     #[test]
     fn too_many_outstanding_bytes_are_refused() {
         let huge = cases(&["--mode", "batch", "--threads", "1024", "--size", "1MiB"]);
-        assert!(matches!(huge, Err(Failure::Request(_))), "{huge:?}");
+        assert_matches!(huge, Err(Failure::Request(_)));
     }
 
     #[test]
@@ -506,7 +508,7 @@ pub(crate) mod tests {
         let tasks = cases(&[&many[..], &["--mode", "tasks", "--workers", "3"]].concat()).unwrap();
         assert_eq!((tasks[0].outstanding(), tasks[0].workers), (16_000, 3));
         let refused = cases(&many);
-        assert!(matches!(refused, Err(Failure::Request(_))), "{refused:?}");
+        assert_matches!(refused, Err(Failure::Request(_)));
     }
 
     #[test]

@@ -56,6 +56,8 @@ pub(crate) fn prepare(setting: &Setting<'_>, (log, dir): (&Log, &Path)) -> Resul
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     use crate::lab::measure::machine::Device;
@@ -107,7 +109,7 @@ mod tests {
         stop.stop("SIGTERM");
         let options = ["--segment-bytes", "64MiB", "--spare-segments", "16"];
         let (ended, segments) = prepared(&options, 100, &stop);
-        assert!(matches!(ended, Err(Failure::Stopped("SIGTERM"))), "{ended:?}");
+        assert_matches!(ended, Err(Failure::Stopped("SIGTERM")));
         assert!(segments < 17);
     }
 }

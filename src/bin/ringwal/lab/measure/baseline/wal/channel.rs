@@ -124,6 +124,8 @@ fn write(mut file: WalFile, waiting: &Receiver<Waiting>) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     use crate::lab::measure::baseline::wal::file::tests::records;
@@ -154,7 +156,7 @@ mod tests {
             let tickets: Vec<Ticket> = (0..4).map(|_| channel.submit(b"one").unwrap()).collect();
             for ticket in tickets {
                 let told = channel.wait(ticket);
-                assert!(matches!(&told, Err(Failure::Raw(named, _)) if *named == path), "{told:?}");
+                assert_matches!(&told, Err(Failure::Raw(named, _)) if *named == path);
             }
         }
         assert!(records(&path).is_empty());

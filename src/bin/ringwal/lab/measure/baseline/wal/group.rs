@@ -166,6 +166,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     use std::sync::atomic::Ordering;
@@ -228,7 +230,7 @@ mod tests {
             let threads: Vec<_> = (0..8).map(|_| scope.spawn(|| group.append(b"two"))).collect();
             for thread in threads {
                 let told = thread.join().unwrap();
-                assert!(matches!(&told, Err(Failure::Raw(named, _)) if *named == path), "{told:?}");
+                assert_matches!(&told, Err(Failure::Raw(named, _)) if *named == path);
             }
         });
         assert!(group.append(b"two").is_err());
