@@ -5,8 +5,6 @@
 #   ci/check.sh full       also lints the tests with fewer features, and for macOS
 #   ci/check.sh platforms  only lints the library and the command for macOS and Windows
 #   ci/check.sh scripts    checks only what needs no Rust
-#
-# If rustup cannot add a target, `full` and `platforms` take it from conda-forge, with micromamba.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 mode=${1:-}
@@ -31,8 +29,8 @@ install_linter() {
     local dir version
     case $1 in
         actionlint) version=1.7.12 ;;
-        mypy) version=2.3.0 ;;
-        ruff) version=0.16.9 ;;
+        mypy) version=2.5.0 ;;
+        ruff) version=0.17.9 ;;
         shellcheck) version=0.11.0 ;;
         *) return 1 ;;
     esac
@@ -63,33 +61,16 @@ lint() {
     fi
 }
 
-# A standard library works only with its own compiler, so this installs both.
-install_conda_rust() {
-    [ -d "$linters/rust/lib/rustlib/$1" ] ||
-        micromamba create -qy -p "$linters/rust" --override-channels -c conda-forge rust=1.96 \
-            "rust-std-$macos" "rust-std-$windows"
-}
-
 # clippy_for TARGET OPTION...
 clippy_for() {
-    local path=$PATH
     say "clippy for $1"
     if ! rustup target add "$1" 2>/dev/null; then
-        # A second compiler shares nothing with the other lints, which is too slow for the gate.
-        if [ -z "$mode" ]; then
-            echo "SKIPPED clippy for $1: rustup cannot add it; run ci/check.sh platforms"
-            return
-        fi
-        if ! install_conda_rust "$1"; then
-            echo "SKIPPED clippy for $1: neither rustup nor micromamba can add its standard library"
-            return
-        fi
-        path=$linters/rust/bin:$PATH
+        echo "SKIPPED clippy for $1: rustup cannot add its standard library"
+        return
     fi
     # Nothing is linked or run, so the C code of dependencies and blake3's assembly are left out.
-    # `cargo clippy` could start rustup's clippy in spite of the PATH.
-    PATH=$path CC=true AR=true CARGO_FEATURE_PURE=1 \
-        cargo-clippy clippy --locked --all-features --bins --target "$@" -- -D warnings
+    CC=true AR=true CARGO_FEATURE_PURE=1 \
+        cargo clippy --locked --all-features --bins --target "$@" -- -D warnings
 }
 
 lint_platforms() {

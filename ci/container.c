@@ -28,7 +28,7 @@ int main(int count, char **arguments) {
         return 2;
     }
     // tests/repo opens no log, and calls cargo, which may be in root's home directory.
-    if (geteuid() == 0 && !strstr(arguments[1], "/deps/repo-")) {
+    if (geteuid() == 0 && !strstr(arguments[1], "/out/repo-")) {
         if (setgroups(0, NULL) || setgid(NOBODY) || setuid(NOBODY))
             fail("cannot become the user nobody");
     }

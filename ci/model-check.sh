@@ -29,7 +29,7 @@ run_tests loom
 [ "${1:-}" != loom ] || exit 0
 printf '\n== %s\n' "many schedules of a whole log, of the waits for a copy, and of a state machine"
 if ! run_tests shuttle --features machine; then
-    newest=$(find "$target/model/debug/deps" -name 'schedule*.txt' -printf '%T@ %p\n' |
+    newest=$(find "$target/model" -name 'schedule*.txt' -printf '%T@ %p\n' |
         sort -n | tail -1 | cut -d' ' -f2-)
     echo "to repeat it, with the backtrace of each waiting thread:"
     echo "SHUTTLE_CAPTURE_BACKTRACE=1 RINGWAL_SHUTTLE_REPLAY=$(realpath "${newest:-.}") ci/model-check.sh"

@@ -31,7 +31,7 @@ install() {
         minio) conda minio-server ;;
         seaweedfs) conda seaweedfs ;;
         azurite)
-            conda nodejs=22 && PATH=$search npm install --global --prefix "$home" \
+            conda nodejs=26 && PATH=$search npm install --global --prefix "$home" \
                 --ignore-scripts --no-audit --no-fund azurite@3
             ;;
     esac

@@ -1,26 +1,23 @@
 #!/usr/bin/env bash
 # Runs the tests of the ring, of the hand-off between callers and the ring thread, and of the API
-# with many threads, under AddressSanitizer (with its leak check) and ThreadSanitizer. Needs a
-# nightly compiler, for ThreadSanitizer with rust-src. `scripts/sanitize.sh address` runs only the
-# first, `thread` only the second. RINGWAL_NIGHTLY names a toolchain other than nightly.
+# with many threads, under AddressSanitizer (with its leak check) and ThreadSanitizer. The latter
+# needs the component rust-src. `scripts/sanitize.sh address` runs only the first, `thread` only the
+# second.
 #
 # Checks promise 14.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 host=$(rustc -vV | sed -n 's/^host: //p')
-nightly=${RINGWAL_NIGHTLY:-nightly}
+# The sanitizers are options of the compiler that are not stable yet.
+export RUSTC_BOOTSTRAP=1
 failed=0
 
 run() { # sanitizer, then arguments of cargo
     local sanitizer=$1 started=$SECONDS
     shift
-    if ! cargo "+$nightly" --version >/dev/null 2>&1; then
-        echo "SKIPPED $sanitizer sanitizer: there is no nightly compiler"
-        return
-    fi
     if RUSTFLAGS="-Zsanitizer=$sanitizer" RUST_BACKTRACE=0 \
         CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-target}/sanitize/$sanitizer" \
-        cargo "+$nightly" test --profile dev --quiet --target "$host" "$@"; then
+        cargo test --profile dev --quiet --target "$host" "$@"; then
         echo "== $sanitizer sanitizer: nothing found, $((SECONDS - started)) s"
     else
         echo "== $sanitizer sanitizer: FAILED after $((SECONDS - started)) s"
@@ -48,9 +45,9 @@ address() {
 thread() {
     # The sanitizer does not see the locks of a standard library that was built without it, and
     # would report everything that they protect.
-    if [ ! -d "$(rustc "+$nightly" --print sysroot 2>/dev/null)/lib/rustlib/src/rust/library" ]; then
-        echo "SKIPPED thread sanitizer: the nightly compiler has no source of the standard" \
-            "library; rustup component add rust-src --toolchain $nightly"
+    if [ ! -d "$(rustc --print sysroot 2>/dev/null)/lib/rustlib/src/rust/library" ]; then
+        echo "SKIPPED thread sanitizer: the compiler has no source of the standard library;" \
+            "rustup component add rust-src"
         return
     fi
     run thread -Zbuild-std --lib -- "${tests[@]}"

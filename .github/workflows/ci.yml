@@ -49,8 +49,8 @@ jobs:
           fetch-depth: 0
       - run: rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt
       - run: rustup default 1.100
-      - if: contains(matrix.command, 'fuzz') || contains(matrix.command, 'sanitizers')
-        run: rustup toolchain install nightly --profile minimal --component rust-src
+      - if: contains(matrix.command, 'sanitizers')
+        run: rustup component add rust-src
       # The scripts install their servers and linters with it.
       - uses: mamba-org/setup-micromamba@v2
         with:

@@ -24,6 +24,8 @@ commits=(
 )
 last=20
 export CARGO_PROFILE_DEV_DEBUG=0
+# Earlier releases deny lints that later compilers have extended.
+export RUSTFLAGS="${RUSTFLAGS:-} --cap-lints allow"
 
 fail() {
     echo "$0: $*" >&2
@@ -59,16 +61,19 @@ build() {
 # program NAME SOURCE OUTPUT OPTION...: builds scripts/releases/NAME.rs as $work/OUTPUT, with the
 # library in SOURCE. FEATURES names further features of the library.
 program() {
-    local features="" externs=() serde
+    local features="" libraries=() file
     if grep -q '^machine = ' "$2/Cargo.toml"; then features=machine,serde/derive; fi
     CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --no-default-features \
         --features "$features ${FEATURES:-}" --manifest-path "$2/Cargo.toml" --target-dir "$work/target" \
         --message-format json-render-diagnostics >"$scratch/artifacts"
-    if serde=$(grep -o '[^"]*/libserde-[0-9a-f]*\.rlib' "$scratch/artifacts"); then
-        externs=(--extern "serde=$serde")
-    fi
-    rustc --edition 2024 -o "$work/$3" -L "$work/target/debug/deps" "${@:4}" "${externs[@]}" \
-        --extern "ringwal=$work/target/debug/libringwal.rlib" "scripts/releases/$1.rs"
+    # Cargo gives each crate a directory of its own.
+    while read -r file; do
+        libraries+=(-L "dependency=${file%/*}")
+        if [[ $file =~ /lib(ringwal|serde)(-[0-9a-f]+)?\.[a-z]+$ ]]; then
+            libraries+=(--extern "${BASH_REMATCH[1]}=$file")
+        fi
+    done < <(grep -oE '[^"]+\.(rlib|rmeta|so|dylib)"' "$scratch/artifacts" | tr -d '"')
+    rustc --edition 2024 -o "$work/$3" "${@:4}" "${libraries[@]}" "scripts/releases/$1.rs"
 }
 
 # packed WRITER ARCHIVER LOG: writes a log of numbers, and LOG-archive, whose first 1,024 entries

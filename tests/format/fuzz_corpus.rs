@@ -1,4 +1,4 @@
-//! The fuzz targets with the stable compiler: their seeds, earlier findings, and some seconds
+//! The fuzz targets without a fuzzer: their seeds, earlier findings, and some seconds
 //! of mutations.
 //!
 //! `RINGWAL_FUZZ_CASES=n` does more mutations of each target. With `RINGWAL_FUZZ_SEEDS=dir` the

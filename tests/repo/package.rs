@@ -1,5 +1,7 @@
 //! The contents of the published package, and the licences of its dependencies.
 
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use serde_json::Value;
@@ -67,5 +69,40 @@ fn the_package_has_the_sources_and_what_a_reader_needs_and_no_tools_of_ours() {
     }
     for ours in ["tests/", "scripts/", "fuzz/", "ci/", ".ci/"] {
         assert!(!files.iter().any(|file| file.starts_with(ours)), "{ours} travels");
+    }
+}
+
+/// The manifests of the workspace, and those of the packages that are workspaces of their own.
+fn manifests() -> Vec<(PathBuf, String)> {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut dirs = vec![root.to_path_buf(), root.join("fuzz")];
+    for parent in ["examples", "integrations", "scripts", "tests"] {
+        dirs.extend(fs::read_dir(root.join(parent)).unwrap().map(|entry| entry.unwrap().path()));
+    }
+    let paths = dirs.into_iter().map(|dir| dir.join("Cargo.toml")).filter(|path| path.exists());
+    let found = Vec::from_iter(paths.map(|path| (path.clone(), fs::read_to_string(path).unwrap())));
+    assert!(found.len() > 10, "the manifests are not where they should be");
+    found
+}
+
+#[test]
+fn every_manifest_requires_the_same_compiler() {
+    let required = format!("rust-version = \"{}\"", env!("CARGO_PKG_RUST_VERSION"));
+    for (path, manifest) in manifests() {
+        assert!(manifest.contains(&required), "{} lacks {required}", path.display());
+    }
+}
+
+/// A later compiler can extend a lint, and would then refuse to build a release.
+#[test]
+fn no_manifest_and_no_crate_root_denies_a_lint() {
+    for (path, manifest) in manifests() {
+        let roots = ["src/lib.rs", "src/main.rs", "src/bin/ringwal/main.rs"];
+        let roots = roots.iter().filter_map(|it| fs::read_to_string(path.with_file_name(it)).ok());
+        for text in roots.chain([manifest]) {
+            for level in ["\"deny\"", "\"forbid\"", "deny(", "forbid("] {
+                assert!(!text.contains(level), "the package of {} has {level}", path.display());
+            }
+        }
     }
 }

@@ -1,5 +1,5 @@
 //! What each fuzz target asserts. The package in `fuzz/` uses this folder as its library, and
-//! `fuzz_corpus` runs the same targets on a stable compiler.
+//! `fuzz_corpus` runs the same targets without a fuzzer.
 
 pub mod files;
 pub mod machine;
