@@ -31,6 +31,7 @@ pub use crate::engine::copy::replace::{MakeError, NewLog, Replacement};
 pub use crate::engine::copy::shard_set::ShardSet;
 pub use crate::engine::dir::log_dir::log_dir;
 pub use crate::engine::dir::look::{exists, is_directory};
+pub use crate::engine::manifest::state_file::state_bytes;
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;

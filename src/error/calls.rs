@@ -27,7 +27,8 @@ pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
         // the next mount. Recovery must not take that for a torn tail, because a bad sector with
         // acknowledged records gives the same error.
         "; an earlier failed write can cause this, so mount the file system again or reboot; if \
-         the error remains, check the disk, and restore or salvage the log"
+         the error remains, check the disk, and take the records from a copy with `ringwal repair`, \
+         or else restore or salvage the log"
     } else if lacks_key(source) {
         "; if the directory is encrypted, unlock it"
     } else {
@@ -45,7 +46,7 @@ fn lacks_key(_source: &std::io::Error) -> bool {
     false
 }
 
-fn is_disk_error(source: &std::io::Error) -> bool {
+pub(super) fn is_disk_error(source: &std::io::Error) -> bool {
     const EIO: i32 = 5;
     // Linux reports a drive's medium error to a direct read with this code.
     #[cfg(target_os = "linux")]

@@ -38,6 +38,12 @@ impl Error {
         source.raw_os_error().is_some_and(|errno| SHORTAGES.contains(&errno))
     }
 
+    /// Whether the disk has failed a read, as at a bad sector. Only for the commands.
+    #[doc(hidden)]
+    pub fn is_unreadable(&self) -> bool {
+        matches!(self, Error::Io { op: calls::READ, source, .. } if calls::is_disk_error(source))
+    }
+
     /// Whether a sync failed. A second one could succeed although the data is lost.
     pub(crate) fn is_failed_sync(&self) -> bool {
         matches!(self, Error::Io { op: calls::SYNC | calls::SYNC_DIR | calls::SYNC_PARENT, .. })

@@ -2,7 +2,7 @@
 
 use crate::error::Result;
 use crate::format::dense::{BLOCK_BYTES_MAX, filler_bytes};
-use crate::format::gap_bytes;
+use crate::format::{HEADER_SIZE, gap_bytes};
 use crate::io::StorageFile;
 use crate::segment::window::Window;
 
@@ -20,8 +20,12 @@ pub(crate) fn skip_gap(
     if let Some(gap) = gap_bytes(window.after(end), salt, seq) {
         return Ok(end + gap as u64);
     }
-    window.load(file, end, BLOCK_BYTES_MAX, 0)?;
+    let loaded = window.load(file, end, BLOCK_BYTES_MAX, 0);
     let bytes = window.after(end);
     let gap = gap_bytes(bytes, salt, seq).unwrap_or_else(|| filler_bytes(bytes));
-    Ok(end + gap as u64)
+    match loaded {
+        // The longest possible gap may reach an unreadable block that this one does not.
+        Err(error) if !error.is_unreadable() || bytes.len() < gap + HEADER_SIZE => Err(error),
+        _ => Ok(end + gap as u64),
+    }
 }

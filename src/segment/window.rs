@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use crate::error::{Error, Result};
 use crate::io::StorageFile;
+use crate::io::bad_blocks::read_readable;
 
 /// The size of one read, unless a batch is larger.
 pub(crate) const WINDOW_BYTES: usize = 1 << 20;
@@ -58,6 +59,9 @@ impl Window {
 
     /// Makes the window hold `len` bytes from `at` on, or fewer if the file ends. `left` is the
     /// most that it should hold from `at` on, such as the rest of the file.
+    ///
+    /// An unreadable block is an error only if it has some of the `len` bytes. Either way, the
+    /// window holds the bytes before it.
     pub(crate) fn load(
         &mut self,
         file: &dyn StorageFile,
@@ -74,16 +78,19 @@ impl Window {
         require_memory(size)?;
         self.reads += 1;
         let bytes = self.carry(held, size);
-        let read = match file.read_at(&mut bytes[held..], at + held as u64) {
+        let read = match read_readable(file, &mut bytes[held..], at + held as u64) {
             Ok(read) => read,
             Err(error) => {
                 bytes.clear();
                 return Err(error);
             }
         };
-        bytes.truncate(held + read);
+        bytes.truncate(held + read.len);
         self.start = at;
-        Ok(())
+        match read.error {
+            Some(error) if held + read.len < len => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Makes the window hold the bytes from `from` to `end`, for a reader that goes backwards. It

@@ -31,6 +31,8 @@ mod salvaging;
 mod spools;
 mod statistics;
 mod unordered;
+#[cfg(target_os = "linux")]
+mod unreadable;
 
 use std::fs;
 use std::path::Path;

@@ -1,16 +1,19 @@
 //! A repair gives a log exactly its original records or refuses, and a power cut costs no more.
 
 mod ends;
+#[cfg(unix)]
+mod unreadable;
 mod world;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use ringwal::io::{Access, Storage};
 use ringwal::{Error, Record, RecordRef, Repair, Seq, SimDisk, SimFault, Verdict};
 use support::rng::Rng;
 
 use crate::seeds::assert_each_seed;
-use world::{CopyKind, World, builder, is_one_batch, records};
+use world::{CopyKind, World, builder, is_one_batch, records, segments};
 
 fn has(ranges: &[RangeInclusive<Seq>], seq: Seq) -> bool {
     ranges.iter().any(|range| range.contains(&seq))
@@ -121,6 +124,33 @@ fn a_repair_from_any_copy_gives_exactly_the_original_records_or_refuses() {
     });
     if outcomes.values().sum::<u64>() >= 300 {
         assert!(outcomes.len() == 4 && outcomes.values().all(|count| *count >= 5), "{outcomes:?}");
+    }
+}
+
+#[test]
+fn a_dry_run_agrees_with_the_repair_even_beside_a_stray_segment() {
+    let mut outcomes = BTreeMap::<bool, u64>::new();
+    assert_each_seed(80, |seed| {
+        let mut rng = Rng::new(seed);
+        let world = World::new(&mut rng);
+        let Some(last) = world.original.last() else { return };
+        let name = format!("wal-{:020}.seg", rng.between(1, last.seq().get() + 2));
+        if rng.percent(80) && !world.log.names().contains(&name) {
+            let other = world.whole.content(&segments(&world.whole)[0]).unwrap();
+            let content = rng.pick(&[&[][..], &[0; 4096], &[7; 100], &other]);
+            let file = world.log.open(&name, Access::Create).unwrap();
+            file.write_at(content, 0).and_then(|()| file.sync()).unwrap();
+            println!("a stray {name} of {} bytes", content.len());
+        }
+        let planned = builder().plan_repair_sim(&world.log, &world.whole);
+        let done = builder().repair_sim(&world.log, &world.whole);
+        let is_sound = done.as_ref().is_ok_and(Repair::is_sound);
+        assert_eq!(planned.as_ref().is_ok_and(Repair::is_sound), is_sound, "{planned:?} {done:?}");
+        assert_eq!(is_sound, !is_corrupt(&world.log), "{done:?}");
+        *outcomes.entry(is_sound).or_default() += 1;
+    });
+    if outcomes.values().sum::<u64>() >= 70 {
+        assert_eq!(outcomes.len(), 2, "{outcomes:?}");
     }
 }
 

@@ -192,7 +192,14 @@ fn read_changes(file: &dyn StorageFile, known: &mut Vec<u8>) -> Result<bool> {
     let mut has_changed = false;
     let mut buf = [0; 2 * SLOT_BYTES];
     for (at, len) in [(0, 2 * SLOT_BYTES), (SLOT_DISTANCE, SLOT_BYTES)] {
-        let len = file.read_at(&mut buf[..len], at as u64)?;
+        let len = match file.read_at(&mut buf[..len], at as u64) {
+            // Only the whole file shows whether the block has a slot.
+            Err(error) if error.is_unreadable() => {
+                *known = read(file)?;
+                return Ok(true);
+            }
+            len => len?,
+        };
         if len > 0 && known.get(at..at + len) != Some(&buf[..len]) {
             // An upgrade extends the file.
             known.resize(known.len().max(at + len), 0);

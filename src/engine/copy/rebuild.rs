@@ -168,6 +168,9 @@ impl Rebuild {
             return Err(Error::SeqsUsedUp { last_seq: self.next_seq().prev() });
         }
         self.write(time_nanos, count)?;
+        // The caller needs the memory of a large batch to read the next one.
+        self.frame.bytes.clear();
+        self.frame.bytes.shrink_to(FRAME_KEPT_BYTES);
         Ok(self.next_seq().prev())
     }
 
@@ -433,6 +436,9 @@ impl Frame {
         &self.bytes
     }
 }
+
+/// The memory that stays allocated for the next batch.
+const FRAME_KEPT_BYTES: usize = 8 << 20;
 
 /// The largest batch, in bytes. Its lengths are stored in 32 bits.
 const BATCH_BYTES_MAX: u64 = u32::MAX as u64;

@@ -20,7 +20,7 @@
 //! 5. A lock can fail, so no write replaces the state of [another writer](super::known_slots).
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::known_slots::KnownSlots;
@@ -30,7 +30,8 @@ use crate::format::{
     SLOT_BYTES, SLOT_DISTANCE, STATE_BYTES, State, StateError, dense, newest, slot_distance,
     slot_of, state_file, v1,
 };
-use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
+use crate::io::bad_blocks::read_around;
+use crate::io::{Access, LockGuard, StdStorage, Storage, StorageFile, Uncached, ballast};
 use crate::random::random_bytes;
 use crate::segment::name::{state_name, state_temp_name};
 use crate::segment::reader::Origin;
@@ -350,10 +351,7 @@ pub(crate) fn refusal(storage: &dyn Storage, shard: ShardId, bytes: &[u8], versi
 /// be one, so it is an error.
 pub(crate) fn read_guard(storage: &dyn Storage, shard: ShardId) -> Result<Option<Guard>> {
     let name = state_name(shard);
-    let bytes = match storage.open(&name, Access::Read) {
-        Err(error) if error.is_missing() => return Ok(None),
-        opened => read(&*opened?)?,
-    };
+    let Some(bytes) = content(storage, shard)? else { return Ok(None) };
     match Guard::decode(&bytes) {
         None if Guard::begins(&bytes) => {
             let source = io::Error::other("the guard of a replacement is damaged");
@@ -372,12 +370,40 @@ pub(crate) fn unless_replacing(storage: &dyn Storage, shard: ShardId, error: Err
     }
 }
 
-/// The bytes of a `state` file.
+/// The bytes of a `state` file. An unreadable block that holds nothing reads as zeros.
 pub(crate) fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
     let mut bytes = vec![0; STATE_BYTES];
-    let len = file.read_at(&mut bytes, 0)?;
+    let mut bad = Vec::new();
+    let len = read_around(file, &mut bytes, 0, |offset, error| {
+        bad.push((offset, error));
+        Ok(())
+    })?;
     bytes.truncate(len);
-    Ok(bytes)
+    if bad.is_empty() {
+        return Ok(bytes);
+    }
+    // A write of a slot fails too while the slot shares a folio with the bad block.
+    file.drop_cache();
+    let slots = [0, slot_distance(&bytes) as u64];
+    let is_guard_cut = Guard::begins(&bytes) && Guard::decode(&bytes).is_none();
+    match bad.into_iter().find(|(offset, _)| slots.contains(offset) || is_guard_cut) {
+        Some((_, error)) => Err(error),
+        None => Ok(bytes),
+    }
+}
+
+/// The bytes of the shard's `state` file, if it exists.
+pub(crate) fn content(storage: &dyn Storage, shard: ShardId) -> Result<Option<Vec<u8>>> {
+    match storage.open(&state_name(shard), Access::Read) {
+        Err(error) if error.is_missing() => Ok(None),
+        opened => read(&*opened?).map(Some),
+    }
+}
+
+/// The bytes of the shard's `state` file in `dir`, if it exists. Only for the commands.
+#[doc(hidden)]
+pub fn state_bytes(dir: &Path, shard: ShardId) -> Result<Option<Vec<u8>>> {
+    content(&StdStorage::new(dir), shard)
 }
 
 /// Whether falling back from `current` to `other` is unsafe: `other` shows a finished tail

@@ -16,6 +16,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::engine::manifest::state_file::content;
 use crate::engine::recovery::live::TRIES_MAX;
 pub(crate) use crate::engine::recovery::live::changes_all_the_time;
 use crate::error::{Corruption, Error, Result};
@@ -117,7 +118,7 @@ impl DirSnapshot {
         shard: ShardId,
         held_max: usize,
     ) -> Result<Option<DirSnapshot>> {
-        let state = content(&**storage, &state_name(shard))?;
+        let state = content(&**storage, shard)?;
         let mut names = crate::engine::recovery::list(&**storage)?;
         let mut files = BTreeMap::new();
         let mut are_pinned = true;
@@ -147,7 +148,7 @@ impl DirSnapshot {
                 Err(error) => return Err(error),
             }
         }
-        let since = content(&**storage, &state_name(shard))?;
+        let since = content(&**storage, shard)?;
         // If `state` is unchanged, a file that is being recycled has no live records.
         let is_kept = || are_pinned && is_whole(begins_at, state.as_deref(), since.as_deref());
         if since != state && !is_kept() {
@@ -177,20 +178,6 @@ fn is_whole(begins_at: Option<u64>, state: Option<&[u8]>, since: Option<&[u8]>) 
 
 fn decode(slots: Option<&[u8]>) -> Option<State> {
     newest(slots?).ok().map(|(state, _)| state)
-}
-
-/// The bytes of a small file, if it exists.
-fn content(storage: &dyn Storage, name: &str) -> Result<Option<Vec<u8>>> {
-    const BYTES_MAX: u64 = 1 << 20;
-    let file = match storage.open(name, Access::Read) {
-        Ok(file) => file,
-        Err(error) if error.is_missing() => return Ok(None),
-        Err(error) => return Err(error),
-    };
-    let mut bytes = vec![0; file.bytes()?.min(BYTES_MAX) as usize];
-    let len = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(len);
-    Ok(Some(bytes))
 }
 
 impl StorageView for DirSnapshot {
@@ -224,6 +211,10 @@ impl FileView for HeldFile {
 
     fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.0.read_at(buf, offset)
+    }
+
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.0.read_uncached_at(buf, offset)
     }
 }
 

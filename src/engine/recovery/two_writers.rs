@@ -30,7 +30,15 @@ pub(crate) fn are_rivals(salt: u64, next_salt: u64) -> bool {
 /// Records in `tail` the batches that the name of the next segment claims, although no recorded cut
 /// removed them.
 pub(super) fn examine_overlap(tail: &mut SegmentEnd, scanner: &mut SegmentScanner) -> Result<()> {
-    let mut durable_seq = 0;
+    match scan_overlap(tail, scanner) {
+        // Every record of the segment has been read, so the block has none of the log's.
+        Err(error) if error.is_unreadable() => Ok(()),
+        scanned => scanned,
+    }
+}
+
+fn scan_overlap(tail: &mut SegmentEnd, scanner: &mut SegmentScanner) -> Result<()> {
+    let is_v1 = scanner.segment() < scanner.origin().v1_before;
     let stop = loop {
         let batch = match scanner.next_batch()? {
             Scan::Batch(batch) => batch,
@@ -38,9 +46,9 @@ pub(super) fn examine_overlap(tail: &mut SegmentEnd, scanner: &mut SegmentScanne
         };
         tail.overlap.get_or_insert(batch.header().last_seq());
         tail.beyond.last = Some((batch.offset(), *batch.header()));
-        durable_seq = batch.header().durable_seq;
+        tail.is_overlap_durable = !is_v1 && batch.header().durable_seq > tail.limit;
     };
-    if scanner.segment() < scanner.origin().v1_before {
+    if is_v1 {
         return Ok(());
     }
     // If a second writer trims the segment while the first one appends, that leaves a hole.
@@ -50,9 +58,8 @@ pub(super) fn examine_overlap(tail: &mut SegmentEnd, scanner: &mut SegmentScanne
     {
         tail.overlap.get_or_insert(later.last_seq);
         tail.beyond.last = last;
-        durable_seq = later.durable_seq;
+        tail.is_overlap_durable = true;
     }
-    tail.is_overlap_durable = durable_seq > tail.limit;
     Ok(())
 }
 

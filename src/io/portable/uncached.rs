@@ -36,6 +36,9 @@ pub(super) fn read_uncached(
     if let Some(direct) = direct {
         let DirectReads { unit, is_confirmed } = DirectReads::of(direct)?;
         if !is_confirmed {
+            // The file system may serve the read through the cache, as btrfs does for compressed
+            // data. A bad block that it reads ahead would then fail this read too.
+            sys::stop_read_ahead(direct);
             evict();
         }
         match read_in_pieces(direct, unit, buf, offset) {

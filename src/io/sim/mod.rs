@@ -267,6 +267,16 @@ impl SimDisk {
         }
     }
 
+    /// Makes the block of a file that has the byte at `offset` fail every read, until it is written
+    /// again. Unstable.
+    #[doc(hidden)]
+    pub fn make_unreadable(&self, name: &str, offset: u64) {
+        let mut state = self.state();
+        if let Some(&inode) = state.names.get(name) {
+            state.inodes[inode].unreadable.insert(offset - offset % super::bad_blocks::BLOCK_BYTES);
+        }
+    }
+
     /// Records all calls from now on, for [`trace`](Self::trace).
     pub fn start_trace(&self) {
         self.state().trace = Some(Vec::new());

@@ -250,6 +250,11 @@ impl SimFile {
             },
         };
         let len = left(&state);
+        if state.inodes[self.inode].fails_read(offset..offset + len, is_direct) {
+            const EIO: i32 = 5;
+            let source = std::io::Error::from_raw_os_error(EIO);
+            return Err(Error::io(calls::READ, self.disk.dir.join(&self.name), source));
+        }
         let once =
             struck.and_then(|struck| state.misread(self.inode, offset..offset + len, struck));
         state.inodes[self.inode].read(offset, &mut buf[..len], once, is_direct);
@@ -270,6 +275,7 @@ impl SimFile {
         match self.disk.call(op, &self.name, if is_write { Call::Write } else { Call::Other }) {
             Ok(mut state) => {
                 self.disk.check_space(&state, self.inode, end, &self.name)?;
+                state.inodes[self.inode].remap(&change);
                 let rewrite = state.inodes[self.inode].rewrite_by(&change, state.unit_bytes);
                 for change in std::iter::once(change).chain(rewrite) {
                     let now = state.tick();

@@ -63,14 +63,7 @@ impl SegmentScanner {
             left = left.min((held + *read_bytes) as u64);
             *read_bytes = WINDOW_BYTES.min(2 * *read_bytes);
         }
-        let loaded = self.window.load(&*self.file, at, len, left);
-        if loaded.is_err() && self.is_page && left > len as u64 {
-            // What a page reads ahead depends on the index. A bad sector there must not fail
-            // records that the same call returned before, so stop reading ahead in this segment.
-            self.read_bytes = Some(0);
-            return self.window.load(&*self.file, at, len, 0);
-        }
-        loaded
+        self.window.load(&*self.file, at, len, left)
     }
 
     /// Loads the gap before the next batch block by block. The search for its end would otherwise

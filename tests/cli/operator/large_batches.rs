@@ -164,3 +164,26 @@ fn no_repair_gives_up_the_copies_of_a_store_and_each_names_the_salvage() {
     }
     assert_eq!(DataWal::open(salvage(&dir).1).unwrap().len().unwrap(), KEYS - 1);
 }
+
+/// The manual allows 64 MiB and four times the largest batch. The record is just large enough that
+/// the buffer for its line doubles once more.
+#[test]
+#[cfg(target_os = "linux")]
+fn an_export_of_large_records_is_read_within_the_documented_memory() {
+    const RECORD_MIB: u64 = 49;
+    let parent = crate::command::memory_dir();
+    // An unoptimized program has a larger image than the one that users run.
+    let image_mib = std::fs::metadata(env!("CARGO_BIN_EXE_ringwal")).unwrap().len() >> 20;
+    let limit_kib = (64 + 4 * RECORD_MIB + image_mib) << 10;
+    let script = format!(
+        r#""$0" append log --generate 2 --size {RECORD_MIB}MiB --window 1
+        "$0" export log >export; rm log/wal-*; ulimit -v {limit_kib}
+        "$0" repair log --from export; "$0" import --from jsonl export new"#
+    );
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-ec", &script, env!("CARGO_BIN_EXE_ringwal")]).current_dir(&parent);
+    assert_exit(&shell.output().unwrap(), 0);
+    for name in ["log", "new"] {
+        assert_eq!(json(&run(&["verify", "--json"], &parent.path().join(name)))["records"], 2);
+    }
+}

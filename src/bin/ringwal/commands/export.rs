@@ -12,7 +12,6 @@
 //! `ends_batch` only where that rule would be wrong: between two batches of the same time, and
 //! where a range divides a batch. So nearly every line is what an earlier release expects.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -24,7 +23,7 @@ use ringwal::replication::{ConsumerTable, History, ShardId};
 use ringwal::{Kind, Log, Reader, Record, RecordRef, Recovery, Seq};
 use serde_json::json;
 
-use crate::options::log_dir::{log_dir, require_log, state_path};
+use crate::options::log_dir::{log_dir, require_log};
 use crate::options::old_kind::old_kind;
 use crate::options::range::RangeArgs;
 use crate::output::damage::with_covered_hint;
@@ -250,14 +249,8 @@ fn header(
 /// It is read after the view is taken. Raft can restart with a vote that is newer than its records,
 /// but not with an older one.
 fn vote(dir: &Path, shard: ShardId) -> Result<Option<Vec<u8>>, Failure> {
-    use std::io::{ErrorKind, Read};
-
-    let (path, mut bytes) = (state_path(dir, shard), Vec::new());
-    let limit = ringwal::format::STATE_BYTES as u64;
-    match fs::File::open(&path).and_then(|file| file.take(limit).read_to_end(&mut bytes)) {
-        Err(error) if error.kind() != ErrorKind::NotFound => Err(Failure::Raw(path, error)),
-        _ => Ok(newest(&bytes).ok().map(|(state, _)| state.vote).filter(|vote| !vote.is_empty())),
-    }
+    let bytes = ringwal::cli_support::state_bytes(dir, shard)?.unwrap_or_default();
+    Ok(newest(&bytes).ok().map(|(state, _)| state.vote).filter(|vote| !vote.is_empty()))
 }
 
 /// If standard output is a file, makes it no more accessible than the log.

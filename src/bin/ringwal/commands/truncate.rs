@@ -69,7 +69,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
         return Err(Failure::Request(format!(
             "{} is {kind}: its oldest records may still be needed, so only its own program can \
-             free them; if it is damaged, use `ringwal salvage`",
+             free them; if it is damaged, use `ringwal repair` or `ringwal salvage`",
             dir.display()
         )));
     }

@@ -12,12 +12,12 @@ use ringwal::cli_support::left_out::list;
 use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamsStats};
-use ringwal::{CorruptionKind, Error, Kind, Log, Loss, Recovery, Verdict};
+use ringwal::{Error, Kind, Log, Loss, Recovery, Seq, Verdict};
 use serde_json::json;
 
-use crate::options::log_dir::{log_dir, require_log};
+use crate::options::log_dir::{log_dir, require_log, segment_files, segment_number};
 use crate::output::advice::{log_arguments, set_shard, shard_option};
-use crate::output::damage::{ExportRange, damage_to_json, has_two_writers, hint_if_covered};
+use crate::output::damage::{ExportRange, damage_to_json, hint_if_covered, is_beyond_repair};
 use crate::output::exit::{FAILED, Failure, USAGE};
 use crate::output::json::{cut_stream_to_json, exact, kind_name};
 use crate::output::machine::MachineStats;
@@ -152,9 +152,13 @@ fn report(
     let found = match found {
         Ok(found) => found,
         Err(failure) => {
-            if args.json
-                && let Err(unprinted) = print_json(refusal_to_json(dir, &failure))
-            {
+            let range = unreadable_range(dir, shard, &failure, args.rate);
+            let printed = match &range {
+                _ if args.json => print_json(refusal_to_json(dir, &failure, range.as_ref())),
+                Some(range) => print_repair(&args.dir, range),
+                None => Ok(()),
+            };
+            if let Err(unprinted) = printed {
                 say_also(format_args!("ringwal: {unprinted}"));
             }
             return Err(failure);
@@ -230,17 +234,18 @@ impl Findings {
             cut.iter().try_for_each(print_cut)?;
             print("any stream may also have lost its last records, or a truncation\n")?;
         }
-        if let Some(range) = to_export {
-            let repair = format!("ringwal repair {} --from", log_arguments(dir));
-            let export = format!("ringwal export COPY{} {range}", shard_option());
-            print(format_args!(
-                "repair:   if a backup, a replica or the archive has the records, take them from \
-                 there:\n          {repair} COPY\n          {export} | {repair} -\n          \
-                 If the copy lacks the first of these records, export from the next one.\n"
-            ))?;
-        }
-        Ok(())
+        to_export.iter().try_for_each(|range| print_repair(dir, range))
     }
+}
+
+fn print_repair(dir: &Path, range: &ExportRange) -> Result<(), Failure> {
+    let repair = format!("ringwal repair {} --from", log_arguments(dir));
+    let export = format!("ringwal export COPY{} {range}", shard_option());
+    print(format_args!(
+        "repair:   if a backup, a replica or the archive has the records, take them from \
+         there:\n          {repair} COPY\n          {export} | {repair} -\n          \
+         If the copy lacks the first of these records, export from the next one.\n"
+    ))
 }
 
 /// Prints which records a stream is missing.
@@ -281,16 +286,37 @@ fn range_to_export(
     rate: Option<u64>,
 ) -> Option<ExportRange> {
     let damage = report.corruption.as_ref()?;
-    let is_of_state =
-        matches!(damage.kind, CorruptionKind::StateUnreadable | CorruptionKind::OlderState);
-    if is_of_state || has_two_writers(report) {
+    if is_beyond_repair(report) {
         return None;
     }
-    let (first, last) = match rate {
-        Some(_) => (damage.first_seq, Some(damage.last_seq)),
-        // The verdict stands without this advice.
-        None => Log::builder(dir).shard(shard).begin_repair(true).ok()?.lost()?,
-    };
+    match rate {
+        Some(_) => Some(ExportRange::around(dir, shard, damage.first_seq, Some(damage.last_seq))),
+        None => lost_range(dir, shard),
+    }
+}
+
+/// Like [`range_to_export`], after a block that cannot be read. A scrub gets its whole segment.
+fn unreadable_range(
+    dir: &Path,
+    shard: ShardId,
+    failure: &Failure,
+    rate: Option<u64>,
+) -> Option<ExportRange> {
+    let Failure::Log(error @ Error::Io { path, .. }) = failure else { return None };
+    if !error.is_unreadable() {
+        return None;
+    }
+    if rate.is_none() {
+        return lost_range(dir, shard);
+    }
+    let first = segment_number(shard, path.file_name()?.to_str()?)?;
+    let next = segment_files(dir, shard).into_keys().find(|segment| *segment > first);
+    Some(ExportRange::around(dir, shard, Seq::new(first), next.map(|it| Seq::new(it).prev())))
+}
+
+fn lost_range(dir: &Path, shard: ShardId) -> Option<ExportRange> {
+    // The verdict stands without this advice.
+    let (first, last) = Log::builder(dir).shard(shard).begin_repair(true).ok()?.lost()?;
     Some(ExportRange::around(dir, shard, first, last))
 }
 
@@ -320,14 +346,22 @@ impl fmt::Display for Speed<'_> {
 }
 
 /// Describes why the log could not be verified.
-fn refusal_to_json(dir: &Path, failure: &Failure) -> serde_json::Value {
+fn refusal_to_json(
+    dir: &Path,
+    failure: &Failure,
+    to_export: Option<&ExportRange>,
+) -> serde_json::Value {
     let verdict = match failure {
         Failure::Log(Error::NotALog { .. }) | Failure::MissingShard(_) => "not-a-log",
         Failure::Log(Error::UnsupportedVersion { .. }) => "unsupported-version",
         Failure::Log(Error::Corrupt(_)) => "corrupt",
         _ => "unreadable",
     };
-    json!({ "verdict": verdict, "path": show(dir), "message": failure.to_string() })
+    let mut json = json!({ "verdict": verdict, "path": show(dir), "message": failure.to_string() });
+    if let Some(range) = to_export {
+        json["export_range"] = range.to_json();
+    }
+    json
 }
 
 fn to_json(report: &Recovery) -> serde_json::Value {

@@ -116,7 +116,7 @@ pub(crate) fn auxiliary_bytes(dir: &Path, shard: ShardId) -> u64 {
     files.filter_map(|file| Some(file.metadata().ok()?.len().next_multiple_of(4096))).sum()
 }
 
-pub(crate) fn state_path(dir: &Path, shard: ShardId) -> PathBuf {
+fn state_path(dir: &Path, shard: ShardId) -> PathBuf {
     dir.join(prefix(shard) + "state")
 }
 

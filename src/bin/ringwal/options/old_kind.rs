@@ -1,29 +1,19 @@
 //! Infers the kind of a log whose `state` does not name it.
 
-use std::fs::File;
-use std::io::Read;
 use std::path::Path;
 
+use ringwal::cli_support::state_bytes;
 use ringwal::format::machine::Entry;
-use ringwal::format::{STATE_BYTES, State, newest};
+use ringwal::format::{State, newest};
 use ringwal::kv::KvRecord;
 use ringwal::replication::ShardId;
 use ringwal::streams::Step;
 use ringwal::wal::format::EVENT_SIZE;
 use ringwal::{Kind, Log};
 
-use crate::options::log_dir::state_path;
-
 /// Returns the newest state of the log, or `None` if its file is unreadable or damaged.
 pub(crate) fn read_state(dir: &Path, shard: ShardId) -> Option<State> {
-    let path = state_path(dir, shard);
-    // Opening a FIFO would block.
-    if !path.is_file() {
-        return None;
-    }
-    let mut bytes = Vec::new();
-    let file = File::open(path).ok()?;
-    file.take(STATE_BYTES as u64).read_to_end(&mut bytes).ok()?;
+    let bytes = state_bytes(dir, shard).ok()??;
     newest(&bytes).ok().map(|(state, _)| state)
 }
 

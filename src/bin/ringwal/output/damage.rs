@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::Path;
 
 use ringwal::replication::ShardId;
-use ringwal::{Checkpoint, Corruption, Error, Log, LostRecords, Recovery, Seq};
+use ringwal::{Checkpoint, Corruption, CorruptionKind, Error, Log, LostRecords, Recovery, Seq};
 use serde_json::{Value, json};
 
 use crate::options::log_dir::{knows_what_it_needs, log_dir};
@@ -27,6 +27,14 @@ pub(crate) fn damage_to_json(damage: &Corruption) -> Value {
 /// Whether the first damage is that two writers have used the same sequence numbers.
 pub(crate) fn has_two_writers(recovery: &Recovery) -> bool {
     recovery.rule == "R-C8"
+}
+
+/// Whether no copy can mend the first damage.
+pub(crate) fn is_beyond_repair(recovery: &Recovery) -> bool {
+    let is_of_state = recovery.corruption.as_ref().is_some_and(|damage| {
+        matches!(damage.kind, CorruptionKind::StateUnreadable | CorruptionKind::OlderState)
+    });
+    is_of_state || has_two_writers(recovery)
 }
 
 /// A range of missing records.

@@ -8,10 +8,13 @@ use std::time::SystemTime;
 use ringwal::Error;
 
 use crate::output::exit::Failure;
-use crate::output::export_line::{Line, parse};
+use crate::output::export_line::{Line, object, parse};
 use crate::output::stdio::{say, stdin};
 
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// The memory that stays allocated for the next line.
+const KEPT_BYTES: usize = 8 << 20;
 
 pub(crate) struct ExportFile {
     input: BufReader<Box<dyn Read>>,
@@ -72,12 +75,18 @@ impl ExportFile {
                 let reason = format!("it is longer than {limit} bytes (--line-bytes-max)");
                 return Err(self.bad_line(reason));
             }
+            // The buffer has grown by doubling, and the parser is about to copy its content.
+            self.line.shrink_to(KEPT_BYTES);
             // Each of several concatenated files may start with a byte-order mark.
             let text = self.line.trim_prefix(BYTE_ORDER_MARK);
             if text.trim_ascii().is_empty() {
                 continue;
             }
-            return match parse(text, self.now_nanos) {
+            let fields = object(text);
+            // A record would otherwise be in memory three times, besides the one before it.
+            self.line.clear();
+            self.line.shrink_to(KEPT_BYTES);
+            return match fields.and_then(|fields| parse(fields, self.now_nanos)) {
                 Ok(line) => Ok(Some(line)),
                 Err(reason) if !has_newline && self.accepts_torn_line => {
                     say(format_args!("left out: line {}: {reason}", self.number)).map(|()| None)

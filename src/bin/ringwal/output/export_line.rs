@@ -101,9 +101,9 @@ impl Record {
     }
 }
 
-/// Parses a line. A record without a time gets `now`. The error says what is wrong.
-pub(crate) fn parse(line: &[u8], now: u64) -> Result<Line, String> {
-    let line = object(line)?;
+/// Interprets the [`object`] of a line. A record without a time gets `now`. The error says what is
+/// wrong.
+pub(crate) fn parse(line: Value, now: u64) -> Result<Line, String> {
     let content = match line.get("next_seq") {
         Some(_) => Content::Header(Box::new(header(&line)?)),
         None => Content::Record(record(&line, now)?),
@@ -112,7 +112,8 @@ pub(crate) fn parse(line: &[u8], now: u64) -> Result<Line, String> {
     Ok(Line { content, ends: integer(&line, END_FIELD)?, digest })
 }
 
-fn object(line: &[u8]) -> Result<Value, String> {
+/// Parses the JSON of a line.
+pub(crate) fn object(line: &[u8]) -> Result<Value, String> {
     if line.starts_with(b"\xff\xfe") || line.starts_with(b"\xfe\xff") {
         return Err("the text is UTF-16; convert it to UTF-8".to_owned());
     }
@@ -317,7 +318,7 @@ mod tests {
             (r#"{"text":"a","starts_batch":1}"#, "field starts_batch"),
             (r#"{"next_seq":1,"consumers_b64":"YQ=="}"#, "damaged; to import the records without"),
         ] {
-            let refused = parse(line.as_bytes(), 0).err().unwrap();
+            let refused = object(line.as_bytes()).and_then(|it| parse(it, 0)).err().unwrap();
             assert!(refused.contains(reason), "{line}: {refused}");
         }
     }

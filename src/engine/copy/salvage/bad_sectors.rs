@@ -1,17 +1,23 @@
 //! Reads files from a failing disk. An unreadable block is recorded and reads as zeros, so a
-//! salvage treats it as damage and continues after it.
+//! salvage or a repair treats it as damage and continues after it.
 //!
-//! Only `EIO` marks a bad block. Any other error is returned.
+//! Nothing else may do that. The error can pass, and an open would then have discarded records
+//! that were only out of reach.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::error::{Error, Result};
+use crate::engine::copy::salvage::plan::Run;
+use crate::engine::manifest::state_file;
+use crate::error::Result;
+use crate::format::{SLOT_BYTES, State, slot_distance};
+use crate::io::bad_blocks::{BLOCK_BYTES, read_around};
 use crate::io::{Access, FileView, Storage, StorageFile, StorageView};
+use crate::segment::name::state_name;
+use crate::segment::reader::{Origin, Scan, SegmentScanner};
+use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
-
-/// The size of each retry after a larger read fails.
-const BLOCK_BYTES: usize = 4096;
 
 /// An unreadable block; see [`Salvage::bad_blocks`](crate::Salvage::bad_blocks).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,11 +29,11 @@ pub struct BadBlock {
     pub offset: u64,
 }
 
-/// A read-only directory on a failing disk.
-#[derive(Debug)]
+/// A read-only directory on a failing disk. Clones share the record of its bad blocks.
+#[derive(Clone, Debug)]
 pub(super) struct FailingDisk {
     storage: Arc<dyn Storage>,
-    bad: Arc<Mutex<Vec<BadBlock>>>,
+    bad: Arc<Mutex<BTreeSet<BadBlock>>>,
 }
 
 impl FailingDisk {
@@ -35,12 +41,56 @@ impl FailingDisk {
         FailingDisk { storage, bad: Arc::default() }
     }
 
-    /// The blocks that could not be read so far.
+    /// The blocks that could not be read so far, ascending.
     pub(super) fn bad(&self) -> Vec<BadBlock> {
-        let mut bad = self.bad.lock().clone();
-        bad.sort_unstable();
-        bad.dedup();
-        bad
+        self.bad.lock().iter().cloned().collect()
+    }
+
+    /// The first of those in the file `name` that has a byte from `offset` on.
+    pub(super) fn first_bad(&self, name: &str, offset: u64) -> Option<BadBlock> {
+        let from = BadBlock { path: self.dir().join(name), offset: offset - offset % BLOCK_BYTES };
+        self.bad.lock().range(&from..).next().filter(|it| it.path == from.path).cloned()
+    }
+
+    /// The offset of a slot of `state` that cannot be read, if there is one.
+    pub(super) fn bad_slot(&self, shard: ShardId) -> Result<Option<u64>> {
+        let name = state_name(shard);
+        if self.first_bad(&name, 0).is_none() {
+            return Ok(None);
+        }
+        let distance = slot_distance(&state_file::read(&*self.open(&name, Access::Read)?)?);
+        let is_bad = |slot: &u64| {
+            self.first_bad(&name, *slot).is_some_and(|bad| bad.offset < slot + SLOT_BYTES as u64)
+        };
+        Ok([0, distance as u64].into_iter().find(is_bad))
+    }
+
+    /// The unreadable block that may hide the log's last records, if there is one. `last` is the
+    /// log's last intact run, and `newest` its newest segment; both have been read.
+    ///
+    /// After a crash, nothing but the batches themselves shows how many records the last second
+    /// had. Zeros in their place would pass for the end of the log.
+    pub(super) fn hiding_end(
+        &self,
+        state: &State,
+        (segment, name): &(u64, String),
+        last: Option<&Run>,
+    ) -> Result<Option<BadBlock>> {
+        let last = last.filter(|run| run.name == *name);
+        let bad = self.first_bad(name, last.map_or(0, |run| run.end));
+        if bad.is_none() || state.clean || state.cutting {
+            return Ok(None);
+        }
+        let Some(last) = last.filter(|run| run.damaged.is_none()) else { return Ok(bad) };
+        let file = Arc::from(self.storage.open(name, Access::Read)?);
+        let scanner = SegmentScanner::new(file, state.shard, Origin::of(state), *segment)?;
+        let mut scanner = scanner.beginning_at(last.end, last.last_seq + 1, last.salt);
+        match scanner.next_batch() {
+            // The next batch is not in its place, so no later one was acknowledged.
+            Ok(Scan::End(_)) => Ok(None),
+            Err(error) if !error.is_unreadable() => Err(error),
+            _ => Ok(bad),
+        }
     }
 }
 
@@ -60,7 +110,7 @@ impl StorageView for FailingDisk {
 struct FailingFile {
     file: Box<dyn StorageFile>,
     path: PathBuf,
-    bad: Arc<Mutex<Vec<BadBlock>>>,
+    bad: Arc<Mutex<BTreeSet<BadBlock>>>,
 }
 
 impl FileView for FailingFile {
@@ -69,39 +119,11 @@ impl FileView for FailingFile {
     }
 
     fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
-        match self.file.read_at(buf, offset) {
-            Err(error) if is_bad_block(&error) => {}
-            read => return read,
-        }
-        let left = usize::try_from(self.file.bytes()?.saturating_sub(offset)).unwrap_or(usize::MAX);
-        let len = buf.len().min(left);
-        let mut at = 0;
-        while at < len {
-            // Read up to the next block boundary, because a disk fails in whole blocks.
-            let begins = offset + at as u64;
-            let to_boundary = BLOCK_BYTES - (begins % BLOCK_BYTES as u64) as usize;
-            let block = &mut buf[at..len.min(at + to_boundary)];
-            at += block.len();
-            match self.file.read_at(block, begins) {
-                Err(error) if is_bad_block(&error) => {
-                    block.fill(0);
-                    let offset = begins - begins % BLOCK_BYTES as u64;
-                    self.bad.lock().push(BadBlock { path: self.path.clone(), offset });
-                }
-                read => drop(read?),
-            }
-        }
-        Ok(len)
+        read_around(&*self.file, buf, offset, |offset, _| {
+            self.bad.lock().insert(BadBlock { path: self.path.clone(), offset });
+            Ok(())
+        })
     }
-}
-
-fn is_bad_block(error: &Error) -> bool {
-    #[cfg(unix)]
-    if let Error::Io { source, .. } = error {
-        return source.raw_os_error() == Some(libc::EIO);
-    }
-    let _unused_outside_unix = error;
-    false
 }
 
 #[cfg(test)]
@@ -112,7 +134,6 @@ mod tests {
     use crate::io::hooked::Hooked;
     use crate::io::mem::{Memory, SegmentBytes};
     use crate::segment::name::segment_filename;
-    use crate::shard::ShardId;
 
     #[test]
     fn salvage_continues_after_an_unreadable_block() {
@@ -120,7 +141,7 @@ mod tests {
         let memory = Memory::default();
         memory.put(&segment_filename(ShardId::SINGLE, 1), bytes);
         let mut storage = Hooked::new(memory, |_| ());
-        storage.unreadable = BLOCK_BYTES as u64..2 * BLOCK_BYTES as u64;
+        storage.unreadable = BLOCK_BYTES..2 * BLOCK_BYTES;
         let found = Builder::new("memory".into()).salvage_on(Arc::new(storage)).unwrap();
         assert_eq!((found.records(), found.records_lost()), (2, 1));
         assert_eq!(found.bad_blocks.len(), 1);

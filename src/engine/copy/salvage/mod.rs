@@ -104,9 +104,11 @@ pub struct Salvage {
     /// kind and label are lost too, missing records at the end cannot be detected, and truncated
     /// records may reappear.
     pub is_state_lost: bool,
-    /// The blocks that the disk could not read. One at the end of the log may hide lost records
-    /// that [`lost`](Self::lost) does not list.
+    /// The blocks that the disk could not read.
     pub bad_blocks: Vec<BadBlock>,
+    /// Whether one of them may hide records at the end of the log, which [`lost`](Self::lost) does
+    /// not list.
+    pub is_end_hidden: bool,
     storage: Arc<dyn Storage>,
     options: LogOptions,
     /// The subdirectory of the target that gets the log.
@@ -177,6 +179,10 @@ impl Builder {
         found.next_seq = given.unwrap_or(found.recovery.last_seq).next();
         found.islands = islands(found.storage.dir(), &found.runs, found.next_seq);
         found.bad_blocks = disk.bad();
+        let newest = segments_among(options.shard, found.storage.list()?).pop();
+        if let (Some(state), Some(newest)) = (&found.state, newest) {
+            found.is_end_hidden = disk.hiding_end(state, &newest, found.runs.last())?.is_some();
+        }
         Ok(found)
     }
 }
@@ -214,6 +220,7 @@ impl Salvage {
             next_seq: Seq::NONE,
             is_state_lost: false,
             bad_blocks: Vec::new(),
+            is_end_hidden: false,
             storage,
             options: options.clone(),
             inner: None,

@@ -99,11 +99,9 @@ impl Salvage {
         // Files are deleted by their names, so a file with a wrong name may hold live records.
         let is_misplaced =
             self.runs.iter().any(|it| it.name != segment_filename(shard, it.segment));
-        // An unreadable block after the last batch may hide records that nothing else proves.
-        let hides_end = self.islands.last().is_some_and(|last| {
-            self.bad_blocks.iter().any(|bad| bad.path == last.path && bad.offset >= last.end)
-        });
-        if is_misplaced || hides_end || last_damaged >= seq && last_damaged > self.checkpoint_seq()
+        if is_misplaced
+            || self.is_end_hidden
+            || last_damaged >= seq && last_damaged > self.checkpoint_seq()
         {
             return Err(self.damage());
         }

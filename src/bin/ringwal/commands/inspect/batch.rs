@@ -167,7 +167,7 @@ impl Batch {
             return Some(defect);
         }
         if self.is_after_damage {
-            let told = "it is valid, but lies behind damage: ringwal salvage saves it";
+            let told = "it is valid, but lies behind damage: ringwal repair or salvage saves it";
             return Some(told.to_owned());
         }
         let (state, segment) = (self.state.as_ref()?, self.segment?);

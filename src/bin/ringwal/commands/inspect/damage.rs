@@ -1,7 +1,7 @@
 //! `inspect --damage`: each damaged location with its bytes and likely cause, and the runs of valid
 //! batches around it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Seek, SeekFrom};
@@ -21,7 +21,7 @@ use super::hex::Hex;
 use crate::options::log_dir::{segment_files, segment_number};
 use crate::options::old_kind::read_state;
 use crate::output::advice::log_arguments;
-use crate::output::damage::{damage_to_json, has_two_writers, lost_to_json};
+use crate::output::damage::{damage_to_json, has_two_writers, is_beyond_repair, lost_to_json};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::print;
@@ -46,10 +46,11 @@ pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode
             print(Page { found: &found, dir, places: &places, hidden })?;
         }
     }
-    Ok(match &found.recovery.corruption {
-        Some(_) => ExitCode::from(FAILED),
-        None => ExitCode::SUCCESS,
-    })
+    Ok(if is_damaged(&found) { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
+}
+
+fn is_damaged(found: &Salvage) -> bool {
+    found.recovery.corruption.is_some() || found.is_end_hidden
 }
 
 /// A location where a batch is missing, and the bytes found there.
@@ -80,16 +81,20 @@ impl<'a> SiteFinder<'a> {
         {
             places.push((&damage.path, damage.offset, damage.first_seq.get()));
         }
+        let mut seqs = BTreeSet::from_iter(places.iter().map(|place| place.2));
+        let mut offsets = BTreeSet::from_iter(places.iter().map(|place| (place.0, place.1)));
         let mut add = |path: &'a Path, offset: u64, seq: u64| {
-            if !places.iter().any(|known| known.2 == seq || (known.0, known.1) == (path, offset)) {
+            if !seqs.contains(&seq) && offsets.insert((path, offset)) {
+                seqs.insert(seq);
                 places.push((path, offset, seq));
             }
         };
         for lost in self.found.covered.iter().chain(&self.found.lost) {
             let (first, last) = (lost.first_seq.get(), lost.last_seq.get());
-            let before = |island: &&Island| island.last_seq.next() == lost.first_seq;
+            let islands = &self.found.islands;
+            let before = islands.binary_search_by_key(&lost.first_seq, |it| it.last_seq.next());
             if !self.files.contains_key(&first)
-                && let Some(island) = self.found.islands.iter().find(before)
+                && let Ok(island) = before.map(|at| &islands[at])
             {
                 let offset = if island.is_in_damaged_batch { island.offset } else { island.end };
                 add(&island.path, offset, first);
@@ -143,10 +148,16 @@ struct Page<'a> {
 impl fmt::Display for Page<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Page { found, dir, places, hidden } = self;
-        let Some(damage) = &found.recovery.corruption else {
-            return writeln!(f, "no damage: {}", count(found.records(), "record"));
-        };
-        writeln!(f, "{damage}")?;
+        if let Some(bad) = found.bad_blocks.first() {
+            let blocks = count(found.bad_blocks.len() as u64, "block");
+            let (offset, path) = (bad.offset, bad.path.display());
+            writeln!(f, "the disk cannot read {blocks}, the first at byte {offset} of {path}")?;
+        }
+        match &found.recovery.corruption {
+            Some(damage) => writeln!(f, "{damage}")?,
+            None if found.is_end_hidden => writeln!(f, "the last records may be in such a block")?,
+            None => return writeln!(f, "no damage: {}", count(found.records(), "record")),
+        }
         for Place { path, offset, expected_seq, bytes, likely } in *places {
             writeln!(f, "\n{}, byte {offset}: record {expected_seq}", path.display())?;
             match likely {
@@ -159,7 +170,12 @@ impl fmt::Display for Page<'_> {
         }
         Islands(found).fmt(f)?;
         let dir = log_arguments(dir);
-        writeln!(f, "next:  ringwal salvage {dir} --dry-run shows what can be recovered")
+        let salvage = format!("ringwal salvage {dir} --dry-run shows what can be recovered");
+        if is_beyond_repair(&found.recovery) {
+            return writeln!(f, "next:  {salvage}");
+        }
+        writeln!(f, "next:  ringwal repair {dir} --from COPY takes the records from a copy")?;
+        writeln!(f, "or:    {salvage}")
     }
 }
 

@@ -102,7 +102,7 @@ fn open_export(args: &RepairArgs) -> Result<Option<ExportFile>, Failure> {
 }
 
 fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
-    if done.is_sound() && done.repaired.is_empty() {
+    if done.is_sound() && done.segments.is_empty() && !done.state_slot_cleared {
         return print("sound:    the log has no damage, and was left alone\n");
     }
     let print_ranges = |label: &str, ranges: &[RangeInclusive<Seq>], note: &str| {
@@ -116,6 +116,9 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
     print_some("segment:", &done.segments, |path| path.display().to_string())?;
     let kept = |path: &PathBuf| format!("the damaged file, as {}", path.display());
     print_some("kept:", &done.damaged_files, kept)?;
+    if done.state_slot_cleared {
+        print("state:    one slot cannot be read; it is cleared, and the other one is used\n")?;
+    }
     print_ranges("lost:", &done.remaining, "")?;
     if let Some(damage) = &done.corruption {
         print(format_args!("damage:   {damage}\n"))?;
@@ -161,6 +164,7 @@ fn to_json(done: &Repair, args: &RepairArgs) -> Value {
         "remaining": ranges(&done.remaining),
         "segments": paths(&done.segments),
         "damaged_files": paths(&done.damaged_files),
+        "state_slot_cleared": done.state_slot_cleared,
         "corruption": done.corruption.as_ref().map(damage_to_json),
     }))
 }

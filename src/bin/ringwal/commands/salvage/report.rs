@@ -87,10 +87,11 @@ impl fmt::Display for Report<'_> {
         let found = &outcome.found;
         fmt_damage(outcome, dir, f)?;
         if let Some(bad) = found.bad_blocks.first() {
+            let end = if found.is_end_hidden { "Records may be missing at the end. " } else { "" };
             writeln!(
                 f,
-                "disk:    cannot read {}, the first is at byte {} of {}.\n         Records may be \
-                 missing at the end. Copy the files to another disk soon.",
+                "disk:    cannot read {}, the first is at byte {} of {}.\n         {end}Copy the \
+                 files to another disk soon.",
                 count(found.bad_blocks.len() as u64, "block"),
                 bad.offset,
                 bad.path.display()

@@ -111,8 +111,8 @@ pub(super) fn conclude(
         Some(refusal) if target.is_none() => return Err(refusal),
         refusal => refusal.is_none(),
     };
-    // Without `state`, or after a bad block, the loss cannot be counted.
-    let is_counted = !found.is_state_lost && found.bad_blocks.is_empty();
+    // Without `state`, or with a bad block at the end, the loss cannot be counted.
+    let is_counted = !found.is_state_lost && !found.is_end_hidden;
     let is_accepted = args.replace && args.max_loss.is_some() && is_within_limit;
     let is_whole = outcome.records_lost() == 0 && outcome.cut.is_empty();
     Ok(if is_counted && (is_whole || is_accepted) {

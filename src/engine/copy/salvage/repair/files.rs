@@ -24,7 +24,9 @@ use crate::shard::ShardId;
 /// The live segments of a log. An unreadable block reads as zeros.
 #[derive(Debug)]
 pub(super) struct LogFiles {
-    pub(super) storage: FailingDisk,
+    /// `disk`, or a snapshot of it.
+    pub(super) storage: Arc<dyn Storage>,
+    pub(super) disk: FailingDisk,
     /// With any pending cut applied.
     pub(super) state: State,
     /// The first record and the name of each segment, ascending.
@@ -69,14 +71,18 @@ pub(super) type OnBatch<'f> =
     dyn FnMut(&ScannedBatch<'_>, u64, RangeInclusive<u64>) -> Result<()> + 'f;
 
 impl LogFiles {
-    pub(super) fn new(storage: Arc<dyn Storage>, state: &State) -> Result<LogFiles> {
+    pub(super) fn new(
+        storage: Arc<dyn Storage>,
+        disk: FailingDisk,
+        state: &State,
+    ) -> Result<LogFiles> {
         let state = known(state);
         let mut segments = segments_among(ShardId(state.shard), list(&*storage)?);
         segments.drain(..count_truncated(&segments, state.first_seq));
         if let Some(cut) = state.cuts.newest().filter(|_| state.cutting) {
             segments.retain(|(first_seq, _)| *first_seq <= cut);
         }
-        Ok(LogFiles { storage: FailingDisk::new(storage), state, segments })
+        Ok(LogFiles { storage, disk, state, segments })
     }
 
     pub(super) fn shard(&self) -> ShardId {
@@ -87,9 +93,15 @@ impl LogFiles {
         self.segments.binary_search_by_key(&first_seq, |(first_seq, _)| *first_seq).is_ok()
     }
 
+    /// The segments in which a block could not be read.
+    pub(super) fn with_bad_blocks(&self) -> impl Iterator<Item = u64> {
+        let has_bad = |(_, name): &&(u64, String)| self.disk.first_bad(name, 0).is_some();
+        self.segments.iter().filter(has_bad).map(|(segment, _)| *segment)
+    }
+
     pub(super) fn survey<'a>(&'a self, files: &'a [(u64, String)]) -> Survey<'a> {
         Survey {
-            storage: &self.storage,
+            storage: &*self.storage,
             shard: self.state.shard,
             origin: Origin::of(&self.state),
             cuts: &self.state.cuts,
@@ -132,7 +144,7 @@ impl LogFiles {
         if !has_nothing_after(&stop) {
             let files = [(segment, name.to_owned())];
             let survey = self.survey(&files);
-            let first = first_batch(&self.storage, survey.shard, survey.origin, name)?;
+            let first = first_batch(&*self.storage, survey.shard, survey.origin, name)?;
             let found = survey.runs(&[first])?;
             content.durable_seq = found.durable_seq;
             content.sort(segment, found.runs);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use crate::engine::copy::salvage::bad_sectors::BadBlock;
 use crate::engine::copy::salvage::plan::{Bounds, DamagedBatch, Plan, Run, displaced};
 use crate::engine::copy::salvage::repair::files::{FileSize, LogFiles};
 use crate::engine::read::position::Position;
@@ -35,6 +36,9 @@ pub(super) struct Damage {
     pub(super) is_end_lost: bool,
     /// A consumer has committed records after the last intact one. Recovery does not know that.
     pub(super) is_end_committed: bool,
+    /// An unreadable block follows the last intact batch, and nothing shows whether it has records.
+    /// The last hole then stands for them.
+    pub(super) hiding_end: Option<BadBlock>,
     /// The intact batches, ascending.
     pub(super) runs: Vec<Run>,
     /// The valid batches that are not in place.
@@ -89,11 +93,18 @@ impl Damage {
         }
         let has_two_writers = !displaced(&runs, &bounds, state.cuts.v1_before()).is_empty();
         let has_foreign_state = has_foreign && runs.is_empty() && files.segments.len() > 1;
-        let plan = Plan::of(runs, &bounds);
+        let mut plan = Plan::of(runs.clone(), &bounds);
+        let last_seq = plan.runs.last().map_or(state.first_seq - 1, |run| run.last_seq);
+        let is_end_intact = plan.lost.last().is_none_or(|lost| *lost.end() < last_seq);
+        if is_end_intact && let Some(newest) = files.segments.last() {
+            damage.hiding_end = files.disk.hiding_end(state, newest, plan.runs.last())?;
+        }
+        if damage.hiding_end.is_some() {
+            plan = Plan::of(runs, &Bounds { proven_seq: last_seq + 1, ..bounds });
+        }
         damage.is_confused = has_two_writers
             || has_foreign_state
             || misnamed.iter().any(|run| has_any_of(&plan.lost, run));
-        let last_seq = plan.runs.last().map_or(state.first_seq - 1, |run| run.last_seq);
         damage.is_end_committed = committed_seq > last_seq;
         damage.runs = plan.runs;
         for lost in plan.lost {

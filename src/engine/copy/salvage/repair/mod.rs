@@ -7,36 +7,39 @@
 //! | `taken` | collects the copy's batches, and proves that they are the lost ones |
 //! | `spool` | holds them until then |
 //! | `place`, `gaps` | give each batch its segment and its offset |
+//! | `finish` | decides what to write, and reports what remains |
+//! | `locks` | keeps writers out |
 //! | `write` | replaces a segment, in an order that survives a crash |
 //!
 //! 1. Only segments change. `state`, the history and the cursors stay as they are, so the log's
-//!    copies and consumers cannot tell that it was ever damaged.
+//!    copies and consumers cannot tell that it was ever damaged. The exception is a slot of `state`
+//!    that cannot be read, which is cleared.
 //! 2. A refusal comes before the first change of a segment.
 //! 3. Each segment is replaced atomically, so a repair can be interrupted and repeated.
 //!
 //! Threading: one thread, which holds the writer's locks unless it only plans.
 
 mod files;
+mod finish;
 mod gaps;
 mod holes;
+mod locks;
 mod place;
 mod report;
 mod spool;
 mod taken;
 mod write;
 
-use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::copy::salvage::bad_sectors::FailingDisk;
 use crate::engine::copy::salvage::repair::files::LogFiles;
-use crate::engine::copy::salvage::repair::holes::{Damage, has_any_of};
-use crate::engine::copy::salvage::repair::place::{Patch, Placer};
-use crate::engine::copy::salvage::repair::report::joined;
+use crate::engine::copy::salvage::repair::holes::Damage;
+use crate::engine::copy::salvage::repair::locks::Locks;
 use crate::engine::copy::salvage::repair::spool::Spool;
 use crate::engine::copy::salvage::repair::taken::{Source, Stored, Taken};
-use crate::engine::copy::salvage::repair::write::Writer;
 use crate::engine::dir::log_dir::log_dir;
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::{Identity, Mode};
@@ -50,10 +53,8 @@ use crate::engine::recovery::{self, RecoveryOptions, RecoveryPolicy, Skip, list,
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::{History, Lineage, State};
-use crate::io::{Access, LockGuard, StdStorage, Storage, UNSHARE_SUFFIX};
-use crate::segment::name::{
-    has_log, incomplete_name, lock_name, parse_segment, replica_name, segment_filename,
-};
+use crate::io::{Access, StdStorage, Storage, UNSHARE_SUFFIX};
+use crate::segment::name::{has_log, incomplete_name, parse_segment, replica_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -63,8 +64,10 @@ pub use taken::CopiedRecord;
 /// How often a copy is read whose writer keeps cutting or reopening it.
 const TRIES_MAX: u32 = 10;
 
+const BEYOND_REPAIR: &str = "no copy repairs this: salvage the log, or restore a backup";
+
 impl Builder {
-    /// Refills the damaged batches and the missing or shortened segments of the log from `copy`:
+    /// Refills the damaged or unreadable batches and the missing or shortened segments from `copy`:
     /// the directory of a backup, a replica, a restore from the archive or an import. The copy may
     /// be in use, and damaged elsewhere. Only the part that the log lacks is read from it.
     ///
@@ -133,6 +136,18 @@ impl Builder {
         Repairing::begin(Arc::new(disk.clone()), self.options, false)
     }
 
+    /// [`plan_repair_from`](Self::plan_repair_from) on simulated disks. Unstable.
+    #[cfg(any(test, feature = "sim"))]
+    #[doc(hidden)]
+    pub fn plan_repair_sim(
+        self,
+        disk: &crate::io::SimDisk,
+        copy: &crate::io::SimDisk,
+    ) -> Result<Repair> {
+        Repairing::begin(Arc::new(disk.clone()), self.options, true)?
+            .finish_from(Arc::new(copy.clone()))
+    }
+
     /// Finds the damage, for a repair whose records come from elsewhere than a directory. Only for
     /// the commands.
     #[doc(hidden)]
@@ -150,10 +165,12 @@ pub struct Repairing {
     taken: Option<Taken>,
     storage: Arc<dyn Storage>,
     options: LogOptions,
-    /// `None` if no record is lost.
+    /// `None` if no record is lost, and every segment can be read.
     log: Option<DamagedLog>,
+    /// The offset of a slot of `state` that cannot be read.
+    bad_slot: Option<u64>,
     /// `None` in a dry run.
-    locks: Option<(StateOnDisk, Box<dyn LockGuard>)>,
+    locks: Option<Locks>,
 }
 
 #[derive(Debug)]
@@ -168,29 +185,31 @@ impl Repairing {
     fn begin(storage: Arc<dyn Storage>, options: LogOptions, is_dry_run: bool) -> Result<Self> {
         let shard = options.shard;
         require_log(&*storage, shard)?;
-        let mut repair = Repairing { taken: None, storage, options, log: None, locks: None };
-        let mut view = Arc::clone(&repair.storage);
-        let mut lock = None;
+        let disk = FailingDisk::new(Arc::clone(&storage));
+        let mut repair =
+            Repairing { taken: None, storage, options, log: None, bad_slot: None, locks: None };
+        let mut view: Arc<dyn Storage> = Arc::new(disk.clone());
         let mut committed_max = u64::MAX;
         if is_dry_run {
             // A commit after the listing may be of records in a segment that is not listed.
-            let consumers = Consumers::of_files(Arc::clone(&view), shard);
+            let consumers = Consumers::of_files(Arc::clone(&repair.storage), shard);
             committed_max =
                 current_state(&*view, shard).map_or(Ok(0), |it| consumers.proven_seq(&it))?;
             view = Arc::new(DirSnapshot::of(view, shard)?);
         } else {
-            lock = Some(view.lock(&lock_name(shard))?);
+            repair.locks = Some(Locks::take(&*repair.storage, shard)?);
         }
         let names = list(&*view)?;
-        let on_disk = StateFile::open(&*view, shard, &names, !is_dry_run)?;
-        let state = valid(&on_disk);
-        if let Some(lock) = lock {
-            lock.sign()?;
-            repair.locks = Some((on_disk, lock));
+        let state = valid(&StateFile::open(&*view, shard, &names, false)?);
+        repair.bad_slot = disk.bad_slot(shard)?;
+        if let Some(locks) = &repair.locks {
+            locks.sign()?;
         }
         if let Some(state) = state {
             repair.options.identity.check(view.dir(), &state, Mode::ReadOnly)?;
-            repair.log = match DamagedLog::find(view, &state, &names, committed_max) {
+            let files = LogFiles::new(view, disk, &state)?;
+            let found = DamagedLog::find(&repair.storage, files, &state, &names, committed_max);
+            repair.log = match found {
                 // A writer can free more segments than a snapshot holds open. Recovery keeps up.
                 Err(error) if is_dry_run && error.is_missing() => {
                     return repair.verdict(Skip::Nothing)?.map_or(Ok(repair), |_| Err(error));
@@ -198,7 +217,7 @@ impl Repairing {
                 found => found?,
             };
         }
-        if repair.log.is_none() {
+        if repair.lost().is_none() {
             if let Some(damage) = repair.verdict(Skip::Nothing)? {
                 return Err(Error::Corrupt(damage));
             }
@@ -214,7 +233,11 @@ impl Repairing {
     /// of the log from a torn tail. And in a dry run, a writer's cut can look like damage anywhere.
     fn second_look(&self) -> Result<Option<Skip>> {
         let Some(DamagedLog { files, damage, .. }) = &self.log else { return Ok(None) };
-        let now = valid(&read_state(&*self.storage, files.shard(), &list(&*self.storage)?)?);
+        if damage.hiding_end.is_some() {
+            // Recovery would take the zeros that stand for the block for a torn tail.
+            return Ok(None);
+        }
+        let now = valid(&read_state(&files.disk, files.shard(), &list(&files.disk)?)?);
         if now.is_none_or(|now| now.generation != files.state.generation) {
             return Ok(Some(Skip::Nothing));
         }
@@ -222,21 +245,21 @@ impl Repairing {
         Ok((is_at_end && !damage.is_end_committed).then_some(Skip::Everything))
     }
 
-    /// The first damage that an open would find, with the advice for what no copy mends.
+    /// The first damage that an open would find if unreadable blocks had zeros, with the advice for
+    /// what no copy mends.
     fn verdict(&self, skip: Skip) -> Result<Option<Corruption>> {
+        let disk = FailingDisk::new(Arc::clone(&self.storage));
         let shard = self.options.shard;
         let identity = &Identity { is_replica: true, ..Identity::default() };
-        let found = retry_until_stable(&*self.storage, shard, || {
+        let found = retry_until_stable(&disk, shard, || {
             let policy = RecoveryPolicy::Strict;
             let how = RecoveryOptions { shard, policy, identity, mode: Mode::ReadOnly, skip };
-            let found =
-                recovery::recover_showing(&*self.storage, how, &mut |_| Ok(()), &mut |_| Ok(()))?;
+            let found = recovery::recover_showing(&disk, how, &mut |_| Ok(()), &mut |_| Ok(()))?;
             Ok((found.report.corruption.clone(), found.report.corruption))
         })?;
         Ok(found.map(|mut damage| {
             if damage.kind != CorruptionKind::StateUnreadable {
-                let remedy = "no copy repairs this: salvage the log, or restore a backup";
-                damage.remedy.get_or_insert_with(|| Arc::new(remedy.to_owned()));
+                damage.remedy.get_or_insert_with(|| Arc::new(BEYOND_REPAIR.to_owned()));
             }
             damage
         }))
@@ -290,7 +313,7 @@ impl Repairing {
     fn finish_from(mut self, copy: Arc<dyn Storage>) -> Result<Repair> {
         require_log(&*copy, self.options.shard)?;
         for _ in 0..TRIES_MAX {
-            if self.log.is_none() || self.read_copy(&copy)? {
+            if self.lost().is_none() || self.read_copy(&copy)? {
                 return self.finish();
             }
         }
@@ -309,11 +332,12 @@ impl Repairing {
             let state = valid(&read_state(storage, shard, &list(storage)?)?);
             state.ok_or_else(|| refusal("missing or damaged"))
         };
-        let snapshot: Arc<dyn Storage> = Arc::new(DirSnapshot::of(Arc::clone(copy), shard)?);
+        let disk = FailingDisk::new(Arc::clone(copy));
+        let snapshot: Arc<dyn Storage> = Arc::new(DirSnapshot::of(Arc::new(disk.clone()), shard)?);
         let state = state_of(&*snapshot)?;
-        let files = LogFiles::new(Arc::clone(&snapshot), &state)?;
-        let is_older = older_state(&files.storage, &state, &files.segments)?.is_some();
-        self.use_copy(copy.dir(), state.log_id, history_file::load(&*snapshot, &state)?)?;
+        let files = LogFiles::new(snapshot, disk, &state)?;
+        let is_older = older_state(&*files.storage, &state, &files.segments)?.is_some();
+        self.use_copy(copy.dir(), state.log_id, history_file::load(&**copy, &state)?)?;
         let taken = self.taken.as_mut().expect("the log is damaged");
         let read = files.read(&taken.ranges(), &mut |batch, segment, live| {
             let header = batch.header();
@@ -341,82 +365,30 @@ impl Repairing {
             // The writer has freed a segment that the snapshot could not hold open.
             Err(error) if error.is_missing() => Ok(false),
             Err(error) => Err(error),
-            Ok(()) if mark(&state_of(&**copy)?) != mark(&state) => Ok(false),
+            Ok(()) if mark(&state_of(&files.disk)?) != mark(&state) => Ok(false),
             Ok(()) if is_older => Err(refusal("older than its segments")),
             Ok(()) => Ok(true),
         }
     }
-
-    /// Writes what the copy has given.
-    pub fn finish(self) -> Result<Repair> {
-        let Some(log) = &self.log else { return Ok(Repair::default()) };
-        let taken = self.taken.as_ref().expect("a damaged log is repaired from a copy");
-        taken.prove(&log.history)?;
-        let placer = Placer {
-            files: &log.files,
-            damage: &log.damage,
-            taken,
-            history: &log.history,
-            is_replica: log.is_replica,
-            block_bytes: self.storage.block_bytes(),
-            segment_bytes: self.options.segment_bytes,
-        };
-        let mut patches = placer.patches()?;
-        // A patch may overwrite a misdirected batch, of which a salvage could have made use.
-        let lost = remaining(&log.damage, &patches);
-        for stray in log.damage.strays.iter().filter(|stray| has_any_of(&lost, stray)) {
-            patches.retain(|patch| {
-                let is_in_file =
-                    stray.name == segment_filename(log.files.shard(), patch.target.segment);
-                !is_in_file
-                    || stray.end <= patch.from
-                    || stray.offset >= patch.to && !patch.ends_file
-            });
-        }
-        let mut report = Repair {
-            repaired: joined(patches.iter().map(Patch::seqs)),
-            moved: joined(patches.iter().flat_map(Patch::moved)),
-            remaining: joined(remaining(&log.damage, &patches)),
-            ..Repair::default()
-        };
-        let writer = Writer { storage: &self.storage, placer: &placer };
-        // Newest first. If the end of the log is lost, only the name of a later segment tells the
-        // next attempt that the earlier ones are not all.
-        for patches in patches.chunk_by(|a, b| a.target.segment == b.target.segment).rev() {
-            let name = segment_filename(self.options.shard, patches[0].target.segment);
-            report.segments.push(self.storage.dir().join(name));
-            if self.locks.is_some() {
-                report.damaged_files.extend(writer.install(patches)?);
-            }
-        }
-        report.segments.reverse();
-        report.damaged_files.reverse();
-        if self.locks.is_some() && report.remaining.is_empty() {
-            // The search has verified the other segments.
-            let skip = if log.damage.is_unusual { Skip::Nothing } else { Skip::Everything };
-            report.corruption = self.verdict(skip)?;
-        }
-        Ok(report)
-    }
 }
 
 impl DamagedLog {
-    /// Returns `None` if the log has lost no records, or has damage that no copy mends. A commit
-    /// proves no record after `committed_max`.
+    /// Returns `None` if the log is sound, or has damage that no copy mends. A commit proves
+    /// no record after `committed_max`.
     fn find(
-        storage: Arc<dyn Storage>,
+        storage: &Arc<dyn Storage>,
+        files: LogFiles,
         state: &State,
         names: &[String],
         committed_max: u64,
     ) -> Result<Option<Self>> {
         let shard = ShardId(state.shard);
-        let files = LogFiles::new(Arc::clone(&storage), state)?;
-        if older_state(&files.storage, state, &files.segments)?.is_some() {
+        if older_state(&*files.storage, state, &files.segments)?.is_some() {
             return Ok(None);
         }
         // After a crash, the stored watermark lags. Without the cursors, an old backup would seem
         // to repair a lost end in full, and the log would then take nothing from a newer copy.
-        let committed_seq = Consumers::of_files(Arc::clone(&storage), shard).proven_seq(state)?;
+        let committed_seq = Consumers::of_files(Arc::clone(storage), shard).proven_seq(state)?;
         let committed_seq = committed_seq.min(committed_max);
         let mut damage = Damage::of(&files, committed_seq)?;
         if damage.holes.is_empty() {
@@ -431,10 +403,11 @@ impl DamagedLog {
         let has_orphan = originals.filter_map(|name| parse_segment(shard, name)).any(|segment| {
             !files.has_segment(segment) && damage.holes.iter().any(|it| it.seqs.contains(&segment))
         });
-        if damage.holes.is_empty() || damage.is_confused || has_orphan {
+        let is_sound = damage.holes.is_empty() && files.with_bad_blocks().next().is_none();
+        if is_sound || damage.is_confused || has_orphan {
             return Ok(None);
         }
-        let history = history_file::load(&*storage, state)?;
+        let history = history_file::load(&**storage, state)?;
         let is_replica =
             [replica_name, incomplete_name].iter().any(|it| names.contains(&it(shard)));
         Ok(Some(DamagedLog { files, damage, history, is_replica }))
@@ -454,22 +427,4 @@ fn valid(state: &StateOnDisk) -> Option<State> {
         StateOnDisk::Valid(file) => Some(file.current().clone()),
         StateOnDisk::Missing | StateOnDisk::Unreadable => None,
     }
-}
-
-/// The lost records that no patch has, ascending. A patch beyond the last hole proves that the
-/// records before it were written too.
-fn remaining(damage: &Damage, patches: &[Patch<'_>]) -> Vec<RangeInclusive<u64>> {
-    let mut remaining = Vec::new();
-    let mut patched = patches.iter().map(Patch::seqs).peekable();
-    for (index, hole) in damage.holes.iter().enumerate() {
-        let is_last = index + 1 == damage.holes.len();
-        let mut next = *hole.seqs.start();
-        while let Some(seqs) = patched.next_if(|seqs| is_last || seqs.start() <= hole.seqs.end()) {
-            remaining.push(next..=seqs.start() - 1);
-            next = seqs.end() + 1;
-        }
-        remaining.push(next..=*hole.seqs.end());
-    }
-    remaining.retain(|seqs| !seqs.is_empty());
-    remaining
 }

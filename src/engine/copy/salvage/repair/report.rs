@@ -20,13 +20,16 @@ pub struct Repair {
     pub moved: Vec<RangeInclusive<Seq>>,
     /// The records that are still lost.
     pub remaining: Vec<RangeInclusive<Seq>>,
-    /// Damage that remains although no record is missing, such as a file with a wrong name. It
-    /// needs a [salvage](crate::Builder::salvage).
+    /// Damage that remains although no record is known to be missing, such as a file with a wrong
+    /// name. Its message names the next step.
     pub corruption: Option<Corruption>,
     /// The segments that were written.
     pub segments: Vec<PathBuf>,
     /// The files that they have replaced. The log never reads or deletes these.
     pub damaged_files: Vec<PathBuf>,
+    /// Whether a slot of `state` could not be read, and was cleared. The next open uses the
+    /// [other one](crate::manual::recovery#a-damaged-or-older-state).
+    pub state_slot_cleared: bool,
 }
 
 impl Repair {

@@ -1,7 +1,7 @@
 //! Replaces a segment with a patched copy of its file.
 //!
-//! 1. The copy has every byte of the old file that no patch replaces. So intact batches keep their
-//!    offsets, and a later repair or salvage finds all that it would have found.
+//! 1. The copy has every readable byte of the old file that no patch replaces. So intact batches
+//!    keep their offsets, and a later repair or salvage finds all that it would have found.
 //! 2. The copy is verified and durable before it gets the segment's name.
 //! 3. The old file is durable under a second name before that. It is never renamed, because a crash
 //!    would then leave the segment missing, with its intact records where no salvage looks.
@@ -11,6 +11,8 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::engine::copy::salvage::repair::files::LogFiles;
+use crate::engine::copy::salvage::repair::holes::Damage;
 use crate::engine::copy::salvage::repair::place::{Patch, Placer};
 use crate::engine::copy::salvage::repair::spool::{CHUNK_BYTES, TempFile};
 use crate::error::{Error, Result};
@@ -21,14 +23,20 @@ use crate::segment::name::{damaged_name, segment_filename};
 /// Writes the segments of a log whose writer's locks are held.
 pub(super) struct Writer<'a> {
     pub(super) storage: &'a Arc<dyn Storage>,
-    pub(super) placer: &'a Placer<'a>,
+    pub(super) files: &'a LogFiles,
+    pub(super) damage: &'a Damage,
 }
 
 impl Writer<'_> {
-    /// Applies the patches of one segment. Returns the path of its old file, if it had one.
-    pub(super) fn install(&self, patches: &[Patch<'_>]) -> Result<Option<PathBuf>> {
-        let files = self.placer.files;
-        let segment = patches[0].target.segment;
+    /// Replaces a segment, and applies its patches if it has any. Returns the path of its old file,
+    /// if it had one.
+    pub(super) fn install(
+        &self,
+        segment: u64,
+        patches: &[Patch<'_>],
+        placer: Option<&Placer<'_>>,
+    ) -> Result<Option<PathBuf>> {
+        let files = self.files;
         let name = segment_filename(files.shard(), segment);
         let has_file = files.has_segment(segment);
         let new = TempFile::create(self.storage, files.shard(), 1)?;
@@ -37,7 +45,7 @@ impl Writer<'_> {
             self.copy(&name, &new, end.unwrap_or(u64::MAX))?;
         }
         for patch in patches {
-            self.apply(patch, &new)?;
+            self.apply(placer.expect("a placer has made the patch"), patch, &new)?;
         }
         self.verify(segment, &new, patches)?;
         let kept = if has_file { Some(self.keep(segment, &name)?) } else { None };
@@ -48,7 +56,7 @@ impl Writer<'_> {
 
     /// Copies the file `name`, up to the offset `end`.
     fn copy(&self, name: &str, new: &TempFile, end: u64) -> Result<()> {
-        let old = self.placer.files.storage.open(name, Access::Read)?;
+        let old = self.files.storage.open(name, Access::Read)?;
         let end = end.min(old.bytes()?);
         let mut chunk = vec![0; end.min(CHUNK_BYTES as u64) as usize];
         for offset in (0..end).step_by(CHUNK_BYTES) {
@@ -61,22 +69,22 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn apply(&self, patch: &Patch<'_>, new: &TempFile) -> Result<()> {
-        let state = &self.placer.files.state;
+    fn apply(&self, placer: &Placer<'_>, patch: &Patch<'_>, new: &TempFile) -> Result<()> {
+        let state = &self.files.state;
         let target = &patch.target;
         let place = Place { log: Some(state.log_tag()), segment: target.segment };
         let mut start = patch.from;
         let mut bytes = Vec::new();
         let mut heads = Vec::new();
         for (batch, spot) in patch.batches.iter().zip(&patch.spots) {
-            let header = self.placer.header(target, batch);
+            let header = placer.header(target, batch);
             let at = (spot.offset - start) as usize;
             assert!(at == bytes.len() || target.is_dense(), "only a dense segment has gaps");
             bytes.resize(at, dense::FILLER);
             bytes.resize(at + header.frame_bytes() as usize, 0);
             let frame = &mut bytes[at..];
             let payload = &mut frame[HEADER_SIZE..header.end_bytes() as usize];
-            self.placer.taken.spool.read_at(payload, batch.spooled_at)?;
+            placer.taken.spool.read_at(payload, batch.spooled_at)?;
             heads.clear();
             heads.extend(Heads::new(payload, header.records).flat_map(|(head, _)| head));
             seal(frame, (header.salt != 0).then_some(&place), &header, &heads);
@@ -96,9 +104,9 @@ impl Writer<'_> {
     /// Fails unless the new file has the segment's intact batches and the patched ones, and a scan
     /// gets from each of them to the next.
     fn verify(&self, segment: u64, new: &TempFile, patches: &[Patch<'_>]) -> Result<()> {
-        let intact = self.placer.damage.runs.iter().filter(|run| run.segment == segment);
+        let intact = self.damage.runs.iter().filter(|run| run.segment == segment);
         let intact = intact.map(|run| run.first_seq..=run.last_seq);
-        let found = self.placer.files.content(segment, &new.name)?.runs;
+        let found = self.files.content(segment, &new.name)?.runs;
         for seqs in intact.chain(patches.iter().map(Patch::seqs)) {
             let at = found.partition_point(|run| run.last_seq < *seqs.end());
             if found.get(at).is_none_or(|run| run.first_seq > *seqs.start()) {
@@ -120,7 +128,7 @@ impl Writer<'_> {
 
     /// Durably gives the old file a second name: invariant 3.
     fn keep(&self, segment: u64, name: &str) -> Result<PathBuf> {
-        let shard = self.placer.files.shard();
+        let shard = self.files.shard();
         let mut count = 1;
         let kept = loop {
             let name = damaged_name(shard, segment, count);
