@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation,
-    INodeNo, LockOwner, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
-    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
+    Mode, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory,
+    ReplyEmpty, ReplyEntry, ReplyOpen, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 
 use crate::files::{Operation, Tree};
@@ -82,22 +82,13 @@ impl Filesystem for Directory {
         &self,
         _: &Request,
         ino: INodeNo,
-        _mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
-        size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
-        _ctime: Option<std::time::SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _crtime: Option<std::time::SystemTime>,
-        _chgtime: Option<std::time::SystemTime>,
-        _bkuptime: Option<std::time::SystemTime>,
-        _flags: Option<BsdFileFlags>,
+        _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
         let mut tree = self.tree();
-        if let Some(bytes) = size {
+        if let Some(bytes) = changes.size {
             self.apply(&mut tree, Operation::SetBytes { file: ino.0, bytes });
         }
         reply.attr(&AT_ONCE, &Directory::attributes(&tree, ino));
@@ -108,9 +99,12 @@ impl Filesystem for Directory {
         _: &Request,
         _parent: INodeNo,
         name: &OsStr,
-        _mode: u32,
-        _umask: u32,
-        _flags: i32,
+        _mode: Mode,
+        _umask: Mode,
+        _flags: OpenFlags,
+        _kill_suid_gid: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         let Some(name) = name.to_str() else { return reply.error(Errno::EINVAL) };
@@ -140,6 +134,7 @@ impl Filesystem for Directory {
         _new_parent: INodeNo,
         to: &OsStr,
         _flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         let (Some(from), Some(to)) = (from.to_str(), to.to_str()) else {
@@ -151,7 +146,7 @@ impl Filesystem for Directory {
         reply.ok();
     }
 
-    fn open(&self, _: &Request, _ino: INodeNo, _flags: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _ino: INodeNo, _flags: OpenFlags, _: bool, reply: ReplyOpen) {
         reply.opened(FileHandle(0), DIRECT);
     }
 
