@@ -14,7 +14,8 @@ next:     Start the service. Run its archiver once with --take-over. If a standb
 pub const AFTER_SALVAGE: &str = "\
 next:     Give the archiver, your monitoring and any later restore a new prefix, and keep the old
           archive. Run each standby's follower once with --start-anew. Then start the service.
-          A sink keeps its bookmark, and needs no reset: `consumer_after` finds its record.";
+          A sink keeps its bookmark. `consumer_after` finds its record, or else returns `Unmatched`,
+          as it does if that record was lost: see \"Exactly-once delivery\" in the manual.";
 
 /// The lines that say where the new files and the old ones are, and which positions gave way.
 pub fn describe(done: &Replaced) -> String {

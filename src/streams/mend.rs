@@ -22,6 +22,8 @@ pub struct CutStream {
     pub missing_at_front: Range<u64>,
     /// The index of its next append.
     pub next_index: u64,
+    /// The missing indexes from that one up to its next intact record; empty if it has none.
+    pub gap: Range<u64>,
     /// The number of intact records that it loses because they follow the gap.
     pub records_lost: u64,
 }
@@ -29,7 +31,10 @@ pub struct CutStream {
 impl CutStream {
     fn of(id: StreamId, gap: Gap) -> CutStream {
         let missing_at_front = gap.first..gap.kept.first;
-        CutStream { id, missing_at_front, next_index: gap.kept.next, records_lost: gap.behind }
+        let next_index = gap.kept.next;
+        let later = gap.runs.iter().map(|run| run.start).find(|start| *start > next_index);
+        let missing = next_index..later.unwrap_or(next_index);
+        CutStream { id, missing_at_front, next_index, gap: missing, records_lost: gap.behind }
     }
 }
 

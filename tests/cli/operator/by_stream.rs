@@ -43,6 +43,17 @@ fn dump_chooses_by_stream_and_index_before_it_counts_its_limit() {
 }
 
 #[test]
+fn verify_names_every_index_of_a_gap() {
+    let (_parent, dir) = new_dir();
+    two_streams(&dir);
+    for record in [b"order 4", b"order 5", b"order 6"] {
+        damage(&dir, record);
+    }
+    let text = String::from_utf8(run(&["verify"], &dir).stdout).unwrap();
+    assert!(text.contains("stream \"orders\" lacks records 4 to 6, and has 2 later"), "{text}");
+}
+
+#[test]
 fn verify_names_the_stream_and_the_index_of_a_damaged_record() {
     let (_parent, dir) = new_dir();
     two_streams(&dir);

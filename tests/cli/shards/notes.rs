@@ -22,16 +22,22 @@ const COMMANDS: [&str; 15] = [
     "salvage log --dry-run",
     "export log",
     "checkpoint log",
-    "consumers log",
+    "consumers log --set audit",
     "truncate log --before 1",
-    "history log",
+    "repair log --from log",
     "demote log",
     "follow log --rewind-to 3",
     "promote log",
 ];
 
 /// Those that do not take shard 0 of several by default.
-const NEED_A_SHARD: [&str; 3] = ["export log", "demote log", "promote log"];
+const NEED_A_SHARD: [&str; 5] = [
+    "export log",
+    "consumers log --set audit",
+    "repair log --from log",
+    "demote log",
+    "promote log",
+];
 
 fn command(root: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
@@ -65,6 +71,39 @@ fn without_the_option_every_command_names_the_other_shards_once_or_is_refused() 
                 assert!(!stdout(&done).contains(NOTE), "{line}");
             }
         }
+    }
+}
+
+#[test]
+fn a_verdict_covers_every_shard() {
+    let (parent, dir) = new_dir();
+    FOUR.write(&dir, 1..=3);
+    let run = |line: &str, code| {
+        let done = command(parent.path(), line).output().unwrap();
+        assert_exit(&done, code);
+        done
+    };
+    run("consumers log --set audit --shard 2", 0);
+    run("backup log copy", 0);
+    let verdicts = ["consumers log", "history log copy"];
+    for line in verdicts.iter().chain(&["history log"]) {
+        let lines = stdout(&run(&format!("{line} --json"), 0));
+        let shard = |line| serde_json::from_str::<serde_json::Value>(line).unwrap()["shard"].take();
+        assert_eq!(Vec::from_iter(lines.lines().map(shard)), [0, 1, 2, 3], "{line}");
+        assert_eq!(stdout(&run(line, 0)).matches("shard:    ").count(), 4, "{line}");
+    }
+
+    run("append log --shard 2 --generate 1", 0);
+    run("append copy --shard 2 --generate 2", 0);
+    let cursor = support::files(&dir).into_iter().find(|name| name.contains("audit")).unwrap();
+    std::fs::write(dir.join(cursor), [7; 8192]).unwrap();
+    for line in verdicts {
+        assert!(stderr(&run(line, 1)).contains("1 of 4 shards failed: shard 2"), "{line}");
+        assert!(!stdout(&run(&format!("{line} --shard 0 --json"), 0)).contains("shard"), "{line}");
+    }
+    FOUR.remove(&dir, 3, |_| true);
+    for line in verdicts {
+        assert!(stderr(&run(line, 1)).contains("2 of 4 shards failed: shard 2, 3"), "{line}");
     }
 }
 

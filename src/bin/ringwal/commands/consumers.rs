@@ -6,6 +6,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use indicatif::{BinaryBytes, HumanDuration};
+use ringwal::cli_support::left_out::require_one_shard;
 use ringwal::cli_support::parse::parse_time;
 use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
@@ -16,8 +17,8 @@ use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::consumers::{problem, status};
-use crate::output::exit::{FAILED, Failure};
-use crate::output::json::exact;
+use crate::output::exit::Failure;
+use crate::output::shards::{json_line, judge_shards};
 use crate::output::stdio::{print, say, say_also};
 use crate::output::times::start_at_time;
 use crate::output::view::View;
@@ -82,16 +83,32 @@ pub(crate) struct ConsumersArgs {
     #[arg(long, value_name = "DURATION|none", value_parser = parse_idle, requires = "set",
           conflicts_with_all = ["reset", "remove"])]
     idle_max: Option<Limit<Duration>>,
-    /// Print one JSON object.
+    /// Print one JSON object for each shard.
     #[arg(long)]
     json: bool,
-    /// The shard, if the directory holds several logs.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    shard: u16,
+    /// The shard, if the directory holds several logs. A change needs it then [default: list every
+    /// shard].
+    #[arg(long, value_name = "N")]
+    shard: Option<u16>,
+}
+
+impl ConsumersArgs {
+    /// The consumer that is to be changed, if any.
+    fn changed(&self) -> Option<&String> {
+        self.set.as_ref().or(self.reset.as_ref()).or(self.remove.as_ref())
+    }
 }
 
 pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
-    let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
+    if args.shard.is_none() && args.changed().is_some() {
+        require_one_shard(&log_dir(&args.dir)).map_err(Failure::Request)?;
+    }
+    judge_shards(&[&args.dir], args.shard, args.json, |shard, named| run_on(args, shard, named))
+}
+
+/// Changes or lists the consumers of one shard. Returns whether all that it has listed can resume.
+fn run_on(args: &ConsumersArgs, shard: ShardId, named: Option<ShardId>) -> Result<bool, Failure> {
+    let dir = log_dir(&args.dir);
     require_log(&dir, shard)?;
     let consumers = Log::builder(&dir).shard(shard).consumers();
     if let Some(name) = &args.set {
@@ -120,7 +137,7 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     } else if let Some(name) = &args.remove {
         consumers.remove(name)?;
     }
-    let changed = args.set.as_ref().or(args.reset.as_ref()).or(args.remove.as_ref());
+    let changed = args.changed();
     let mut listed =
         if changed.is_some() { consumers.list()? } else { consumers.list_verified()? };
     listed.retain(|info| changed.is_none_or(|name| *name == info.name));
@@ -133,7 +150,7 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
         _ if args.json => {
             let own: Vec<_> = listed.iter().map(|info| to_json(info, status(info))).collect();
             let of_leader: Vec<_> = of_leader.iter().map(leader_json).collect();
-            format!("{}\n", exact(json!({ "consumers": own, "leader_consumers": of_leader })))
+            json_line(json!({ "consumers": own, "leader_consumers": of_leader }), named)
         }
         Some(name) => format!("removed consumer {name}\n"),
         None if listed.is_empty() && of_leader.is_empty() => {
@@ -142,8 +159,7 @@ pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
         None => Vec::from_iter(listed.iter().map(show).chain(of_leader.iter().map(show_of_leader)))
             .join("\n"),
     })?;
-    let has_failed = listed.iter().any(|info| info.error.is_some());
-    Ok(if has_failed { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
+    Ok(listed.iter().all(|info| info.error.is_none()))
 }
 
 /// Where `--set` creates a consumer. A tool that sets its limits on both machines must not make it

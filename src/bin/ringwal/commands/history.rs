@@ -10,8 +10,8 @@ use ringwal::{Consumers, Log, Position, Seq, TailFrom};
 use serde_json::{Value, json};
 
 use crate::options::log_dir::{log_dir, require_log};
-use crate::output::exit::{FAILED, Failure};
-use crate::output::json::exact;
+use crate::output::exit::Failure;
+use crate::output::shards::{json_line, judge_shards};
 use crate::output::stdio::print;
 use crate::util::text::count;
 
@@ -31,12 +31,12 @@ pub(crate) struct HistoryArgs {
     dir: PathBuf,
     /// Another log to compare it with.
     other: Option<PathBuf>,
-    /// Print one JSON object.
+    /// Print one JSON object for each shard.
     #[arg(long)]
     json: bool,
-    /// The shard, if the directories hold several logs.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    shard: u16,
+    /// Take only this shard [default: every shard].
+    #[arg(long, value_name = "N")]
+    shard: Option<u16>,
 }
 
 /// A log as it was when the command read it.
@@ -72,11 +72,16 @@ impl Side {
 }
 
 pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
-    let shard = ShardId::new(args.shard);
+    let dirs = Vec::from_iter([&args.dir].into_iter().chain(&args.other).map(PathBuf::as_path));
+    judge_shards(&dirs, args.shard, args.json, |shard, named| report(args, shard, named))
+}
+
+/// Prints the epochs of one shard, or compares it. Returns false if neither side is a prefix.
+fn report(args: &HistoryArgs, shard: ShardId, named: Option<ShardId>) -> Result<bool, Failure> {
     let log = Side::read(&args.dir, shard)?;
     let Some(other_dir) = &args.other else {
-        print(if args.json { format!("{}\n", exact(epochs_json(&log))) } else { show(&log) })?;
-        return Ok(ExitCode::SUCCESS);
+        print(if args.json { json_line(epochs_json(&log), named) } else { show(&log) })?;
+        return Ok(true);
     };
     let other = Side::read(other_dir, shard)?;
     let (seq, other_seq) = (log.last.seq(), other.last.seq());
@@ -122,9 +127,8 @@ pub(crate) fn run(args: &HistoryArgs) -> Result<ExitCode, Failure> {
         "last_seq": last_seq,
         "other_last_seq": other_last_seq,
     });
-    print(if args.json { format!("{}\n", exact(value)) } else { text })?;
-    let is_prefix = common.is_some_and(|common| common == seq.min(other_seq));
-    Ok(if is_prefix { ExitCode::SUCCESS } else { ExitCode::from(FAILED) })
+    print(if args.json { json_line(value, named) } else { text })?;
+    Ok(common.is_some_and(|common| common == seq.min(other_seq)))
 }
 
 /// The last record that both logs have or had; `None` if nothing shows that there is one.

@@ -8,7 +8,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ringwal::cli_support::left_out::list;
 use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamsStats};
@@ -16,13 +15,13 @@ use ringwal::{Error, Kind, Log, Loss, Recovery, Seq, Verdict};
 use serde_json::json;
 
 use crate::options::log_dir::{log_dir, require_log, segment_files, segment_number};
-use crate::output::advice::{log_arguments, set_shard, shard_option};
+use crate::output::advice::{log_arguments, shard_option};
 use crate::output::damage::{ExportRange, damage_to_json, hint_if_covered, is_beyond_repair};
-use crate::output::exit::{FAILED, Failure, USAGE};
-use crate::output::json::{cut_stream_to_json, exact, kind_name};
+use crate::output::exit::{Failure, exit_code};
+use crate::output::json::{cut_stream_to_json, kind_name};
 use crate::output::machine::MachineStats;
 use crate::output::reading::verified_at;
-use crate::output::shards::AllShards;
+use crate::output::shards::{AllShards, each_shard, json_line};
 use crate::output::stdio::{print, say_also};
 use crate::util::text::count;
 
@@ -86,51 +85,22 @@ pub(crate) fn run(args: &VerifyArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-fn exit_code(is_sound: bool) -> ExitCode {
-    if is_sound { ExitCode::SUCCESS } else { ExitCode::from(FAILED) }
-}
-
 fn verify_one(args: &VerifyArgs, dir: &Path, shard: ShardId) -> Result<ExitCode, Failure> {
     report(args, dir, shard, false, Findings::of(dir, shard, args.rate), None).map(exit_code)
 }
 
 fn verify_all(args: &VerifyArgs, dir: &Path, shards: &AllShards<'_>) -> Result<ExitCode, Failure> {
-    let mut failed = Vec::new();
-    let mut code = USAGE;
-    for &shard in &shards.expected {
-        set_shard(shard);
-        if !args.json {
-            print(format_args!("shard:    {shard}\n"))?;
-        }
+    let code = each_shard(&shards.expected, args.json, |shard| {
         let present = shards.require_present(shard);
         let found = present.and_then(|()| Findings::of(dir, shard, args.rate));
         let other_count =
             if args.all_shards { shards.require_same_count(shard).err() } else { None };
-        let failure_code = match report(args, dir, shard, true, found, other_count) {
-            Ok(true) => continue,
-            Ok(false) => FAILED,
-            Err(failure @ Failure::Output(_)) => return Err(failure),
-            Err(failure) => {
-                let failure = failure.in_shard(shard);
-                say_also(format_args!("ringwal: {failure}"));
-                failure.code()
-            }
-        };
-        failed.push(shard);
-        // A shard that cannot be read must not hide the damage in another.
-        if failure_code == FAILED {
-            code = FAILED;
-        }
+        report(args, dir, shard, true, found, other_count)
+    })?;
+    if code == ExitCode::SUCCESS && !args.json {
+        print(format_args!("passed:   {}\n", count(shards.expected.len() as u64, "shard")))?;
     }
-    let all = count(shards.expected.len() as u64, "shard");
-    let Some(listed) = list(failed.iter().map(ShardId::to_string)) else {
-        if !args.json {
-            print(format_args!("passed:   {all}\n"))?;
-        }
-        return Ok(ExitCode::SUCCESS);
-    };
-    say_also(format_args!("ringwal: {} of {all} failed: shard {listed}", failed.len()));
-    Ok(ExitCode::from(code))
+    Ok(code)
 }
 
 /// Prints the report on one shard, and returns whether the shard is sound. `other_count` is a
@@ -143,12 +113,7 @@ fn report(
     found: Result<Findings, Failure>,
     other_count: Option<Failure>,
 ) -> Result<bool, Failure> {
-    let print_json = |mut json: serde_json::Value| {
-        if names_shard {
-            json["shard"] = json!(shard.get());
-        }
-        print(format_args!("{}\n", exact(json)))
-    };
+    let print_json = |json| print(json_line(json, names_shard.then_some(shard)));
     let found = match found {
         Ok(found) => found,
         Err(failure) => {
@@ -250,14 +215,18 @@ fn print_repair(dir: &Path, range: &ExportRange) -> Result<(), Failure> {
 
 /// Prints which records a stream is missing.
 fn print_cut(cut: &CutStream) -> Result<(), Failure> {
-    let CutStream { id, missing_at_front: front, next_index, records_lost, .. } = cut;
+    let CutStream { id, missing_at_front: front, gap, records_lost, .. } = cut;
     if !front.is_empty() {
         let (first, last) = (front.start, front.end - 1);
         print(format_args!("stream {id} lacks records {first} to {last}, or their truncation\n"))?;
     }
     if *records_lost > 0 {
         let later = count(*records_lost, "later record");
-        print(format_args!("stream {id} lacks record {next_index}, and has {later}\n"))?;
+        let missing = match gap.end - gap.start {
+            0 | 1 => format!("record {}", gap.start),
+            _ => format!("records {} to {}", gap.start, gap.end - 1),
+        };
+        print(format_args!("stream {id} lacks {missing}, and has {later}\n"))?;
     }
     Ok(())
 }

@@ -11,6 +11,7 @@
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
+use std::process::ExitCode;
 
 use ringwal::cli_support::has_made_change;
 use ringwal::replication::ShardId;
@@ -115,6 +116,11 @@ impl fmt::Display for Failure {
             Failure::Passed { message, .. } => f.write_str(message),
         }
     }
+}
+
+/// The exit code of a command that gives a verdict.
+pub(crate) fn exit_code(has_passed: bool) -> ExitCode {
+    if has_passed { ExitCode::SUCCESS } else { ExitCode::from(FAILED) }
 }
 
 pub(crate) fn code_of(error: &Error) -> u8 {

@@ -2,17 +2,22 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use ringwal::Error;
 use ringwal::cli_support::ShardSet;
 use ringwal::cli_support::left_out::{list, other_shards_note, require_one_shard};
 use ringwal::replication::ShardId;
+use serde_json::Value;
 
 use crate::options::log_dir::{log_dir, no_shard_in};
 use crate::output::advice::set_shard;
-use crate::output::exit::Failure;
-use crate::output::stdio::say_also;
+use crate::output::exit::{FAILED, Failure, USAGE, exit_code};
+use crate::output::json::exact;
+use crate::output::stdio::{print, say_also};
+use crate::util::text::count;
 
 /// If a command would take shard 0 of several by default, refuses it or names the others. A note
 /// changes no exit code, even if it cannot be written.
@@ -30,17 +35,12 @@ pub(crate) fn check_default_shard(matches: &ArgMatches) -> Result<(), Failure> {
     };
     let may_create =
         name == "append" || matches!(command.try_get_one::<bool>("must_exist"), Ok(Some(false)));
-    // `history` compares two directories.
-    for argument in ["dir", "other"] {
-        let Ok(Some(dir)) = command.try_get_one::<PathBuf>(argument) else { continue };
-        let dir = log_dir(dir);
-        if matches!(name, "export" | "promote" | "demote") {
-            return require_one_shard(&dir).map_err(Failure::Request);
-        }
-        if name_other_shards(&dir, may_create, next_step) {
-            break;
-        }
+    let Ok(Some(dir)) = command.try_get_one::<PathBuf>("dir") else { return Ok(()) };
+    let dir = log_dir(dir);
+    if matches!(name, "export" | "promote" | "demote" | "repair") {
+        return require_one_shard(&dir).map_err(Failure::Request);
     }
+    name_other_shards(&dir, may_create, next_step);
     Ok(())
 }
 
@@ -56,6 +56,83 @@ pub(crate) fn name_other_shards(dir: &Path, may_create: bool, next_step: &str) -
         return true;
     }
     false
+}
+
+/// Judges the shard that is `given`, or else every shard of `dirs`. `judge` prints its report, and
+/// returns whether the shard has passed. Its second argument is the shard, if the report is one of
+/// several and must name it.
+pub(crate) fn judge_shards(
+    dirs: &[&Path],
+    given: Option<u16>,
+    is_json: bool,
+    mut judge: impl FnMut(ShardId, Option<ShardId>) -> Result<bool, Failure>,
+) -> Result<ExitCode, Failure> {
+    if let Some(shard) = given {
+        return judge(ShardId::new(shard), None).map(exit_code);
+    }
+    let dirs = Vec::from_iter(dirs.iter().map(|dir| log_dir(dir)));
+    let mut all = Vec::new();
+    for dir in &dirs {
+        match AllShards::of(dir) {
+            // The report on shard 0 has the better message for a path without a log.
+            Err(Failure::Log(Error::NotALog { .. })) => {}
+            shards => all.push(shards?),
+        }
+    }
+    if all.len() < dirs.len() || all.iter().all(|shards| shards.present().len() == 1) {
+        return judge(ShardId::SINGLE, None).map(exit_code);
+    }
+    let expected = all.iter().flat_map(|shards| shards.expected.iter().copied()).collect();
+    each_shard(&expected, is_json, |shard| {
+        let mut having = all.iter().filter(|shards| shards.expected.contains(&shard));
+        having.try_for_each(|shards| shards.require_present(shard))?;
+        judge(shard, Some(shard))
+    })
+}
+
+/// Calls `judge` for each shard, even after a failure, and names those that have not passed.
+pub(crate) fn each_shard(
+    shards: &BTreeSet<ShardId>,
+    is_json: bool,
+    mut judge: impl FnMut(ShardId) -> Result<bool, Failure>,
+) -> Result<ExitCode, Failure> {
+    let mut failed = Vec::new();
+    let mut code = USAGE;
+    for &shard in shards {
+        set_shard(shard);
+        if !is_json {
+            print(format_args!("shard:    {shard}\n"))?;
+        }
+        let failure_code = match judge(shard) {
+            Ok(true) => continue,
+            Ok(false) => FAILED,
+            Err(failure @ Failure::Output(_)) => return Err(failure),
+            Err(failure) => {
+                let failure = failure.in_shard(shard);
+                say_also(format_args!("ringwal: {failure}"));
+                failure.code()
+            }
+        };
+        failed.push(shard);
+        // A shard that cannot be read must not hide the damage in another.
+        if failure_code == FAILED {
+            code = FAILED;
+        }
+    }
+    let Some(listed) = list(failed.iter().map(ShardId::to_string)) else {
+        return Ok(ExitCode::SUCCESS);
+    };
+    let all = count(shards.len() as u64, "shard");
+    say_also(format_args!("ringwal: {} of {all} failed: shard {listed}", failed.len()));
+    Ok(ExitCode::from(code))
+}
+
+/// A report as a line of JSON, with the field `shard` if it is one of several.
+pub(crate) fn json_line(mut report: Value, named: Option<ShardId>) -> String {
+    if let Some(shard) = named {
+        report["shard"] = shard.get().into();
+    }
+    format!("{}\n", exact(report))
 }
 
 /// The shards that `verify` and `backup` take if `--shard` names none.
