@@ -65,7 +65,7 @@ pub(crate) fn check(old: &Path, scratch: &Path, totals: &mut Totals) -> Result<(
             imported
         }
         (Err(Error::Import { .. }), None) => {
-            same("what is left of a refusal", has_partial(scratch)? || new.exists(), false)?;
+            same("what is left of a refusal", has_partial(scratch)? || is_there(&new), false)?;
             totals.damaged += 1;
             import_up_to_damage(old, &new).map_err(|error| format!("up to the damage: {error}"))?
         }
@@ -164,7 +164,7 @@ fn refused_while_open(old: &Path, scratch: &Path) -> Result<(), Broken> {
     let refused = import(&copy, &new);
     drop(lock);
     match refused {
-        Err(Error::Locked { .. }) if !new.exists() => Ok(()),
+        Err(Error::Locked { .. }) if !is_there(&new) => Ok(()),
         other => Err(format!("it is open, and an import says: {other:?}")),
     }
 }
@@ -206,4 +206,9 @@ fn same<T: PartialEq + fmt::Debug>(what: &str, found: T, expected: T) -> Result<
     const SHOWN_MAX: usize = 500;
     let shown = |value: T| format!("{value:?}").chars().take(SHOWN_MAX).collect::<String>();
     Err(format!("{what}: {}\nexpected: {}", shown(found), shown(expected)))
+}
+
+/// A path that cannot be looked at may exist, so it fails the check.
+fn is_there(path: &Path) -> bool {
+    path.try_exists().unwrap_or(true)
 }

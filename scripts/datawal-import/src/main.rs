@@ -102,7 +102,7 @@ fn directories(corpus: &Path) -> Result<Vec<PathBuf>, Broken> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(corpus).map_err(failed)? {
         let path = entry.map_err(failed)?.path();
-        if path.is_dir() {
+        if path.metadata().map_err(failed)?.is_dir() {
             found.push(path);
         }
     }

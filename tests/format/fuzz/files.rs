@@ -8,7 +8,6 @@
 //! to hold. The last file may be shorter than its length says.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use ringwal::format::{
     HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, SLOT_BYTES, SLOT_DISTANCE, digest, slot_of,
@@ -152,7 +151,6 @@ fn array_at(bytes: &[u8], at: usize) -> Option<[u8; 4]> {
 
 /// A directory that is quick to write to, if there is one.
 pub fn scratch() -> TempDir {
-    let quick = Path::new("/dev/shm");
-    let made = if quick.is_dir() { tempfile::tempdir_in(quick) } else { tempfile::tempdir() };
+    let made = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir());
     made.expect("a temporary directory")
 }
