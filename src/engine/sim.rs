@@ -163,9 +163,8 @@ impl Builder {
     /// exchanges the disks. Unstable.
     #[doc(hidden)]
     pub fn replace_sim(self, old: &SimDisk, new: &SimDisk) -> Result<()> {
-        let consumers =
-            |disk: &SimDisk| Consumers::of_files(Arc::new(disk.clone()), self.options.shard);
-        consumers(new).keep_those_of(&consumers(old))?;
+        let stored = |disk: &SimDisk| self.clone().consumers_sim(disk).stored();
+        stored(new).keep_those_of(&stored(old))?;
         crate::io::Storage::sync_dir(new)
     }
 

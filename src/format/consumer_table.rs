@@ -152,7 +152,7 @@ fn decode(bytes: &[u8]) -> Option<ConsumerTable> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::{Copier, CursorRole, EpochLink, Trail};
+    use crate::format::{CopyState, EpochLink, Owner, Trail};
 
     fn golden() -> (Vec<u8>, ConsumerTable) {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors/v1.table");
@@ -164,12 +164,12 @@ mod tests {
             committed_nanos: 1_700_000_000_000_000_001,
             lag_bytes_max: 123_456,
             idle_nanos_max: u64::MAX,
-            role: CursorRole::Consumer,
-            placed_seq: 41,
+            owner: Owner::Application { placed_seq: 41 },
             trail: Trail::of(&[EpochLink { id: 5, after: 40 }]),
             ..Cursor::default()
         };
-        let archive = Cursor { role: CursorRole::Copy, copier: Some(Copier::Archiver), ..billing };
+        let owner = Owner::Archiver { copy: CopyState::default(), archive: None };
+        let archive = Cursor { owner, ..billing };
         let cursors = [("archive", Some(archive)), ("billing", Some(billing)), ("damaged", None)]
             .map(|(name, cursor)| (name.to_owned(), cursor.map(|it| it.for_copy())));
         let table = ConsumerTable { cursors: cursors.into(), spool_bytes: Some(1 << 20) };

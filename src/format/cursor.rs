@@ -42,6 +42,10 @@
 //! Release 0.2.0 treats revision 2 as revision 1, and so clears its fields in the same way. A slot
 //! has the lowest revision that holds its fields.
 
+mod owner;
+
+pub(crate) use owner::{Confirmation, CopyState, Owner};
+
 use super::history::EpochLink;
 use super::{u32_at, u64_at};
 use crate::error::CONSUMER_NAME_BYTES_MAX;
@@ -51,6 +55,11 @@ const MAGIC: [u8; 4] = *b"RWCU";
 const DIGEST_AT: usize = 72;
 const SLOT_BYTES: usize = 80;
 const EXTENSION_VERSION: u8 = 1;
+const ROLE_UNKNOWN: u8 = 0;
+const ROLE_CONSUMER: u8 = 1;
+const ROLE_COPY: u8 = 2;
+const ROLE_UNCONFIRMED: u8 = 3;
+const ROLE_SUPERSEDED: u8 = 4;
 const FLAGS_AT: usize = 83;
 const FLAG_ARCHIVER: u8 = 1;
 const FLAG_FOLLOWER: u8 = 2;
@@ -71,8 +80,8 @@ const LINKS_MAX: usize = 24;
 const NO_EPOCH: u64 = 0;
 const EXTENSION_DIGEST_AT: usize = TRAIL_AT + 16 * LINKS_MAX;
 const ARCHIVE_AT: usize = EXTENSION_DIGEST_AT - 16;
-const OLD_LAG_BYTES: u64 = 1 << 30;
-const OLD_IDLE_NANOS: u64 = 7 * 24 * 3600 * 1_000_000_000;
+const DEFAULT_LAG_BYTES: u64 = 1 << 30;
+const DEFAULT_IDLE_NANOS: u64 = 7 * 24 * 3600 * 1_000_000_000;
 
 /// The version of the cursor format, which is independent of the log's.
 pub(crate) const CURSOR_VERSION: u8 = 1;
@@ -122,48 +131,6 @@ impl Trail {
     }
 }
 
-/// What a cursor's position stands for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum CursorRole {
-    /// The cursor is from an earlier release.
-    #[default]
-    Unknown,
-    /// The records that an application has processed.
-    Consumer,
-    /// The records that a copy durably has.
-    Copy,
-    /// The records to keep for a copy that is incomplete, or that has been seen to lack them.
-    Unconfirmed,
-    /// Like `Unconfirmed`, for a copy that knows of a promotion which superseded this log.
-    Superseded,
-}
-
-const ROLES: [CursorRole; 5] = [
-    CursorRole::Unknown,
-    CursorRole::Consumer,
-    CursorRole::Copy,
-    CursorRole::Unconfirmed,
-    CursorRole::Superseded,
-];
-
-/// The kind of copy that last used a cursor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Copier {
-    /// An archiver, or any other user of a `Feed`. The log cannot repeat what such a copy misses.
-    Archiver,
-    /// A follower, whose replica can be copied again without a loss.
-    Follower,
-}
-
-impl Copier {
-    fn flag(self) -> u8 {
-        match self {
-            Copier::Archiver => FLAG_ARCHIVER,
-            Copier::Follower => FLAG_FOLLOWER,
-        }
-    }
-}
-
 /// The contents of one slot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cursor {
@@ -175,30 +142,18 @@ pub(crate) struct Cursor {
     pub(crate) committed_nanos: u64,
     pub(crate) lag_bytes_max: u64,
     pub(crate) idle_nanos_max: u64,
-    pub(crate) role: CursorRole,
-    /// `None` for an application's consumer, and if an earlier release wrote the cursor last.
-    pub(crate) copier: Option<Copier>,
+    pub(crate) owner: Owner,
     /// Whether the cursor came with a copy of the log, and has not been moved since.
     pub(crate) is_carried_over: bool,
-    /// Whether the log could not continue the follower's replica when that last connected.
-    pub(crate) is_refused: bool,
     /// The log's last record when the follower first connected, or when the log was copied with
     /// this cursor; 0 once the cursor has reached it. The records up to it count against no limit.
     /// All ones in a copy that waits for its archiver.
     pub(crate) first_copy_end: u64,
-    /// The first record that a copy was given. It is stored for every role but `Consumer`.
-    pub(crate) start_seq: u64,
-    /// The record at which a consumer was created or last reset. It is stored for that role only.
-    pub(crate) placed_seq: u64,
     /// How often the cursor was reset after its first use. The count stops at its maximum.
     pub(crate) resets: u16,
     /// Whether a user has set each limit, so that it is no default, whatever its value.
     pub(crate) is_lag_chosen: bool,
     pub(crate) is_idle_chosen: bool,
-    /// Whether the replica has consumers of its own. It is stored for a follower only.
-    pub(crate) has_consumers: bool,
-    /// The archive that the cursor serves, if that is known. It is stored for an archiver only.
-    pub(crate) archive: Option<u64>,
     pub(crate) trail: Trail,
 }
 
@@ -212,12 +167,23 @@ pub(crate) enum CursorError {
 impl Cursor {
     /// Whether the position is known to be that of a follower or an archive.
     pub(crate) fn is_of_copy(&self) -> bool {
-        !matches!(self.role, CursorRole::Consumer | CursorRole::Unknown)
+        !matches!(self.owner, Owner::Application { .. } | Owner::Unknown { is_copy: false, .. })
+    }
+
+    /// This cursor with a change to the state of its copy. An application's stays as it is.
+    pub(crate) fn with_copy(mut self, change: impl FnOnce(&mut CopyState)) -> Cursor {
+        self.owner.copy_mut().map(change);
+        self
+    }
+
+    /// The record at which an application's consumer was created or last reset; otherwise 0.
+    pub(crate) fn placed_seq(&self) -> u64 {
+        if let Owner::Application { placed_seq } = self.owner { placed_seq } else { 0 }
     }
 
     /// Whether the position is known to be where the consumer was created or last reset.
     pub(crate) fn is_unused(&self) -> bool {
-        self.seq == 0 || self.placed_seq.checked_sub(1) == Some(self.seq)
+        self.seq == 0 || self.placed_seq().checked_sub(1) == Some(self.seq)
     }
 
     /// Whether the consumer is known to be where it was created, and never to have committed.
@@ -230,11 +196,11 @@ impl Cursor {
         self.resets.saturating_add(u16::from(!self.was_never_used()))
     }
 
-    /// This cursor without the limits that releases up to 0.1.16 gave to every consumer. Nobody
-    /// asked for them, and they lose records.
-    pub(crate) fn without_old_defaults(self) -> Cursor {
-        let has_them = self.lag_bytes_max == OLD_LAG_BYTES
-            && self.idle_nanos_max == OLD_IDLE_NANOS
+    /// This cursor without a follower's default limits, for another owner. Nobody asked for them,
+    /// and they lose records.
+    pub(crate) fn without_default_limits(self) -> Cursor {
+        let has_them = self.lag_bytes_max == DEFAULT_LAG_BYTES
+            && self.idle_nanos_max == DEFAULT_IDLE_NANOS
             && !self.is_lag_chosen
             && !self.is_idle_chosen;
         if !has_them {
@@ -250,9 +216,13 @@ impl Cursor {
             return Cursor { generation: 0, first_copy_end: 0, ..carried };
         }
         // An archive knows its own position, and may be behind the cursor or a new one.
+        let copy = CopyState { confirmation: Confirmation::Unconfirmed, ..CopyState::default() };
         Cursor {
-            role: CursorRole::Unconfirmed,
-            copier: self.copier,
+            owner: match self.owner {
+                Owner::Archiver { .. } => Owner::Archiver { copy, archive: None },
+                Owner::Follower { has_consumers, .. } => Owner::Follower { copy, has_consumers },
+                _ => Owner::Unknown { copy, is_copy: true },
+            },
             lag_bytes_max: self.lag_bytes_max,
             idle_nanos_max: self.idle_nanos_max,
             is_lag_chosen: self.is_lag_chosen,
@@ -311,16 +281,15 @@ impl Cursor {
         slot[FIRST_COPY_HIGH_AT..][..4].copy_from_slice(&first_copy_end[4..]);
         sign(&mut slot, DIGEST_AT);
         let mut links = self.trail.links();
-        if let Some(archive) = self.served_archive() {
+        if let Owner::Archiver { archive: Some(archive), .. } = self.owner {
             // An archive stores the log's whole history, so its cursor can spare the oldest epoch.
             links = &links[links.len().saturating_sub(LINKS_MAX - 1)..];
             slot[ARCHIVE_AT..][..8].copy_from_slice(&archive.to_le_bytes());
         }
-        let extension = [EXTENSION_VERSION, self.role as u8, links.len() as u8, flags];
+        let extension = [EXTENSION_VERSION, self.role(), links.len() as u8, flags];
         slot[SLOT_BYTES..][..4].copy_from_slice(&extension);
         let links = links.iter().flat_map(|link| [link.id, link.after]);
-        let first =
-            if self.role == CursorRole::Consumer { self.placed_seq } else { self.start_seq };
+        let first = self.owner.copy().map_or(self.placed_seq(), |copy| copy.start_seq);
         let words = [first].into_iter().chain(links);
         for (word, bytes) in words.zip(slot[TRAIL_AT - 8..].as_chunks_mut().0) {
             *bytes = word.to_le_bytes();
@@ -329,19 +298,32 @@ impl Cursor {
         slot
     }
 
-    fn served_archive(&self) -> Option<u64> {
-        if self.copier == Some(Copier::Archiver) { self.archive } else { None }
+    fn role(&self) -> u8 {
+        match self.owner.copy().map(|copy| copy.confirmation) {
+            None => ROLE_CONSUMER,
+            Some(Confirmation::Confirmed) if self.is_of_copy() => ROLE_COPY,
+            Some(Confirmation::Confirmed) => ROLE_UNKNOWN,
+            Some(Confirmation::Unconfirmed) => ROLE_UNCONFIRMED,
+            Some(Confirmation::Superseded) => ROLE_SUPERSEDED,
+        }
     }
 
     fn flags(&self) -> u8 {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
-        self.copier.map_or(0, Copier::flag)
+        let of_owner = match self.owner {
+            Owner::Follower { has_consumers: has, .. } => {
+                FLAG_FOLLOWER | flag(has, FLAG_HAS_CONSUMERS)
+            }
+            Owner::Archiver { archive, .. } => {
+                FLAG_ARCHIVER | flag(archive.is_some(), FLAG_ARCHIVE)
+            }
+            Owner::Application { .. } | Owner::Unknown { .. } => 0,
+        };
+        of_owner
             | flag(self.is_carried_over, FLAG_CARRIED_OVER)
-            | flag(self.is_refused, FLAG_REFUSED)
+            | flag(self.owner.copy().is_some_and(|copy| copy.is_refused), FLAG_REFUSED)
             | flag(self.is_lag_chosen, FLAG_LAG_CHOSEN)
             | flag(self.is_idle_chosen, FLAG_IDLE_CHOSEN)
-            | flag(self.has_consumers && self.copier == Some(Copier::Follower), FLAG_HAS_CONSUMERS)
-            | flag(self.served_archive().is_some(), FLAG_ARCHIVE)
     }
 
     /// A whole file with this cursor in both slots.
@@ -379,10 +361,10 @@ impl Cursor {
             idle_nanos_max: u64_at(&slot, 64),
             ..extension
         };
-        // A copy of unknown kind may be a follower, which still has these limits by default.
+        // Releases up to 0.1.16 gave every owner the limits that only a follower has by default.
         let had_defaults =
-            cursor.role == CursorRole::Consumer || cursor.copier == Some(Copier::Archiver);
-        Ok(if had_defaults { cursor.without_old_defaults() } else { cursor })
+            matches!(cursor.owner, Owner::Application { .. } | Owner::Archiver { .. });
+        Ok(if had_defaults { cursor.without_default_limits() } else { cursor })
     }
 
     fn decode_extension(bytes: &[u8]) -> Option<Cursor> {
@@ -391,28 +373,34 @@ impl Cursor {
         let links = slot[TRAIL_AT..EXTENSION_DIGEST_AT].get(..16 * usize::from(len))?;
         let link = |bytes: &[u8; 16]| EpochLink { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
         let trail = Trail::of(&links.as_chunks().0.iter().map(link).collect::<Vec<_>>());
-        let role = *ROLES.get(usize::from(role))?;
-        let first = u64_at(slot, TRAIL_AT - 8);
-        let (start_seq, placed_seq) =
-            if role == CursorRole::Consumer { (0, first) } else { (first, 0) };
         let has_revision_2 = slot[REVISION_AT] >= 2;
         let flags = slot[FLAGS_AT] & if has_revision_2 { u8::MAX } else { FLAGS_OF_REVISION_1 };
         let has = |flag: u8| flags & flag != 0;
         let resets = u16::from_le_bytes([slot[RESETS_AT], slot[RESETS_AT + 1]]);
+        let confirmation = match role {
+            ROLE_UNKNOWN | ROLE_CONSUMER | ROLE_COPY => Confirmation::Confirmed,
+            ROLE_UNCONFIRMED => Confirmation::Unconfirmed,
+            ROLE_SUPERSEDED => Confirmation::Superseded,
+            _ => return None,
+        };
+        let first = u64_at(slot, TRAIL_AT - 8);
+        let copy = CopyState { confirmation, start_seq: first, is_refused: has(FLAG_REFUSED) };
+        let archive = has(FLAG_ARCHIVE).then(|| u64_at(slot, ARCHIVE_AT));
+        let has_consumers = has(FLAG_HAS_CONSUMERS);
         let cursor = Cursor {
-            role,
-            copier: [Copier::Archiver, Copier::Follower].into_iter().find(|it| has(it.flag())),
+            owner: match role {
+                ROLE_CONSUMER => Owner::Application { placed_seq: first },
+                ROLE_UNKNOWN => Owner::Unknown { copy, is_copy: false },
+                _ if has(FLAG_ARCHIVER) => Owner::Archiver { copy, archive },
+                _ if has(FLAG_FOLLOWER) => Owner::Follower { copy, has_consumers },
+                _ => Owner::Unknown { copy, is_copy: true },
+            },
             is_carried_over: has(FLAG_CARRIED_OVER),
-            is_refused: has(FLAG_REFUSED),
             resets: if has_revision_2 { resets } else { 0 },
             is_lag_chosen: has(FLAG_LAG_CHOSEN),
             is_idle_chosen: has(FLAG_IDLE_CHOSEN),
-            has_consumers: has(FLAG_HAS_CONSUMERS),
-            archive: has(FLAG_ARCHIVE).then(|| u64_at(slot, ARCHIVE_AT)),
             first_copy_end: u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32
                 | u64::from(u32_at(slot, FIRST_COPY_LOW_AT)),
-            start_seq,
-            placed_seq,
             trail,
             ..Cursor::default()
         };
@@ -450,111 +438,4 @@ pub(super) fn is_signed(slot: &[u8], at: usize) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors");
-
-    fn read(name: &str) -> Vec<u8> {
-        std::fs::read(format!("{GOLDEN_DIR}/{name}.cursor")).unwrap()
-    }
-
-    fn golden() -> [(Vec<u8>, Cursor); 4] {
-        let archiver = Cursor {
-            generation: 3,
-            seq: 42,
-            time_nanos: 1_700_000_000_000_000_000,
-            crc: 0x1122_3344,
-            cuts: 1,
-            committed_nanos: 1_700_000_000_000_000_001,
-            lag_bytes_max: u64::MAX,
-            idle_nanos_max: u64::MAX,
-            role: CursorRole::Copy,
-            copier: Some(Copier::Archiver),
-            start_seq: 41,
-            trail: Trail::of(&[EpochLink { id: 5, after: 40 }]),
-            ..Cursor::default()
-        };
-        let follower = Cursor {
-            lag_bytes_max: 1 << 30,
-            idle_nanos_max: 604_800_000_000_000,
-            copier: Some(Copier::Follower),
-            first_copy_end: 0x0102_0304_0506_0708,
-            ..archiver
-        };
-        let copied = Cursor { is_carried_over: true, first_copy_end: u64::MAX, ..archiver };
-        let refused = Cursor { is_refused: true, ..follower };
-        [("archiver", archiver), ("follower", follower), ("copied", copied), ("refused", refused)]
-            .map(|(name, cursor)| (read(&format!("v1-{name}")), cursor))
-    }
-
-    #[test]
-    fn the_golden_cursors_of_copies_are_read_and_equal_what_this_version_writes() {
-        for (file, cursor) in golden() {
-            assert_eq!(Cursor::newest(&file), Ok((cursor, 0)));
-            assert_eq!(cursor.encode_file(), file);
-        }
-    }
-
-    /// Each cursor of revision 2, with its file, and with what revision 1 has of it.
-    fn golden_of_revision_2() -> [(Vec<u8>, Cursor, Cursor); 3] {
-        let [(_, archiver), (_, follower), ..] = golden();
-        let epochs: Vec<_> = (1..=23).map(|id| EpochLink { id, after: id }).collect();
-        let archiver = Cursor { trail: Trail::of(&epochs), ..archiver };
-        let role = CursorRole::Consumer;
-        let consumer = Cursor { role, copier: None, start_seq: 0, placed_seq: 41, ..follower };
-        let unlimited = Cursor { lag_bytes_max: u64::MAX, idle_nanos_max: u64::MAX, ..consumer };
-        [
-            ("archiver", Cursor { archive: Some(0x1112_1314_1516_1718), ..archiver }, archiver),
-            ("follower", Cursor { has_consumers: true, is_lag_chosen: true, ..follower }, follower),
-            ("consumer", Cursor { resets: 0x0102, is_idle_chosen: true, ..consumer }, unlimited),
-        ]
-        .map(|(name, cursor, earlier)| (read(&format!("v1.2-{name}")), cursor, earlier))
-    }
-
-    #[test]
-    fn the_golden_cursors_of_revision_2_are_read_and_equal_what_this_version_writes() {
-        for (file, cursor, _) in golden_of_revision_2() {
-            assert_eq!(file[REVISION_AT], 2);
-            assert_eq!(Cursor::newest(&file), Ok((cursor, 0)));
-            assert_eq!(cursor.encode_file(), file);
-        }
-    }
-
-    #[test]
-    fn revision_1_has_none_of_the_later_fields_whatever_their_bytes_are() {
-        for (_, cursor, earlier) in golden_of_revision_2() {
-            let mut slot = cursor.encode();
-            slot[REVISION_AT] = 1;
-            sign(&mut slot, DIGEST_AT);
-            sign(&mut slot, EXTENSION_DIGEST_AT);
-            assert_eq!(Cursor::decode(&slot), Ok(earlier));
-        }
-    }
-
-    #[test]
-    fn the_id_of_an_archive_displaces_only_the_oldest_epoch_of_a_full_trail() {
-        let [(_, archiver, _), ..] = golden_of_revision_2();
-        let epochs: Vec<_> = (1..=24).map(|id| EpochLink { id, after: id }).collect();
-        let full = Cursor { trail: Trail::of(&epochs), ..archiver };
-        let trail = Trail::of(&epochs[1..]);
-        assert_eq!(Cursor::decode(&full.encode()), Ok(Cursor { trail, ..full }));
-    }
-
-    #[test]
-    fn damage_to_any_byte_of_one_slot_leaves_the_other_slot_current() {
-        let plain = Cursor { generation: 3, seq: 9, crc: 7, cuts: 1, ..Cursor::default() };
-        let trail = Trail::of(&[EpochLink { id: 5, after: 2 }; 30]);
-        let cursor = Cursor { role: CursorRole::Copy, start_seq: 4, trail, ..plain };
-        let file = cursor.encode_file();
-        assert_eq!(file.len(), CURSOR_BYTES);
-        for at in 0..CURSOR_SLOT_BYTES {
-            let mut damaged = file.clone();
-            damaged[at] ^= 0x42;
-            assert_eq!(Cursor::newest(&damaged), Ok((cursor, 1)), "byte {at}");
-            damaged[CURSOR_SLOT_DISTANCE + at] ^= 0x42;
-            assert_eq!(Cursor::newest(&damaged), Err(CursorError::Damaged), "byte {at}");
-            assert_eq!(Cursor::newest(&file[..at]), Err(CursorError::Damaged), "{at} bytes");
-        }
-    }
-}
+mod tests;

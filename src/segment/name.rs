@@ -128,6 +128,27 @@ pub(crate) fn lock_name(shard: ShardId) -> String {
     format!("{}lock", prefix(shard))
 }
 
+/// What a log is, by the markers in its directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Log,
+    Replica,
+    IncompleteReplica,
+}
+
+impl Role {
+    /// The role of a shard in whose directory `has` finds a file.
+    pub(crate) fn of(shard: ShardId, has: impl Fn(&String) -> bool) -> Role {
+        if has(&incomplete_name(shard)) {
+            Role::IncompleteReplica
+        } else if has(&replica_name(shard)) {
+            Role::Replica
+        } else {
+            Role::Log
+        }
+    }
+}
+
 /// The name of the file that marks a replica.
 pub(crate) fn replica_name(shard: ShardId) -> String {
     format!("{}replica", prefix(shard))

@@ -10,7 +10,7 @@ use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::{Cursor, CursorRole};
+use crate::format::Confirmation;
 use crate::seq::Seq;
 use crate::sync::now;
 
@@ -106,29 +106,25 @@ impl Consumers {
         log.shared().queue().expect_back(count as u32, now());
     }
 
-    /// Whether the log is on a simulated disk, which only its owner's thread may use.
-    pub(crate) fn is_simulated(&self) -> bool {
-        // Under a model checker, such a log has threads.
-        cfg!(unix) && !cfg!(ringwal_model) && self.0.dir.storage.dir_file().is_none()
-    }
-
     /// What the cursor `name` confirms; `None` if there is no such consumer. A cursor before
     /// `wanted` confirms nothing, which saves comparing it with the log.
     pub(crate) fn confirmed(&self, name: &str, wanted: Seq) -> Result<Option<Confirmed>> {
         self.require_log()?;
         let at = self.now()?;
         let Some(cursor) = self.cursor(name)? else { return Ok(None) };
-        let last_seq = match cursor.role {
-            CursorRole::Copy | CursorRole::Unknown if cursor.seq < wanted.get() => Seq::NONE,
-            CursorRole::Copy | CursorRole::Unknown => {
+        let Some(copy) = cursor.owner.copy() else {
+            return Ok(Some(Confirmed { start_seq: Seq::NONE, last_seq: Seq::NONE, at }));
+        };
+        let last_seq = match copy.confirmation {
+            Confirmation::Confirmed if cursor.seq >= wanted.get() => {
                 self.0.view(TailFrom::First)?.last_common(&cursor)
             }
-            CursorRole::Consumer | CursorRole::Unconfirmed => Seq::NONE,
-            CursorRole::Superseded => {
+            Confirmation::Confirmed | Confirmation::Unconfirmed => Seq::NONE,
+            Confirmation::Superseded => {
                 return Err(ReplicationError::Superseded { last_common: None }.into());
             }
         };
-        Ok(Some(Confirmed { start_seq: Seq::new(cursor.start_seq), last_seq, at }))
+        Ok(Some(Confirmed { start_seq: Seq::new(copy.start_seq), last_seq, at }))
     }
 
     /// Records that the copy `name`, which ends at `end`, was turned away with `error`. If that
@@ -141,11 +137,11 @@ impl Consumers {
             error,
             Error::Replication(ReplicationError::Gap { .. } | ReplicationError::Diverged { .. })
         );
-        let role = match error {
-            _ if cursor.role == CursorRole::Consumer => return Ok(()),
-            Error::Replication(ReplicationError::Superseded { .. }) => CursorRole::Superseded,
-            _ if end.map_or(0, |end| end.seq.get()) < cursor.seq => CursorRole::Unconfirmed,
-            _ if is_refused => cursor.role,
+        let Some(copy) = cursor.owner.copy() else { return Ok(()) };
+        let confirmation = match error {
+            Error::Replication(ReplicationError::Superseded { .. }) => Confirmation::Superseded,
+            _ if end.map_or(0, |end| end.seq.get()) < cursor.seq => Confirmation::Unconfirmed,
+            _ if is_refused => copy.confirmation,
             _ => return Ok(()),
         };
         match self.0.dir.lock(name, false) {
@@ -154,7 +150,10 @@ impl Consumers {
             locked => {
                 let mut file = locked?;
                 let Some(stored) = file.load()? else { return Ok(()) };
-                file.write(Cursor { role, is_refused: is_refused || stored.is_refused, ..stored })
+                file.write(stored.with_copy(|copy| {
+                    copy.confirmation = confirmation;
+                    copy.is_refused |= is_refused;
+                }))
             }
         }
     }

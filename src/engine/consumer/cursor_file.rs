@@ -20,7 +20,7 @@ use crate::clock::Clock;
 use crate::engine::read::position::Position;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
-    CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Copier, Cursor, CursorError, State, Trail,
+    CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Owner, State, Trail,
     is_consumer_name,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
@@ -46,8 +46,9 @@ pub(super) fn cursor_at(cursor: Cursor, position: Position, cuts: u64, trail: Tr
     let seq = seq.get();
     // Otherwise a cut or a reset would exempt records from the limits a second time.
     let first_copy_end = if seq < cursor.first_copy_end { cursor.first_copy_end } else { 0 };
-    let cursor = Cursor { first_copy_end, is_carried_over: false, is_refused: false, ..cursor };
+    let cursor = Cursor { first_copy_end, is_carried_over: false, ..cursor };
     Cursor { seq, time_nanos, crc, cuts, trail, committed_nanos, ..cursor }
+        .with_copy(|copy| copy.is_refused = false)
 }
 
 /// Returns a copied `cursor` as it begins in a log that has `state` and ends at `last_seq`.
@@ -60,7 +61,7 @@ pub(super) fn begun_in(cursor: &Cursor, state: &State, last_seq: Seq) -> Cursor 
         return Cursor { cuts: cursor.cuts.min(cuts), trail, first_copy_end, ..*cursor };
     }
     // An unmarked cursor may be a follower's, and then nothing would ever release its records.
-    let is_archiver = cursor.copier == Some(Copier::Archiver);
+    let is_archiver = matches!(cursor.owner, Owner::Archiver { .. });
     Cursor {
         seq: state.first_seq - 1,
         cuts,
@@ -86,14 +87,19 @@ impl CursorDir {
         CursorDir { storage, shard, kind: ConsumerFile::Cursor, may_lag: false }
     }
 
-    /// The names of the shard's files, and perhaps of others.
-    pub(super) fn files(&self) -> Result<Vec<String>> {
-        if self.may_lag { self.storage.list_recent(self.shard) } else { self.storage.list() }
+    /// The cursors that this log, if it is a replica, has of its leader.
+    pub(super) fn of_leader(&self) -> CursorDir {
+        CursorDir { kind: ConsumerFile::Leader, ..self.clone() }
+    }
+
+    pub(super) fn has(&self, name: &str) -> Result<bool> {
+        Ok(self.names()?.iter().any(|it| it == name))
     }
 
     /// The names of the consumers, sorted, including those whose cursor has vanished.
     pub(super) fn names(&self) -> Result<Vec<String>> {
-        let files = self.files()?;
+        let files =
+            if self.may_lag { self.storage.list_recent(self.shard) } else { self.storage.list() }?;
         let is_own = self.kind == ConsumerFile::Cursor;
         let parse =
             |kind: ConsumerFile| files.iter().filter_map(move |it| kind.parse(self.shard, it));
@@ -223,7 +229,7 @@ impl CursorDir {
             }
             _ => match self.lock_name(&name)? {
                 // It was removed after the listing.
-                file if !may_create && file.file.is_none() && !self.was_created(&name)? => {
+                mut file if !may_create && file.file.is_none() && !self.was_created(&name)? => {
                     file.unlock().and(Err(ConsumerError::NotFound { name }.into()))
                 }
                 file => Ok(file),
@@ -247,14 +253,9 @@ impl CursorDir {
         let lock = self.storage.lock(&ConsumerFile::Lock.name(self.shard, &name));
         let lock = lock.map_err(in_use)?;
         lock.sign()?;
-        let file = match self.open(&name, Access::Write) {
-            Err(error) if error.is_missing() => None,
-            opened => Some(opened?),
-        };
-        let file_lock = file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
-        let dir = self.clone();
-        let file_lock = file_lock.flatten();
-        Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock, lock: Some(lock) })
+        let opened = self.unlocked(&name)?;
+        let file_lock = opened.file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
+        Ok(CursorFile { file_lock: file_lock.flatten(), lock: Some(lock), ..opened })
     }
 
     /// Opens a cursor that no other process can write, such as the leader's. It need not exist.
@@ -313,7 +314,12 @@ impl CursorFile {
         }
     }
 
-    /// The cursor that was last loaded or written.
+    /// The cursor that was last loaded or written; `None` for a new or a damaged one.
+    pub(super) fn stored(&self) -> Option<Cursor> {
+        self.current
+    }
+
+    /// Like [`stored`](Self::stored), for a consumer that is known to have a cursor.
     pub(super) fn current(&self) -> Cursor {
         self.current.unwrap_or_default()
     }
@@ -400,7 +406,7 @@ impl CursorFile {
     }
 
     /// Durably removes the consumer.
-    pub(super) fn remove(self) -> Result<()> {
+    pub(super) fn remove(&mut self) -> Result<()> {
         self.unmark_created()?;
         self.remove_if_present(&self.dir.kind.name(self.dir.shard, &self.name))?;
         crate::changes::note_change();
@@ -435,13 +441,14 @@ impl CursorFile {
     }
 
     /// Makes the removal of the cursor file durable, and removes the lock file.
-    fn unlock(self) -> Result<()> {
+    fn unlock(&mut self) -> Result<()> {
         self.dir.storage.sync_dir()?;
-        let CursorFile { dir, name, lock: Some(lock), .. } = self else { return Ok(()) };
+        let Some(lock) = self.lock.take() else { return Ok(()) };
+        let CursorFile { dir, name, .. } = self;
         // Windows cannot remove a locked file. Elsewhere the lock is held until the file is gone.
         let _held = (!cfg!(windows)).then_some(lock);
         // A leftover lock file is harmless.
-        let _removed = dir.storage.remove(&ConsumerFile::Lock.name(dir.shard, &name));
+        let _removed = dir.storage.remove(&ConsumerFile::Lock.name(dir.shard, name));
         Ok(())
     }
 

@@ -11,9 +11,8 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{Error, Result};
 use crate::format::{Comparison, Cursor, History, Lineage, State};
-use crate::io::Access;
 use crate::kind::Kind;
-use crate::segment::name::{EVENTS_DIR, incomplete_name, is_expected, is_harmless, replica_name};
+use crate::segment::name::{EVENTS_DIR, is_expected, is_harmless};
 use crate::seq::Seq;
 
 impl Consumers {
@@ -31,7 +30,7 @@ impl Consumers {
     ///
     /// As [`state`](Self::state).
     pub fn history(&self) -> Result<History> {
-        self.0.history()
+        self.stored().history()
     }
 
     /// Compares the log with a copy that has the history `copy` and ends at `end`. This is
@@ -50,7 +49,7 @@ impl Consumers {
     ///
     /// [`Error::NotALog`], [`Error::Io`].
     pub fn state(&self) -> Result<State> {
-        self.0.state()
+        self.stored().state()
     }
 
     /// The log's identity.
@@ -59,13 +58,13 @@ impl Consumers {
     ///
     /// As [`state`](Self::state).
     pub fn identity(&self) -> Result<LogIdentity> {
-        Ok(LogIdentity::of(&self.state()?))
+        self.stored().identity()
     }
 
     /// The log's id and origin. Only for the commands and the archive.
     #[doc(hidden)]
     pub fn lineage(&self) -> Result<Lineage> {
-        Ok(Lineage::new(self.state()?.log_id, self.history()?.origin()))
+        self.stored().lineage()
     }
 
     /// The log's history and its last written record, with no cut between the two reads. Only for
@@ -95,7 +94,7 @@ impl Consumers {
     /// nothing. Only for the archive.
     #[doc(hidden)]
     pub fn require_own_name(&self, name: &str, archive: ArchiveId) -> Result<()> {
-        self.require_claim(name, Claimant::Archiver(archive))
+        Claimant::Archiver(archive).require_claim(&self.0.dir, name)
     }
 
     /// Whether the log has a consumer other than the followers of replicas that have none. One
@@ -139,14 +138,7 @@ impl Consumers {
     ///
     /// [`Error::Io`] if the log's directory cannot be listed.
     pub fn is_replica(&self) -> Result<bool> {
-        let storage = &self.0.dir.storage;
-        let shard = self.0.dir.shard;
-        let markers = [replica_name(shard), incomplete_name(shard)];
-        // A waiting archiver keeps asking, and a listing would read every shard's names each time.
-        if markers.iter().any(|marker| storage.open(marker, Access::Read).is_ok()) {
-            return Ok(true);
-        }
-        Ok(storage.list()?.iter().any(|name| markers.contains(name)))
+        self.stored().is_replica()
     }
 
     /// Whether the log's path is known to lead to another directory, or to none. This handle still
@@ -192,7 +184,7 @@ impl Consumers {
         // A log of format 1, or one whose `state` is lost, does not say that it has events.
         let may_be_events =
             || matches!(self.state().ok().and_then(|it| it.kind), None | Some(Kind::Events));
-        if dir.ends_with(EVENTS_DIR) && !self.is_simulated() && may_be_events() {
+        if dir.ends_with(EVENTS_DIR) && !self.stored().is_simulated() && may_be_events() {
             paths.extend(next_to(dir));
         }
         Ok(paths)
@@ -216,36 +208,4 @@ fn next_to(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> = entries.filter(is_other).map(|entry| entry.path()).collect();
     paths.sort_unstable();
     paths
-}
-
-#[cfg(unix)]
-impl Consumers {
-    /// Whether the modes of the log, or of a directory above it, keep some users from reading it.
-    pub(crate) fn is_private(&self) -> bool {
-        use crate::engine::dir::target_dir::permissions::CopyPermissions;
-        !self.is_simulated() && CopyPermissions::is_private(&self.0.dir.storage.real_path("."))
-    }
-
-    /// Identifies the log's lock file for as long as one process holds it; 0 if there is none.
-    pub(crate) fn lock_id(&self) -> u64 {
-        use std::os::unix::fs::MetadataExt;
-        let dir = &self.0.dir;
-        let path = dir.storage.real_path(&crate::segment::name::lock_name(dir.shard));
-        let Some(Ok(lock)) = (!self.is_simulated()).then(|| path.metadata()) else { return 0 };
-        // Clones of a disk have the same inodes. Each holder writes the file, which sets its time.
-        let parts = [lock.dev(), lock.ino(), lock.mtime() as u64, lock.mtime_nsec() as u64];
-        let hash = blake3::hash(parts.map(u64::to_le_bytes).as_flattened());
-        u64::from_le_bytes(std::array::from_fn(|at| hash.as_bytes()[at]))
-    }
-}
-
-#[cfg(not(unix))]
-impl Consumers {
-    pub(crate) fn is_private(&self) -> bool {
-        false
-    }
-
-    pub(crate) fn lock_id(&self) -> u64 {
-        0
-    }
 }

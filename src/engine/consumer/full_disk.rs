@@ -89,7 +89,7 @@ impl Consumers {
     ) -> Error {
         let holder_in = |dir: &CursorDir| holder(dir, dir.names()?, oldest, false);
         match holder_in(&self.0.dir) {
-            Ok(None) if leader_holds => with_holder(error, holder_in(&self.of_leader())),
+            Ok(None) if leader_holds => with_holder(error, holder_in(&self.0.dir.of_leader())),
             own => with_holder(error, own),
         }
     }

@@ -8,12 +8,14 @@
 //! | `bookmark` | a cursor that a sink stores, and where its record is |
 //! | `feed` | a consumer for a copy of the log: batches and retention points |
 //! | `confirmed` | what the cursor of a copy confirms |
-//! | `directory` | what a copy must know about the directory of a log |
+//! | `directory` | what a copy must know about the log |
+//! | `stored_log` | the files of a log that may be closed or damaged |
 //! | `handover` | moves cursors between a leader and its replica |
 //! | `table` | reads the consumers for a copy of the log, and writes them into it |
-//! | `renewal` | renews a replica's cursors of its leader from such a table |
 //! | `replaced` | locks and keeps the consumers of a log that is being replaced |
 //! | `owner` | decides who may move a cursor, and which consumers count as a sink |
+//! | `place` | moves a cursor, for everything but a commit |
+//! | `precedence` | decides between two cursors of one name |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `full_disk` | finds the consumer to name when the disk is full |
 //! | `view` | compares a cursor with the log |
@@ -49,10 +51,12 @@ pub(crate) mod handover;
 pub(crate) mod hold;
 pub(crate) mod options;
 pub(crate) mod owner;
+mod place;
+mod precedence;
 pub(crate) mod registry;
-mod renewal;
 pub(crate) mod replaced;
 mod sink;
+pub(crate) mod stored_log;
 mod table;
 pub(crate) mod unlimited;
 pub(crate) mod view;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::clock::nanos;
 use crate::engine::read::tail::TailFrom;
-use crate::format::Cursor;
+use crate::format::{Cursor, Owner};
 
 /// The stored form of "no limit".
 pub(super) const UNLIMITED: u64 = u64::MAX;
@@ -80,11 +80,12 @@ impl ConsumerOptions {
         ConsumerOptions { idle_nanos_max: Some(nanos.unwrap_or(UNLIMITED)), ..self }
     }
 
-    /// Returns `stored`, or a cursor without limits, with the limits that are set.
+    /// Returns `stored`, or an application's new cursor, with the limits that are set.
     pub(super) fn applied_to(&self, stored: Option<Cursor>) -> Cursor {
         let cursor = stored.unwrap_or(Cursor {
             lag_bytes_max: UNLIMITED,
             idle_nanos_max: UNLIMITED,
+            owner: Owner::Application { placed_seq: 0 },
             ..Cursor::default()
         });
         Cursor {
@@ -97,20 +98,24 @@ impl ConsumerOptions {
     }
 }
 
-/// Gives a follower's `cursor` the defaults for each limit that nobody has chosen.
+/// Gives `cursor` to a follower, with the defaults for each limit that nobody has chosen.
 ///
 /// A replica can be copied again, so its limits lose nothing, unless it has consumers: those would
 /// miss the records in between. The limits themselves change, and not only the flag, so that a
 /// writer of an earlier release keeps the records too.
-pub(super) fn with_follower_defaults(cursor: Cursor, has_consumers: bool) -> Cursor {
+pub(super) fn for_follower(cursor: Cursor, has_consumers: bool) -> Cursor {
     let defaults = |has_consumers: bool| {
         if has_consumers {
             return [UNLIMITED; 2];
         }
         [ConsumerOptions::LAG_BYTES_DEFAULT, nanos(ConsumerOptions::IDLE_DEFAULT)]
     };
-    // Earlier releases did not record a choice, but any other value than the default is one.
-    let [old_lag, old_idle] = defaults(cursor.has_consumers);
+    let had_defaults = matches!(
+        cursor.owner,
+        Owner::Follower { has_consumers: false, .. } | Owner::Unknown { .. }
+    );
+    // A choice may not be recorded, but any other value than the default is one.
+    let [old_lag, old_idle] = defaults(!had_defaults);
     let is_lag_chosen = cursor.is_lag_chosen || cursor.lag_bytes_max != old_lag;
     let is_idle_chosen = cursor.is_idle_chosen || cursor.idle_nanos_max != old_idle;
     let [lag, idle] = defaults(has_consumers);
@@ -119,7 +124,7 @@ pub(super) fn with_follower_defaults(cursor: Cursor, has_consumers: bool) -> Cur
         idle_nanos_max: if is_idle_chosen { cursor.idle_nanos_max } else { idle },
         is_lag_chosen,
         is_idle_chosen,
-        has_consumers,
+        owner: Owner::Follower { copy: cursor.owner.copy().unwrap_or_default(), has_consumers },
         ..cursor
     }
 }

@@ -13,8 +13,9 @@
 //!
 //! A copy of the log forgets which archive a cursor served, because it may need a new one.
 
-use crate::error::{ConsumerError, Result};
-use crate::format::{Copier, Cursor, CursorRole};
+use crate::engine::consumer::cursor_file::{CursorDir, CursorFile};
+use crate::error::{ConsumerError, Error, Result};
+use crate::format::{Confirmation, Cursor, Owner};
 
 /// What the content of an archive says about which one it is. Only for the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,58 +41,87 @@ pub(super) enum Claimant {
 }
 
 impl Claimant {
-    /// Fails if the consumer `name`, which has `cursor`, belongs to another.
-    pub(super) fn require_own(self, name: &str, cursor: &Cursor) -> Result<()> {
-        match self.other_owner(cursor) {
+    /// Locks and loads the consumer `name`, which may be new. Fails if it belongs to another.
+    pub(super) fn claim(
+        self,
+        dir: &CursorDir,
+        name: &str,
+        load: fn(&mut CursorFile) -> Result<Option<Cursor>>,
+    ) -> Result<CursorFile> {
+        // Before the lock too, which changes its file.
+        self.require_claim(dir, name)?;
+        let mut file = dir.lock(name, true)?;
+        self.require_own(name, load(&mut file)?)?;
+        Ok(file)
+    }
+
+    /// Fails if the consumer `name` is known to belong to another. Changes nothing.
+    pub(super) fn require_claim(self, dir: &CursorDir, name: &str) -> Result<()> {
+        let required = match dir.cursor(name) {
+            Err(Error::Consumer(ConsumerError::Damaged { .. })) => Ok(()),
+            read => self.require_own(name, read?),
+        };
+        if required.is_err() && dir.is_locked(name) {
+            // This error names the owner's process.
+            dir.lock(name, false)?;
+        }
+        required
+    }
+
+    fn require_own(self, name: &str, cursor: Option<Cursor>) -> Result<()> {
+        match cursor.filter(|it| !is_free(it)).and_then(|it| self.other_owner(it.owner)) {
             Some(owner) => Err(ConsumerError::Taken { name: name.to_owned(), owner }.into()),
             None => Ok(()),
         }
     }
 
-    fn other_owner(self, cursor: &Cursor) -> Option<&'static str> {
+    fn other_owner(self, owner: Owner) -> Option<&'static str> {
         use Claimant::{Application, Archiver, Feed, Follower};
-        if is_free(cursor) {
-            return None;
-        }
-        if cursor.role == CursorRole::Consumer {
-            return (!matches!(self, Application)).then_some("an application");
-        }
-        let serves_another = match self {
+        let serves_another = |archive: Option<u64>| match self {
             Archiver(ArchiveId::Empty) => {
-                cursor.archive.is_some() || cursor.role == CursorRole::Copy
+                archive.is_some()
+                    || owner.copy().is_some_and(|it| it.confirmation == Confirmation::Confirmed)
             }
-            Archiver(ArchiveId::Known(id)) => cursor.archive.is_some_and(|own| own != id),
-            Feed => cursor.archive.is_some(),
+            Archiver(ArchiveId::Known(id)) => archive.is_some_and(|own| own != id),
+            Feed => archive.is_some(),
             Archiver(ArchiveId::Unknown) | Application | Follower { .. } => false,
         };
-        match (cursor.copier, self) {
-            (Some(Copier::Follower) | None, Follower { .. }) => None,
-            (Some(Copier::Follower), _) => Some("a follower"),
-            (Some(Copier::Archiver), Application | Follower { .. }) => Some("an archiver"),
-            (Some(Copier::Archiver), _) => serves_another.then_some("another archive"),
-            (None, Application) => Some("a follower or an archiver"),
-            (None, _) => serves_another.then_some("a follower or another archive"),
+        match (owner, self) {
+            (Owner::Application { .. }, Application) => None,
+            (Owner::Application { .. }, _) => Some("an application"),
+            (Owner::Follower { .. }, Follower { .. }) => None,
+            (Owner::Follower { .. }, _) => Some("a follower"),
+            (Owner::Archiver { .. }, Application | Follower { .. }) => Some("an archiver"),
+            (Owner::Archiver { archive, .. }, _) => {
+                serves_another(archive).then_some("another archive")
+            }
+            (Owner::Unknown { .. }, Application) => Some("a follower or an archiver"),
+            (Owner::Unknown { .. }, _) => {
+                serves_another(None).then_some("a follower or another archive")
+            }
         }
     }
 }
 
 /// Whether nobody is known to depend on the cursor.
 fn is_free(cursor: &Cursor) -> bool {
-    match cursor.role {
-        CursorRole::Unknown => true,
-        CursorRole::Consumer => cursor.was_never_used(),
-        // A reset gives this role to a damaged cursor, and to one of unknown role.
-        CursorRole::Unconfirmed if cursor.copier.is_none() => true,
-        CursorRole::Unconfirmed => {
-            let is_at_start = cursor.seq == cursor.start_seq.saturating_sub(1);
-            is_at_start && cursor.resets == 0 && !cursor.is_carried_over && cursor.archive.is_none()
+    match cursor.owner {
+        Owner::Application { .. } => cursor.was_never_used(),
+        Owner::Unknown { copy, is_copy } => {
+            !is_copy || copy.confirmation == Confirmation::Unconfirmed
         }
-        CursorRole::Copy | CursorRole::Superseded => false,
+        Owner::Archiver { archive: Some(_), .. } => false,
+        Owner::Follower { copy, .. } | Owner::Archiver { copy, .. } => {
+            copy.confirmation == Confirmation::Unconfirmed
+                && cursor.seq == copy.start_seq.saturating_sub(1)
+                && cursor.resets == 0
+                && !cursor.is_carried_over
+        }
     }
 }
 
 /// Whether the records that `cursor` has passed have reached anybody who needs them. A replica
 /// without consumers frees what its leader frees, so it keeps them for nobody.
 pub(super) fn is_sink(cursor: &Cursor) -> bool {
-    cursor.copier != Some(Copier::Follower) || cursor.has_consumers
+    !matches!(cursor.owner, Owner::Follower { has_consumers: false, .. })
 }

@@ -8,15 +8,17 @@ use crate::engine::consumer::cursor_file::{
     CursorDir, CursorFile, begun_in, cursor_at, position_of,
 };
 use crate::engine::consumer::handle::Consumer;
-use crate::engine::consumer::hold::{self, DirLock, Intent, Released};
+use crate::engine::consumer::hold::{self, Intent, Released};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
 use crate::engine::consumer::owner::Claimant;
+use crate::engine::consumer::place::{Place, place};
+use crate::engine::consumer::stored_log::StoredLog;
 use crate::engine::consumer::view::{ConsumedLog, View, bytes_after, disk_share};
 use crate::engine::options::Builder;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Cursor, CursorRole, Trail};
+use crate::format::{Confirmation, Cursor, Owner, Trail};
 use crate::io::{StdStorage, Storage};
 use crate::segment::end::Measure;
 use crate::segment::name::ConsumerFile;
@@ -25,9 +27,6 @@ use crate::shard::ShardId;
 use crate::sync::Process;
 use crate::sys::available_bytes;
 use crate::wakers::may_block;
-
-/// The most attempts to place a cursor at the first record while truncations free that record.
-const PLACEMENTS_MAX: usize = 8;
 
 /// The named consumers of one log; see the [manual](crate::manual::consumers).
 ///
@@ -103,6 +102,11 @@ impl Consumers {
         Consumers(ConsumedLog { dir, log: None, process: Process::current() })
     }
 
+    /// The log's files, for what does not depend on whether it is open.
+    pub(crate) fn stored(&self) -> StoredLog {
+        self.0.stored()
+    }
+
     /// Opens a consumer after its committed position, or durably creates it at the first retained
     /// record. A name has 1 to 64 of the characters `a-z`, `0-9`, `-`, `_` and `.`, and starts with
     /// a letter or a digit. A log can have 256 consumers.
@@ -129,11 +133,9 @@ impl Consumers {
         may_block()?;
         // First, so that no lock file is created in a directory that is not a log.
         self.require_log()?;
-        let file = self.lock_for(name, Claimant::Application)?;
-        let mut file = self.load_or_create(name, file, options)?;
-        let stored = file.current();
-        Claimant::Application.require_own(name, &stored)?;
-        let view = self.store_limits(name, &mut file, options, stored.without_old_defaults())?;
+        let mut file = Claimant::Application.claim(&self.0.dir, name, CursorFile::load)?;
+        let stored = file.stored().map(Cursor::without_default_limits);
+        let view = self.resume_or_create(name, &mut file, options, stored)?;
         Ok(Consumer::new(name, view, file))
     }
 
@@ -146,60 +148,23 @@ impl Consumers {
     pub fn set(&self, name: &str, options: ConsumerOptions) -> Result<()> {
         may_block()?;
         self.require_log()?;
-        let mut file = self.load_or_create(name, self.0.dir.lock(name, true)?, options)?;
-        let stored = file.current();
-        self.store_limits(name, &mut file, options, stored).map(drop)
-    }
-
-    /// Locks the consumer `name`, which may be new, unless it is known to belong to another. The
-    /// caller checks the cursor again once it has loaded it.
-    pub(super) fn lock_for(&self, name: &str, claimant: Claimant) -> Result<CursorFile> {
-        // Before the lock, which changes its file.
-        self.require_claim(name, claimant)?;
-        self.0.dir.lock(name, true)
-    }
-
-    pub(super) fn require_claim(&self, name: &str, claimant: Claimant) -> Result<()> {
-        let required = match self.cursor(name) {
-            Ok(Some(cursor)) => claimant.require_own(name, &cursor),
-            Ok(None) | Err(Error::Consumer(ConsumerError::Damaged { .. })) => return Ok(()),
-            Err(error) => return Err(error),
-        };
-        if required.is_err() && self.0.dir.is_locked(name) {
-            // This error names the owner's process.
-            self.0.dir.lock(name, false)?;
-        }
-        required
-    }
-
-    /// Loads a consumer that is locked, and creates it if it is new.
-    fn load_or_create(
-        &self,
-        name: &str,
-        mut file: CursorFile,
-        options: ConsumerOptions,
-    ) -> Result<CursorFile> {
-        if file.load()?.is_none() {
-            let cursor = Cursor { role: CursorRole::Consumer, ..options.applied_to(None) };
-            let placed = self
-                .start_of_new(name, options)
-                .and_then(|start| self.place(&mut file, cursor, start));
-            if let Err(error) = placed {
-                let _removed = file.remove();
-                return Err(error);
-            }
-        }
-        Ok(file)
+        let mut file = self.0.dir.lock(name, true)?;
+        let stored = file.load()?;
+        self.resume_or_create(name, &mut file, options, stored).map(drop)
     }
 
     /// Checks that `stored` can resume, and stores it with the limits in `options`.
-    fn store_limits(
+    fn resume_or_create(
         &self,
         name: &str,
         file: &mut CursorFile,
         options: ConsumerOptions,
-        stored: Cursor,
+        stored: Option<Cursor>,
     ) -> Result<View> {
+        let Some(stored) = stored else {
+            let start = Place::Before(options.start.unwrap_or(TailFrom::First));
+            return self.create(name, file, options, start);
+        };
         let view = self.resume(Some(name), &stored)?;
         let cuts = view.state.cuts.count();
         let trail = view.trail();
@@ -210,20 +175,25 @@ impl Consumers {
         Ok(view)
     }
 
-    /// Where the new consumer `name` starts. The caller has locked the name, so no promotion or
-    /// demotion moves its cursor meanwhile.
-    pub(super) fn start_of_new(&self, name: &str, options: ConsumerOptions) -> Result<TailFrom> {
-        if let Some(start) = options.start {
-            return Ok(start);
-        }
-        // A job that runs once more on a demoted log must not repeat all its work. Nor may it
-        // continue here, because the new leader delivers the same records. The role is checked too,
-        // because an earlier release leaves the leader's cursors behind when it promotes.
-        let of_leader = CursorDir { kind: ConsumerFile::Leader, ..self.0.dir.clone() };
-        if self.is_replica()? && of_leader.names()?.iter().any(|it| it == name) {
-            return Err(ConsumerError::OnLeader { name: name.to_owned() }.into());
-        }
-        Ok(TailFrom::First)
+    /// Creates an application's consumer, or leaves no file of it. The caller has locked the name,
+    /// so no promotion or demotion moves its cursor meanwhile.
+    pub(super) fn create(
+        &self,
+        name: &str,
+        file: &mut CursorFile,
+        options: ConsumerOptions,
+        at: Place<'_>,
+    ) -> Result<View> {
+        let mut create = || {
+            // A job that runs once more on a demoted log must not repeat all its work. Nor may it
+            // continue here, because the new leader delivers the same records. The role is checked
+            // too, because an earlier release leaves the leader's cursors behind when it promotes.
+            if options.start.is_none() && self.is_replica()? && self.0.dir.of_leader().has(name)? {
+                return Err(ConsumerError::OnLeader { name: name.to_owned() }.into());
+            }
+            place(&self.0, file, options.applied_to(None), at)
+        };
+        create().inspect_err(|_| drop(file.remove()))
     }
 
     /// Durably moves a consumer that is not open, forwards or backwards, so that it continues at
@@ -237,11 +207,11 @@ impl Consumers {
         may_block()?;
         self.require_log()?;
         let mut file = self.0.dir.lock(name, false)?;
-        let cursor = ConsumerOptions::new().applied_to(file.load_or_replace()?);
+        let damaged = Cursor { owner: Owner::default(), ..ConsumerOptions::new().applied_to(None) };
+        let cursor = file.load_or_replace()?.unwrap_or(damaged);
         // No copy has acknowledged the new position.
-        let role =
-            if cursor.role == CursorRole::Consumer { cursor.role } else { CursorRole::Unconfirmed };
-        self.place(&mut file, Cursor { role, ..cursor }, to.into())?;
+        let cursor = cursor.with_copy(|copy| copy.confirmation = Confirmation::Unconfirmed);
+        place(&self.0, &mut file, cursor, Place::Before(to.into()))?;
         Ok(Seq::new(file.current().seq).next())
     }
 
@@ -256,11 +226,9 @@ impl Consumers {
     pub fn remove(&self, name: &str) -> Result<()> {
         may_block()?;
         self.require_log()?;
-        let of_leader = self.of_leader();
+        let of_leader = self.0.dir.of_leader();
         match self.0.dir.lock(name, false) {
-            Err(Error::Consumer(ConsumerError::NotFound { .. }))
-                if of_leader.names()?.iter().any(|it| it == name) =>
-            {
+            Err(Error::Consumer(ConsumerError::NotFound { .. })) if of_leader.has(name)? => {
                 of_leader.unlocked(name)?.remove()
             }
             locked => locked?.remove(),
@@ -284,6 +252,28 @@ impl Consumers {
             view.check(name, cursor)?;
             view.tail.record_at(Seq::new(cursor.seq).next()).map(drop)
         })
+    }
+
+    /// Like [`list`](Self::list), for the cursors that a replica has received from its leader, or
+    /// had before it was demoted. They are compared with the replica's records, so one that is
+    /// ahead of the replica has [`Error::Diverged`].
+    ///
+    /// ```
+    /// use ringwal::Log;
+    ///
+    /// let dir = tempfile::tempdir()?;
+    /// drop(Log::open(dir.path())?.consumer("billing")?);
+    /// let consumers = Log::builder(dir.path()).demote()?.consumers();
+    /// assert!(consumers.list()?.is_empty());
+    /// assert_eq!(consumers.list_of_leader()?[0].name, "billing");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// As [`list`](Self::list).
+    pub fn list_of_leader(&self) -> Result<Vec<ConsumerInfo>> {
+        Consumers(self.0.of_leader()).list()
     }
 
     /// Like [`list`](Self::list), with the caller's check of each cursor.
@@ -318,7 +308,9 @@ impl Consumers {
             });
             let stored = read.as_ref().ok().copied();
             let mut error = read.and_then(|cursor| check(&view, Some(&name), &cursor)).err();
-            if error.is_none() && stored.is_some_and(|cursor| cursor.is_refused) {
+            if error.is_none()
+                && stored.and_then(|it| it.owner.copy()).is_some_and(|it| it.is_refused)
+            {
                 error = Some(ConsumerError::Refused { name: name.clone() }.into());
             }
             let whole_log = Seq::new(view.state.first_seq).prev();
@@ -375,6 +367,24 @@ impl Consumers {
         Ok(listed)
     }
 
+    /// Whether a process has the consumer open. The call takes the consumer's lock for a moment.
+    ///
+    /// # Errors
+    ///
+    /// [`ConsumerError::NotFound`], [`Error::Io`].
+    pub fn is_open(&self, name: &str) -> Result<bool> {
+        self.require_own_process()?;
+        match self.0.dir.lock(name, false) {
+            Err(Error::Consumer(ConsumerError::InUse { .. })) => Ok(true),
+            locked => locked.map(|_| false),
+        }
+    }
+
+    /// The consumer's stored cursor, if it has one.
+    pub(crate) fn cursor(&self, name: &str) -> Result<Option<Cursor>> {
+        self.0.dir.cursor(name)
+    }
+
     /// Whether the log has a consumer.
     pub(crate) fn exist(&self) -> Result<bool> {
         Ok(self.0.last_holder().is_some() || !self.0.dir.names()?.is_empty())
@@ -401,46 +411,7 @@ impl Consumers {
     pub(super) fn require_log(&self) -> Result<()> {
         match &self.0.log {
             Some(log) => log.check(),
-            None => Tail::require_state(&*self.0.dir.storage, self.0.dir.shard),
-        }
-    }
-
-    /// Stores `cursor` with the position before `from` (C6).
-    pub(super) fn place(
-        &self,
-        file: &mut CursorFile,
-        cursor: Cursor,
-        from: TailFrom,
-    ) -> Result<()> {
-        let cursor = Cursor { resets: cursor.next_resets(), ..cursor };
-        let mut paused = None;
-        for _ in 0..PLACEMENTS_MAX {
-            let view = self.0.view(from)?;
-            let position = view.start()?;
-            // A power cut must not keep the cursor and lose the record that it names.
-            if let Some(log) = self.0.log.as_ref().filter(|log| position.seq > log.durable_seq()) {
-                log.flush()?;
-            }
-            let cursor = Cursor { placed_seq: position.seq.next().get(), ..cursor };
-            file.write(cursor_at(cursor, position, view.state.cuts.count(), view.trail()))?;
-            // Truncations stay paused during the next attempt. Otherwise a writer that truncates
-            // faster than this finds the first record would win every race.
-            drop(paused.take());
-            paused = Some(self.pause_truncations());
-            let state = view.current_state()?;
-            if view.is_current(&state) && state.first_seq <= view.tail.next_seq().get() {
-                break;
-            }
-        }
-        Ok(())
-    }
-
-    /// Waits for the truncation in progress, which may not have seen a new cursor (C6). The next
-    /// one waits for the result to be dropped.
-    pub(super) fn pause_truncations(&self) -> impl Sized {
-        match &self.0.log {
-            Some(log) => (Some(log.inner.state()), None),
-            None => (None, Some(DirLock::for_consumer(&*self.0.dir.storage))),
+            None => Tail::require_state(&*self.0.dir.storage, self.0.dir.shard).map(drop),
         }
     }
 
@@ -468,8 +439,7 @@ impl Consumers {
     pub(crate) fn holders(&self, last: Seq) -> Result<Vec<(String, Seq)>> {
         let mut holders = hold::holders(&self.0, last)?;
         if self.is_replica()? {
-            let of_leader = ConsumedLog { dir: self.of_leader(), ..self.0.clone() };
-            holders.extend(hold::holders(&of_leader, last)?);
+            holders.extend(hold::holders(&self.0.of_leader(), last)?);
         }
         Ok(holders)
     }
@@ -538,38 +508,5 @@ impl Builder {
     /// As [`Log::tail_after`] and [`tail`](Self::tail).
     pub fn tail_after(self, position: Position) -> Result<Tail> {
         self.consumers().tail_after(position)
-    }
-}
-
-#[cfg(test)]
-#[cfg(unix)]
-mod tests {
-    use super::*;
-    use crate::io::hooked::{Hooked, Point};
-
-    #[test]
-    fn a_new_cursor_catches_up_with_a_writer_that_truncates_at_every_read() {
-        let dir = tempfile::tempdir().unwrap();
-        let log = Log::open(dir.path()).unwrap();
-        let mut file = log.consumers().0.dir.lock("new", true).unwrap();
-        let (writer, probe) = (log.clone(), std::fs::File::open(dir.path()).unwrap());
-        // The writer truncates whenever it need not wait for the consumer.
-        let storage = Hooked::new(StdStorage::new(dir.path()), move |point| {
-            let is_read = matches!(point, Point::AfterRead(name, _) if name.ends_with(".seg"));
-            if is_read && probe.try_lock_shared().is_ok() {
-                probe.unlock().unwrap();
-                let seq = writer.append("freed").unwrap();
-                writer.rotate().unwrap();
-                writer.append("kept").unwrap();
-                writer.truncate_before(seq.next()).unwrap();
-            }
-        });
-        let consumers = Consumers::of_files(Arc::new(storage), ShardId::SINGLE);
-        let cursor = ConsumerOptions::new().applied_to(None);
-        log.append("first").unwrap();
-        consumers.place(&mut file, cursor, TailFrom::First).unwrap();
-        drop(file);
-        assert!(log.first_seq() > Seq::FIRST, "the first attempt lost its race");
-        assert_eq!(log.consumer("new").unwrap().next_seq(), log.first_seq());
     }
 }

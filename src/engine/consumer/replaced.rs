@@ -2,21 +2,20 @@
 //!
 //! The new log gets them in addition to its own, because a consumer that was created after the
 //! backup needs its records too. The replaced log may be damaged, so only its cursors are required.
-//!
-//! Of two cursors with one name, the later commit or reset wins, even if the logs are unrelated. It
-//! alone says what the application has processed, and the earlier one could skip records silently.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
-use crate::engine::consumer::cursor_file::{CursorDir, position_of};
+use crate::engine::consumer::cursor_file::position_of;
 use crate::engine::consumer::handover::Cursors;
+use crate::engine::consumer::precedence::replaces;
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::consumer::stored_log::StoredLog;
 use crate::engine::consumer::view::View;
-use crate::engine::manifest::history_file;
 use crate::engine::read::tail::TailFrom;
 use crate::error::Result;
 use crate::format::last_common::bridged;
-use crate::format::{Cursor, History, Lineage};
+use crate::format::{Cursor, Lineage};
 use crate::io::Access;
 use crate::segment::name::{ConsumerFile, unlimited_name};
 use crate::seq::Seq;
@@ -35,31 +34,38 @@ pub struct DisplacedCursor {
     pub next_seq: Seq,
 }
 
-impl Consumers {
+impl StoredLog {
+    fn consumers(&self) -> Consumers {
+        Consumers::of_files(Arc::clone(&self.storage), self.shard)
+    }
+
     /// The cursor of each consumer. Fails if one is open, but leaves none locked.
     pub(crate) fn idle_cursors(&self) -> Result<Cursors> {
-        let names = self.0.dir.names()?;
-        names.iter().try_for_each(|name| self.0.dir.lock_name(name).map(drop))?;
-        Ok(self.0.dir.read_each(names)?.into_iter().map(|(name, it)| (name, it.ok())).collect())
+        let dir = self.consumers().0.dir;
+        let names = dir.names()?;
+        names.iter().try_for_each(|name| dir.lock_name(name).map(drop))?;
+        Ok(dir.read_each(names)?.into_iter().map(|(name, it)| (name, it.ok())).collect())
     }
 
     /// Adds the consumers of `old` to this log, which is closed and is about to replace it. The
     /// caller syncs the directory.
-    pub(crate) fn keep_those_of(&self, old: &Consumers) -> Result<Vec<DisplacedCursor>> {
+    pub(crate) fn keep_those_of(&self, old: &StoredLog) -> Result<Vec<DisplacedCursor>> {
+        let consumed = self.consumers().0;
+        let of_old = old.consumers();
         let mut kept = if self.is_replica()? {
             // The new replica has its leader's consumers already. Those of a former leader are
             // among them, as after a demotion.
-            let own = if old.is_replica()? { old.0.dir.read_all()? } else { Vec::new() };
-            old.table_of(own.into_iter().map(|(name, it)| (name, it.ok())).collect())?
+            let own = if old.is_replica()? { of_old.0.dir.read_all()? } else { Vec::new() };
+            of_old.table_of(own.into_iter().map(|(name, it)| (name, it.ok())).collect())?
         } else {
-            old.table()?
+            of_old.table()?
         };
-        if self.0.is_unlimited()? {
+        if consumed.is_unlimited()? {
             kept.spool_bytes = None;
         }
 
-        let shard = self.0.dir.shard;
-        let view = self.0.view(TailFrom::First)?;
+        let shard = self.shard;
+        let view = consumed.view(TailFrom::First)?;
         let lineage = self.lineage()?;
         // A log without `state` is related to no other by its id.
         let old_lineage = old.lineage().unwrap_or(Lineage::new([0; 16], None));
@@ -75,7 +81,7 @@ impl Consumers {
         let is_related = |cursor: &Cursor| {
             lineage.is_related_to(old_lineage) || view.history.shares_epoch(cursor.trail.links())
         };
-        let own: BTreeMap<_, _> = self.0.dir.read_all()?.into_iter().collect();
+        let own: BTreeMap<_, _> = consumed.dir.read_all()?.into_iter().collect();
         kept.cursors.retain(|name, old| match (own.get(name), old) {
             (None, _) => true,
             (Some(_), None) => false,
@@ -98,7 +104,7 @@ impl Consumers {
             }
         }
 
-        let storage = &*self.0.dir.storage;
+        let storage = &*self.storage;
         let file_of = |name: &str| ConsumerFile::Cursor.name(shard, name);
         for name in kept.names().filter(|name| own.contains_key(*name)) {
             storage.remove(&file_of(name))?;
@@ -110,8 +116,8 @@ impl Consumers {
         }
         // The lock files stay in the directory, so with these marks a cursor cannot vanish
         // unnoticed.
-        for name in self.0.dir.names()? {
-            self.0.dir.unlocked(&name)?.mark_created()?;
+        for name in consumed.dir.names()? {
+            consumed.dir.unlocked(&name)?.mark_created()?;
         }
         Ok(displaced)
     }
@@ -120,14 +126,14 @@ impl Consumers {
     ///
     /// That is no reason to refuse it. A salvage belongs in that place and an excerpt does not, but
     /// both have the mark, and both can have the old log's epochs.
-    pub(crate) fn is_unrelated_to(&self, old: Option<&Consumers>) -> Result<bool> {
+    pub(crate) fn is_unrelated_to(&self, old: Option<&StoredLog>) -> Result<bool> {
         let (lineage, history) = (self.lineage()?, self.history()?);
         let old_history = old.and_then(|old| old.history_even_without_state().ok());
         let old_history = old_history.unwrap_or_default();
         let old_id = old.and_then(|old| old.state().ok()).map(|state| state.log_id);
         let Some(old_id) = old_id.or(old_history.origin()) else {
             // With no log to compare, only what every excerpt has in common can show a mistake.
-            let is_bare = self.state()?.checkpoint.is_none() && self.0.dir.names()?.is_empty();
+            let is_bare = self.state()?.checkpoint.is_none() && !self.consumers().exist()?;
             return Ok(lineage.has_mark() && is_bare);
         };
         let old_lineage = Lineage::new(old_id, old_history.origin());
@@ -136,33 +142,6 @@ impl Consumers {
             lineage.is_related_to(old_lineage) || history.shares_epoch(&old_history.links());
         Ok(!is_related || lineage.excludes(old_lineage))
     }
-
-    /// The history of a log that may be damaged.
-    fn history_even_without_state(&self) -> Result<History> {
-        let CursorDir { storage, shard, .. } = &self.0.dir;
-        self.history().or_else(|_| history_file::load_newest(&**storage, *shard))
-    }
-}
-
-/// Whether the replaced log's cursor takes the place of the new log's of the same name.
-fn replaces(old: &Cursor, new: &Cursor, is_related: bool) -> bool {
-    match (old.is_of_copy(), new.is_of_copy()) {
-        // A copy's cursor has no position to lose.
-        (_, true) => return true,
-        (true, false) => return false,
-        (false, false) => {}
-    }
-    // Both have the same commit. A salvage has renumbered it, or a backup has moved it back to its
-    // own end.
-    if old.committed_nanos == new.committed_nanos {
-        return is_related && old.seq >= new.seq;
-    }
-    // A service that was started on an empty directory has created its consumer last.
-    if old.was_never_used() != new.was_never_used() {
-        return new.was_never_used();
-    }
-    // The replaced log is not always the newer one: it may be that of a former leader.
-    old.committed_nanos > new.committed_nanos
 }
 
 /// The cursor of an unrelated log in the log of `view`. It gets [`Error::Unmatched`] unless it is

@@ -5,16 +5,16 @@
 
 use crate::engine::Log;
 use crate::engine::consumer::bookmark::Bookmark;
-use crate::engine::consumer::cursor_file::{cursor_at, position_of};
+use crate::engine::consumer::cursor_file::CursorFile;
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::options::ConsumerOptions;
 use crate::engine::consumer::owner::Claimant;
+use crate::engine::consumer::place::{Place, locate, place};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::options::Builder;
-use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Cursor, CursorRole};
+use crate::format::Cursor;
 use crate::wakers::may_block;
 
 impl Consumers {
@@ -51,53 +51,16 @@ impl Consumers {
         may_block()?;
         let bookmark = bookmark.into();
         self.require_log()?;
-        let mut file = self.lock_for(name, Claimant::Application)?;
-        let stored = file.load_or_replace()?;
-        if let Some(stored) = &stored {
-            Claimant::Application.require_own(name, stored)?;
-        }
-        let is_new = stored.is_none() && !self.0.dir.names()?.iter().any(|it| it == name);
-        let mut place = || {
-            if is_new {
-                self.start_of_new(name, options)?;
-            }
-            let view = self.0.view(TailFrom::First)?;
-            let position = bookmark.find_in(name, &view)?;
-            self.make_durable(position)?;
-            let cuts = view.state.cuts.count();
-            let trail = view.trail();
-            let limits = options.applied_to(stored.map(|it| it.without_old_defaults()));
-            let mut cursor = Cursor { cuts, trail, ..limits };
-            if stored.is_none_or(|it| it.is_of_copy() || position_of(&it) != position) {
-                // A move forwards is the commit that a crash has prevented. Any other is a reset,
-                // which the log's copies must not take for a stale position.
-                if stored.is_none_or(|it| it.is_of_copy() || it.seq >= position.seq.get()) {
-                    cursor.resets = cursor.next_resets();
-                    cursor.placed_seq = position.seq.next().get();
-                }
-                let moved = cursor_at(cursor, position, cuts, trail);
-                cursor = Cursor { role: CursorRole::Consumer, copier: None, ..moved };
-            }
-            if Some(cursor) != stored {
-                file.write(cursor)?;
-                // A truncation in progress may have seen only the old cursor (C6).
-                drop(self.pause_truncations());
-            }
-            // As a bookmark, so that no error advises a reset.
-            let mut view = self.0.view(TailFrom::First)?;
-            Bookmark::of(&cursor, view.marked_id()).find_in(name, &view)?;
-            view.tail.seek(position.seq.next());
-            Ok(view)
+        let mut file =
+            Claimant::Application.claim(&self.0.dir, name, CursorFile::load_or_replace)?;
+        let to = Place::AfterBookmark { name, bookmark: &bookmark };
+        let view = if file.stored().is_some() || self.0.dir.has(name)? {
+            let cursor = options.applied_to(file.stored().map(Cursor::without_default_limits));
+            place(&self.0, &mut file, cursor, to)?
+        } else {
+            self.create(name, &mut file, options, to)?
         };
-        match place() {
-            Ok(view) => Ok(Consumer::new(name, view, file)),
-            Err(error) => {
-                if is_new {
-                    let _removed = file.remove();
-                }
-                Err(error)
-            }
-        }
+        Ok(Consumer::new(name, view, file))
     }
 
     /// The bookmark of a sink whose next record is `next`. A new sink stores
@@ -109,9 +72,7 @@ impl Consumers {
     /// than one after the last. Otherwise as [`Log::tail`] and [`Builder::tail`].
     pub fn bookmark_before(&self, next: impl Into<TailFrom>) -> Result<Bookmark> {
         may_block()?;
-        let view = self.0.view(next.into())?;
-        let position = view.start()?;
-        self.make_durable(position)?;
+        let (view, position) = locate(&self.0, Place::Before(next.into()), None)?;
         Ok(view.bookmark(position))
     }
 
@@ -141,14 +102,6 @@ impl Consumers {
             return Err(error.clone());
         }
         Ok(view.bookmark(position))
-    }
-
-    /// A power cut must not keep a cursor or a bookmark, and lose the record that it names.
-    fn make_durable(&self, position: Position) -> Result<()> {
-        match &self.0.log {
-            Some(log) if position.seq > log.durable_seq() => log.flush().map(drop),
-            _ => Ok(()),
-        }
     }
 }
 

@@ -13,14 +13,14 @@
 //! A copy gets no `.leader` files, because those hold nothing in a log that can be written.
 
 use crate::engine::consumer::cursor_file::{begun_in, position_of};
-use crate::engine::consumer::handover::Cursors;
+use crate::engine::consumer::handover::{Cursors, Handover};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::unlimited;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::consumer_table::{ConsumerTable, TABLE_CONSUMERS_MAX};
-use crate::format::{CURSOR_BYTES, Copier, Cursor, History, State};
+use crate::format::{CURSOR_BYTES, Cursor, History, Owner, State};
 use crate::io::{Access, Storage};
 use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
@@ -39,11 +39,23 @@ impl Consumers {
     /// [damaged](ConsumerError::Damaged) in the copy.
     pub fn table(&self) -> Result<ConsumerTable> {
         self.require_own_process()?;
-        self.table_of(self.with_those_of_leader()?)
+        self.table_of(Handover::of(self).passed_on()?)
+    }
+
+    /// The cursors for the follower `name`.
+    pub(crate) fn cursors_for(&self, name: &str) -> Result<Cursors> {
+        let mut all = Handover::of(self).passed_on()?;
+        // Further up a cascade, the follower's name may be that of a consumer.
+        all.retain(|other, it| {
+            other != name || it.is_some_and(|it| matches!(it.owner, Owner::Application { .. }))
+        });
+        Ok(all)
     }
 
     pub(super) fn table_of(&self, mut cursors: Cursors) -> Result<ConsumerTable> {
-        cursors.retain(|_, cursor| cursor.is_none_or(|it| it.copier != Some(Copier::Follower)));
+        cursors.retain(|_, cursor| {
+            cursor.is_none_or(|it| !matches!(it.owner, Owner::Follower { .. }))
+        });
         if cursors.len() > TABLE_CONSUMERS_MAX {
             return Err(ConsumerError::TooMany { limit: TABLE_CONSUMERS_MAX }.into());
         }
@@ -86,9 +98,7 @@ impl ConsumerTable {
     /// is false if one was created, removed, reset or given other limits. A copy that has `earlier`
     /// then repeats records, and is otherwise right.
     pub fn only_advances(&self, earlier: &ConsumerTable) -> bool {
-        let settings = |it: &Cursor| {
-            (it.role, it.copier, it.lag_bytes_max, it.idle_nanos_max, it.placed_seq, it.resets)
-        };
+        let settings = |it: &Cursor| (it.owner, it.lag_bytes_max, it.idle_nanos_max, it.resets);
         let advances = |(new, old): (&Option<Cursor>, &Option<Cursor>)| match (new, old) {
             (Some(new), Some(old)) => {
                 let is_forwards = new.seq > old.seq || position_of(new) == position_of(old);

@@ -8,6 +8,7 @@ use crate::engine::Log;
 use crate::engine::catalog::state_watch::{StateWatch, with_history};
 use crate::engine::consumer::cursor_file::{CursorDir, position_of};
 use crate::engine::consumer::options::UNLIMITED;
+use crate::engine::consumer::stored_log::StoredLog;
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::read::position::Position;
@@ -31,18 +32,13 @@ pub(super) struct ConsumedLog {
 }
 
 impl ConsumedLog {
-    /// The log's current `state`.
-    pub(super) fn state(&self) -> Result<State> {
-        match StateWatch::open(&*self.dir.storage, self.dir.shard) {
-            Ok(Some(watch)) => Ok(watch.state()?.0),
-            // A view has the better error.
-            _ => Ok(self.view(TailFrom::First)?.state),
-        }
+    pub(super) fn stored(&self) -> StoredLog {
+        StoredLog { storage: Arc::clone(&self.dir.storage), shard: self.dir.shard }
     }
 
-    /// The log's current history.
-    pub(super) fn history(&self) -> Result<History> {
-        Ok(with_history(&*self.dir.storage, || self.state())?.1)
+    /// This replica with its leader's cursors in place of its own.
+    pub(super) fn of_leader(&self) -> ConsumedLog {
+        ConsumedLog { dir: self.dir.of_leader(), ..self.clone() }
     }
 
     /// A view whose tail starts at `from`.

@@ -121,7 +121,7 @@ impl CursorFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::CursorRole;
+    use crate::format::{Confirmation, CopyState, Owner};
 
     #[test]
     fn an_earlier_position_stands_in_only_while_it_holds_the_records_of_a_copy() {
@@ -132,7 +132,8 @@ mod tests {
             filter.may_keep(&old, &new, Duration::from_nanos(age_nanos), &segments)
         };
         let limited = Cursor { lag_bytes_max: 1600, idle_nanos_max: 1600, ..Cursor::default() };
-        let old = Cursor { role: CursorRole::Copy, seq: 10, ..limited };
+        let owner = Owner::Follower { copy: CopyState::default(), has_consumers: false };
+        let old = Cursor { owner, seq: 10, ..limited };
         let new = Cursor { seq: 109, committed_nanos: 99, generation: 7, crc: 7, ..old };
         assert!(may_keep(old, new, 99, 10));
         assert!(!may_keep(old, new, 100, 10));
@@ -141,14 +142,14 @@ mod tests {
             Cursor { seq: 9, ..new },
             Cursor { seq: 110, ..new },
             Cursor { committed_nanos: 100, ..new },
-            Cursor { role: CursorRole::Unconfirmed, ..new },
+            new.with_copy(|copy| copy.confirmation = Confirmation::Unconfirmed),
             Cursor { lag_bytes_max: 3200, ..new },
             Cursor { cuts: 1, ..new },
         ] {
             assert!(!may_keep(old, changed, 0, 1), "{changed:?}");
         }
-        for role in [CursorRole::Consumer, CursorRole::Unknown] {
-            assert!(!may_keep(Cursor { role, ..old }, Cursor { role, ..new }, 0, 1));
+        for owner in [Owner::Application { placed_seq: 0 }, Owner::default()] {
+            assert!(!may_keep(Cursor { owner, ..old }, Cursor { owner, ..new }, 0, 1));
         }
     }
 }

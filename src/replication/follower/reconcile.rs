@@ -41,7 +41,8 @@ impl Session<'_> {
             let own = self.replica.consumers();
             let is_complete = self.may_confirm();
             let first_seq = Seq::new(own.state()?.first_seq);
-            replica = Some(Standing { first_seq, is_complete, lock_id: own.lock_id(), history });
+            replica =
+                Some(Standing { first_seq, is_complete, lock_id: own.stored().lock_id(), history });
         }
         self.link.send(&Request::Fetch { after, durable, wait: Duration::ZERO, replica })
     }

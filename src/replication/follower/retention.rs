@@ -8,7 +8,7 @@
 
 use std::thread::{self, JoinHandle};
 
-use crate::engine::consumer::handover::Cursors;
+use crate::engine::consumer::handover::{Cursors, Handover};
 use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::RetentionPoint;
 use crate::error::{Error, Result};
@@ -44,7 +44,7 @@ impl Retention {
             self.cursors = Some(selected);
         }
         if !self.has_begun {
-            replica.consumers().settle_leader_cursors()?;
+            Handover::of(&replica.consumers()).settle_leader_cursors()?;
         }
         // A full disk ends the session, and the first update of the next one has the point again.
         let may_defer = self.has_begun && replica.is_complete();
@@ -71,11 +71,11 @@ impl Retention {
     fn start(&self, replica: &Replica) -> Option<JoinHandle<Result<()>>> {
         let cursors = self.cursors.clone()?;
         let consumers = replica.consumers();
-        if consumers.is_simulated() {
+        if consumers.stored().is_simulated() {
             return None;
         }
         let thread = thread::Builder::new().name("ringwal-cursors".to_owned());
-        thread.spawn(move || consumers.store_leader_cursors(&cursors)).ok()
+        thread.spawn(move || Handover::of(&consumers).store_leader_cursors(&cursors)).ok()
     }
 
     /// Stores and applies everything that has arrived.
@@ -93,7 +93,7 @@ impl Retention {
         let point = self.point.take();
         joined?;
         let stored = match cursors {
-            Some(cursors) => replica.consumers().store_leader_cursors(&cursors),
+            Some(cursors) => Handover::of(&replica.consumers()).store_leader_cursors(&cursors),
             None => Ok(()),
         };
         apply(replica, stored, point)

@@ -3,7 +3,7 @@
 use crate::engine::consumer::feed::Feed;
 use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::{Copier, CursorRole};
+use crate::format::Owner;
 use crate::replication::protocol::{Reply, Standing, violation};
 use crate::replication::session::{Open, Session};
 use crate::seq::Seq;
@@ -23,7 +23,9 @@ impl Session {
         if after.is_some_and(|after| after != durable) {
             return Err(violation("it starts from a position that is not durable"));
         }
-        if replica.is_some_and(|it| it.lock_id != 0 && it.lock_id == self.consumers.lock_id()) {
+        if replica
+            .is_some_and(|it| it.lock_id != 0 && it.lock_id == self.consumers.stored().lock_id())
+        {
             // Both machines tend to use one path, so a wrong host name would report no lag.
             let reason = "the replica is following itself; check the leader's host and directory";
             return Err(ReplicationError::Refused { reason: reason.to_owned() }.into());
@@ -85,27 +87,25 @@ impl Session {
         let Some(cursor) = cursor else { return Ok(()) };
         let next_seq = cursor.seq.saturating_add(1);
         let first_seq = self.consumers.state()?.first_seq;
-        let is_free = match cursor.role {
+        let is_free = match cursor.owner {
             // A name can be a follower's on one machine and a consumer's on the other, and a
             // promotion brings the two together. `consumers --set` alone makes an unused cursor.
-            CursorRole::Consumer => is_own && cursor.was_never_used(),
+            Owner::Application { .. } => is_own && cursor.was_never_used(),
             // The feed refuses it, unless it is unused.
-            _ if cursor.copier == Some(Copier::Archiver) => true,
+            Owner::Archiver { .. } => true,
             _ if is_own => true,
             _ if after.is_some_and(|after| after.seq.get() == cursor.seq) => true,
-            // An earlier release did not record whose the cursor is. A lost one is nobody's.
-            CursorRole::Unknown => next_seq < first_seq,
+            // It may be an application's. A lost one is nobody's.
+            Owner::Unknown { is_copy: false, .. } => next_seq < first_seq,
             // The follower was lost, or never received a record that the log still has.
-            CursorRole::Copy | CursorRole::Unconfirmed | CursorRole::Superseded => {
-                next_seq <= first_seq
-            }
+            Owner::Follower { .. } | Owner::Unknown { .. } => next_seq <= first_seq,
         };
         if is_free {
             return Ok(());
         }
         // Only the operator knows whether the other replica is lost or merely disconnected. If two
         // shared a name, a write would count as confirmed although the promoted one lacks it.
-        let advice = if cursor.role == CursorRole::Consumer {
+        let advice = if let Owner::Application { .. } = cursor.owner {
             "that is not a follower, so choose another name; or, if nothing uses it any more,"
         } else {
             "an additional replica needs a name of its own; if this one replaces the replica that \

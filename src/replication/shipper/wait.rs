@@ -121,7 +121,7 @@ impl WalShipper {
                 return Ok(false);
             }
             if is_watched.is_none() {
-                is_watched = Some(!self.consumers.is_simulated() && wait.watch().is_ok());
+                is_watched = Some(!self.consumers.stored().is_simulated() && wait.watch().is_ok());
             }
             // Without a polling thread, this one keeps polling for itself.
             park_timeout(if is_watched == Some(true) { left } else { left.min(PAUSE_MAX) });
@@ -162,7 +162,7 @@ impl WalShipper {
         cooperate().await;
         poll_fn(|context| {
             self.consumers.require_own_process()?;
-            let is_simulated = self.consumers.is_simulated();
+            let is_simulated = self.consumers.stored().is_simulated();
             let is_late = deadline.is_some_and(|deadline| deadline <= now());
             if is_simulated || is_late {
                 wait.poll();

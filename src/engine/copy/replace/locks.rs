@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::engine::consumer::handover::Cursors;
-use crate::engine::consumer::registry::Consumers;
+use crate::engine::consumer::stored_log::StoredLog;
 use crate::engine::dir::log_dir::create_all;
 use crate::engine::dir::look::exists;
 use crate::engine::dir::shard_files::ShardFiles;
@@ -79,6 +79,6 @@ impl Drop for Locks {
     }
 }
 
-pub(super) fn consumers(files: &ShardFiles, shard: ShardId) -> Consumers {
-    Consumers::of_files(Arc::new(files.storage(shard)), shard)
+pub(super) fn consumers(files: &ShardFiles, shard: ShardId) -> StoredLog {
+    StoredLog { storage: Arc::new(files.storage(shard)), shard }
 }

@@ -5,6 +5,7 @@
 use std::time::Instant;
 
 use super::{Open, Replica};
+use crate::engine::consumer::handover::Handover;
 use crate::engine::consumer::hold::{DirLock, Intent};
 use crate::engine::manifest::summary::RetentionPoint;
 use crate::engine::read::tail::Span;
@@ -52,11 +53,11 @@ impl Replica {
     /// created, [`Error::Io`]. A consumer for which the disk has no space counts as damaged until a
     /// later call.
     pub fn take_consumers(&mut self, table: &ConsumerTable) -> Result<()> {
-        let consumers = self.consumers();
+        let handover = Handover::of(&self.consumers());
         if !self.opened()?.gets_cursors {
-            consumers.settle_leader_cursors()?;
+            handover.settle_leader_cursors()?;
         }
-        match consumers.store_leader_cursors(&consumers.renewed_by(table)?) {
+        match handover.store_leader_cursors(&handover.renewed_by(table)?) {
             // On a full disk, only the point that follows frees space.
             Ok(()) | Err(Error::NoSpace { .. }) => self.expect_cursors(),
             Err(error) => return Err(error),
@@ -136,7 +137,7 @@ impl Replica {
             // The archive of an earlier release brings none, so the cursors here may be old. A
             // promotion continues the consumers from them, and would find their records freed.
             if !open.gets_cursors {
-                freed = consumers.released_by_leader(&old[..freed])?;
+                freed = Handover::of(&consumers).released_by_leader(&old[..freed])?;
             }
             assert!(freed <= old.len(), "the segment of the last record is never freed");
             if freed > 0 {

@@ -12,6 +12,7 @@
 use std::sync::Arc;
 
 use super::Replica;
+use crate::engine::consumer::handover::Handover;
 use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::summary::{RetentionPoint, covered_seq};
@@ -78,7 +79,7 @@ impl Replica {
         // the log could be opened, and would free the records that its consumers still need. The
         // marker is empty until the replica has a name, so a repeated call finishes the work.
         if replica.marker(Access::Read)?.bytes()? == 0 {
-            replica.consumers().give_up_cursors()?;
+            Handover::of(&replica.consumers()).give_up_cursors()?;
             replica.restore_name()?;
         }
         ballast::refill(&*replica.storage);
@@ -269,8 +270,9 @@ impl Replica {
             self.change(|_, storage| storage.sync_dir())?;
         }
         let marker = replica_name(self.options.shard);
-        self.consumers().begin_copied_cursors(last.seq)?;
-        self.consumers().check_take_over()?;
+        let handover = Handover::of(&self.consumers());
+        handover.begin_copied_cursors(last.seq)?;
+        handover.check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
         ballast::release_if_needed(&*self.storage)?;
         // Without this epoch, no copy would refuse the old leader. It is the only step that needs
@@ -280,7 +282,7 @@ impl Replica {
         crate::changes::note_change();
         // Take over the cursors before the marker is renamed. After a crash in the other order, the
         // log could be opened without them, and would free the records that they hold.
-        self.consumers().take_over_cursors()?;
+        handover.take_over_cursors()?;
         let former = promoted_name(self.shard());
         self.change(|_, storage| {
             storage.rename(&marker, &former)?;

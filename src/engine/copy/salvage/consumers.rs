@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::engine::copy::salvage::Salvage;
 use crate::format::consumer_table::ConsumerTable;
 use crate::format::last_common::{LogFacts, RecordAtCursor};
-use crate::format::{Cursor, History, RecordHead, Trail};
+use crate::format::{Cursor, History, Owner, RecordHead, Trail};
 use crate::seq::Seq;
 
 /// The saved records at which consumers stand, by their old numbers.
@@ -88,12 +88,12 @@ impl Salvage {
             Some(saved) if !saved.is_replaced => (saved.time_nanos, saved.crc),
             _ => (0, 0),
         };
-        let placed_seq = match cursor.placed_seq {
-            0 => 0,
-            placed => new_seq(Seq::new(placed).prev()).next().get(),
-        };
+        let mut owner = cursor.owner;
+        if let Owner::Application { placed_seq: placed @ 1.. } = &mut owner {
+            *placed = new_seq(Seq::new(*placed).prev()).next().get();
+        }
         let seq = new_seq(seq).get();
-        Cursor { seq, time_nanos, crc, placed_seq, cuts: 0, trail: Trail::in_new_log(), ..*cursor }
+        Cursor { seq, time_nanos, crc, owner, cuts: 0, trail: Trail::in_new_log(), ..*cursor }
     }
 
     /// The first record that the old log had, or is known to have lost.

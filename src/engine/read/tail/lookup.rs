@@ -3,7 +3,9 @@
 
 use std::ops::RangeInclusive;
 use std::path::Path;
+use std::sync::Arc;
 
+use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::read::tail::Tail;
 use crate::engine::read::tail::proof::watch_state;
 use crate::engine::read::tail::source::{Source, Span, left_in_process};
@@ -16,9 +18,9 @@ use crate::shard::ShardId;
 use crate::wakers::budget::spend;
 
 impl Tail {
-    /// Fails as [`of_files`](Self::of_files) does if the log has no valid `state`.
-    pub(crate) fn require_state(storage: &dyn Storage, shard: ShardId) -> Result<()> {
-        watch_state(storage, shard).map(drop)
+    /// Opens `state`, and fails as [`of_files`](Self::of_files) does if there is no valid one.
+    pub(crate) fn require_state(storage: &dyn Storage, shard: ShardId) -> Result<Arc<StateWatch>> {
+        watch_state(storage, shard)
     }
 
     /// Fails in a forked child.
