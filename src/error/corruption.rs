@@ -77,6 +77,8 @@ pub enum Witness {
     /// leaves a last segment that is empty, or starts with a batch of another log, or has no valid
     /// batch and is named after a record that the previous segment contains.
     Itself,
+    /// The cursor of a consumer that has committed them since the log was last opened or cut.
+    Consumer,
 }
 
 impl fmt::Display for Corruption {
@@ -95,6 +97,7 @@ impl fmt::Display for Corruption {
             Witness::Checkpoint => "the checkpoint",
             Witness::CleanClose => "the watermark in the state file",
             Witness::Itself => "the file itself",
+            Witness::Consumer => "a consumer's commit",
         };
         if self.kind == CorruptionKind::StateUnreadable {
             // No records are known to be missing.
@@ -133,6 +136,12 @@ impl fmt::Display for Corruption {
         )?;
         if self.kind == CorruptionKind::OtherLog {
             return Ok(());
+        }
+        if self.witness == Witness::Consumer {
+            return f.write_str(
+                "; or, to give them up, undo their effects and reset each consumer that \
+                 `ringwal consumers` shows as diverged",
+            );
         }
         // Only a search of the whole log can tell, because more damage may follow.
         f.write_str(

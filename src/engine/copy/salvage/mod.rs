@@ -396,7 +396,8 @@ impl Salvage {
             && damage.kind != CorruptionKind::StateUnreadable
             && self.state.is_some();
         let seen = if is_seen { damage.first_seq.get() } else { 0 };
-        noted.max(seen)
+        let committed = if damage.witness == Witness::Consumer { damage.last_seq.get() } else { 0 };
+        noted.max(seen).max(committed)
     }
 
     /// The log that most of the files' first headers name, unless one of them has this log's tag.
