@@ -1,5 +1,7 @@
 //! Cursors when two machines change roles, and cursors that vanish.
 
+mod unreadable;
+
 use std::assert_matches;
 use std::time::Duration;
 
@@ -67,6 +69,19 @@ fn pair(disk: fn(u64) -> SimDisk) -> (SimDisk, SimDisk) {
     consume(&leader, NAME, 1, 4);
     follow(&standby, "db2", &leader).unwrap();
     (leader, standby)
+}
+
+fn backup_of(disk: &SimDisk) -> SimDisk {
+    let backup = SimDisk::new(3);
+    builder().backup_sim(disk, &backup).unwrap();
+    backup
+}
+
+/// The log that results when `backup` replaces the one on `disk`.
+fn restored(disk: &SimDisk, backup: &SimDisk) -> SimDisk {
+    let new = backup.fork();
+    builder().replace_sim(disk, &new).unwrap();
+    new
 }
 
 /// Cuts the power at each call of `change` on a copy of `disk`, and checks what is left.

@@ -18,6 +18,7 @@ use std::sync::Arc;
 
 use crate::clock::Clock;
 use crate::engine::read::position::Position;
+use crate::engine::recovery::cursors::{open_cursor, read_cursor};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Owner, State, Trail,
@@ -30,9 +31,6 @@ use crate::shard::ShardId;
 
 /// The most consumers of one log. Each truncation reads all their cursors.
 const CONSUMERS_MAX: usize = 256;
-
-/// A read can overlap writes of both slots, so damage counts only if this many reads find it.
-const READS_MAX: usize = 3;
 
 pub(super) fn position_of(cursor: &Cursor) -> Position {
     Position { seq: Seq::new(cursor.seq), time_nanos: cursor.time_nanos, crc: cursor.crc }
@@ -188,25 +186,17 @@ impl CursorDir {
     }
 
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
-        self.storage.open(&self.kind.name(self.shard, name), access)
+        open_cursor(&*self.storage, &self.kind.name(self.shard, name), access)
     }
 
     /// The current cursor, and its slot.
     fn read(&self, name: &str, file: &dyn StorageFile) -> Result<(Cursor, usize)> {
-        let mut bytes = [0; CURSOR_BYTES];
-        for _ in 0..READS_MAX {
-            let len = file.read_at(&mut bytes, 0)?;
-            match Cursor::newest(&bytes[..len]) {
-                Ok(found) => return Ok(found),
-                Err(CursorError::Damaged) => {}
-                Err(CursorError::OtherVersion(version)) => {
-                    let path = self.path(name);
-                    let newest = CURSOR_VERSION;
-                    return Err(Error::UnsupportedVersion { path, version, newest });
-                }
+        read_cursor(file)?.map_err(|error| match error {
+            CursorError::Damaged => self.damaged(name),
+            CursorError::OtherVersion(version) => {
+                Error::UnsupportedVersion { path: self.path(name), version, newest: CURSOR_VERSION }
             }
-        }
-        Err(self.damaged(name))
+        })
     }
 
     /// Locks a consumer. One that does not exist is an error unless `may_create` is set.

@@ -120,7 +120,12 @@ impl Handover {
         for (name, read) in self.leader.read_all()? {
             let is_usable =
                 |it: &Cursor| !it.is_carried_over && it.seq.saturating_add(1) >= first_seq;
-            let Some(stored) = read.ok().filter(is_usable) else { continue };
+            let stored = match read {
+                Ok(stored) if is_usable(&stored) => stored,
+                // It may be the only cursor of a consumer that the table lacks.
+                Err(error @ Error::Io { .. }) => return Err(error),
+                _ => continue,
+            };
             if cursors.get(&name).is_none_or(|new| new.is_none_or(|new| is_ahead(&stored, &new))) {
                 cursors.insert(name, Some(stored));
             }
@@ -187,7 +192,8 @@ impl Handover {
     fn rivals(&self, own: Cursor, leader: Cursor, is_open: bool) -> Result<Rivals> {
         let view = self.consumed.view(TailFrom::First)?;
         let resumes = |cursor| match view.check(None, cursor) {
-            Err(error) if error.is_shortage() => Err(error),
+            // That says nothing about the cursor.
+            Err(error @ Error::Io { .. }) => Err(error),
             checked => Ok(checked.is_ok()),
         };
         let own_resumes = resumes(&own)?;

@@ -83,10 +83,10 @@ impl StoredLog {
         };
         let own: BTreeMap<_, _> = consumed.dir.read_all()?.into_iter().collect();
         kept.cursors.retain(|name, old| match (own.get(name), old) {
-            (None, _) => true,
-            (Some(_), None) => false,
-            (Some(Err(_)), Some(_)) => true,
             (Some(Ok(new)), Some(old)) => replaces(old, new, is_related(old)),
+            // One that cannot be read stays damaged. Only its owner knows whether the new log's
+            // position would repeat records or skip them.
+            _ => true,
         });
         let mut displaced = Vec::new();
         for (name, cursor) in &mut kept.cursors {

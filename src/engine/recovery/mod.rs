@@ -30,6 +30,7 @@
 mod checkpoint;
 mod compacted;
 mod copies;
+pub(crate) mod cursors;
 pub(crate) mod live;
 pub(crate) mod lost;
 mod lost_state;

@@ -1,12 +1,13 @@
 //! A restore over a log keeps the consumers of both.
 
+use std::assert_matches;
 use std::fs;
 
-use ringwal::{ConsumerOptions, Log, Seq};
+use ringwal::{ConsumerError, ConsumerOptions, Error, Log, Seq};
 
 use super::{
     append, assert_unmatched, backlog, builder, consume, consumers, damage, label, last_common,
-    names, paths,
+    names, paths, unread,
 };
 
 #[test]
@@ -32,13 +33,10 @@ fn of_two_related_logs_the_newer_position_wins() {
 
         Log::restore(&backup, &dir).unwrap();
         assert_eq!(last_common(&dir, "ahead"), 4, "{missing:?}");
-        let backlogs =
-            ["damaged", "later", "moved", "removed", "reset"].map(|it| backlog(&dir, it));
-        assert_eq!(
-            backlogs,
-            [&[3, 4][..], &[2, 3, 4], &[4], &[3, 4], &[1, 2, 3, 4]],
-            "{missing:?}"
-        );
+        let damaged = unread(&dir, "damaged");
+        assert_matches!(damaged, Err(Error::Consumer(ConsumerError::Damaged { .. })));
+        let backlogs = ["later", "moved", "removed", "reset"].map(|it| backlog(&dir, it));
+        assert_eq!(backlogs, [&[2, 3, 4][..], &[4], &[3, 4], &[1, 2, 3, 4]], "{missing:?}");
         assert_eq!(backlog(&backup, "moved"), [3, 4], "the backup is unchanged");
     }
 }
