@@ -32,6 +32,10 @@
 //! 480    8  digest: first 8 bytes of BLAKE3 over bytes 0..480
 //! ```
 //!
+//! Role 3 with neither flag 1 nor flag 2 is a cursor of unknown owner that was reset, and may be an
+//! application's. Releases up to 0.3.0 did not always count that reset. With flag 4 and no reset,
+//! it is that of a copy of unknown kind.
+//!
 //! The first release with cursors reads and writes only the first 80 bytes. It ignores byte 5 and
 //! clears it, and the extension's fields then count as zeros.
 //!
@@ -387,16 +391,20 @@ impl Cursor {
         let copy = CopyState { confirmation, start_seq: first, is_refused: has(FLAG_REFUSED) };
         let archive = has(FLAG_ARCHIVE).then(|| u64_at(slot, ARCHIVE_AT));
         let has_consumers = has(FLAG_HAS_CONSUMERS);
+        let resets = if has_revision_2 { resets } else { 0 };
+        let is_reset = role == ROLE_UNCONFIRMED
+            && !has(FLAG_ARCHIVER | FLAG_FOLLOWER)
+            && (resets > 0 || !has(FLAG_CARRIED_OVER));
         let cursor = Cursor {
             owner: match role {
                 ROLE_CONSUMER => Owner::Application { placed_seq: first },
                 ROLE_UNKNOWN => Owner::Unknown { copy, is_copy: false },
                 _ if has(FLAG_ARCHIVER) => Owner::Archiver { copy, archive },
                 _ if has(FLAG_FOLLOWER) => Owner::Follower { copy, has_consumers },
-                _ => Owner::Unknown { copy, is_copy: true },
+                _ => Owner::Unknown { copy, is_copy: !is_reset },
             },
             is_carried_over: has(FLAG_CARRIED_OVER),
-            resets: if has_revision_2 { resets } else { 0 },
+            resets: resets.max(u16::from(is_reset)),
             is_lag_chosen: has(FLAG_LAG_CHOSEN),
             is_idle_chosen: has(FLAG_IDLE_CHOSEN),
             first_copy_end: u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32

@@ -128,3 +128,9 @@ pub(super) fn for_follower(cursor: Cursor, has_consumers: bool) -> Cursor {
         ..cursor
     }
 }
+
+/// What takes the place of a damaged cursor. Its owner and its limits are unknown. It counts as
+/// reset, because a cursor that was never used gives way to any other.
+pub(super) fn after_damage() -> Cursor {
+    Cursor { owner: Owner::default(), resets: 1, ..ConsumerOptions::new().applied_to(None) }
+}

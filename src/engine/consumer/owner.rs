@@ -5,7 +5,7 @@
 //!
 //! | the cursor | may be opened by |
 //! |---|---|
-//! | was never used, or its role is unknown | anybody |
+//! | was never used, or its owner is unknown | anybody |
 //! | is an application's | an application |
 //! | is a follower's | a follower; its session decides which one |
 //! | is an archiver's | an archiver, unless its archive is known to be another one |

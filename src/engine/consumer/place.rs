@@ -108,7 +108,7 @@ fn moved(
         }
     };
     if is_reset {
-        cursor.resets = stored.map_or(0, |it| it.next_resets());
+        cursor.resets = stored.map_or(cursor.resets, |it| it.next_resets());
         if let Owner::Application { placed_seq } = &mut cursor.owner {
             *placed_seq = position.seq.next().get();
         }

@@ -9,7 +9,7 @@ use crate::engine::consumer::cursor_file::{
 };
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, Intent, Released};
-use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
+use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED, after_damage};
 use crate::engine::consumer::owner::Claimant;
 use crate::engine::consumer::place::{Place, place};
 use crate::engine::consumer::stored_log::StoredLog;
@@ -18,7 +18,7 @@ use crate::engine::options::Builder;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Confirmation, Cursor, Owner, Trail};
+use crate::format::{Confirmation, Cursor, Trail};
 use crate::io::{StdStorage, Storage};
 use crate::segment::end::Measure;
 use crate::segment::name::ConsumerFile;
@@ -207,8 +207,7 @@ impl Consumers {
         may_block()?;
         self.require_log()?;
         let mut file = self.0.dir.lock(name, false)?;
-        let damaged = Cursor { owner: Owner::default(), ..ConsumerOptions::new().applied_to(None) };
-        let cursor = file.load_or_replace()?.unwrap_or(damaged);
+        let cursor = file.load_or_replace()?.unwrap_or_else(after_damage);
         // No copy has acknowledged the new position.
         let cursor = cursor.with_copy(|copy| copy.confirmation = Confirmation::Unconfirmed);
         place(&self.0, &mut file, cursor, Place::Before(to.into()))?;

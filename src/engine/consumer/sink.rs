@@ -7,14 +7,13 @@ use crate::engine::Log;
 use crate::engine::consumer::bookmark::Bookmark;
 use crate::engine::consumer::cursor_file::CursorFile;
 use crate::engine::consumer::handle::Consumer;
-use crate::engine::consumer::options::ConsumerOptions;
+use crate::engine::consumer::options::{ConsumerOptions, after_damage};
 use crate::engine::consumer::owner::Claimant;
 use crate::engine::consumer::place::{Place, locate, place};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::options::Builder;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::Cursor;
 use crate::wakers::may_block;
 
 impl Consumers {
@@ -55,7 +54,8 @@ impl Consumers {
             Claimant::Application.claim(&self.0.dir, name, CursorFile::load_or_replace)?;
         let to = Place::AfterBookmark { name, bookmark: &bookmark };
         let view = if file.stored().is_some() || self.0.dir.has(name)? {
-            let cursor = options.applied_to(file.stored().map(Cursor::without_default_limits));
+            let stored = file.stored().unwrap_or_else(after_damage);
+            let cursor = options.applied_to(Some(stored.without_default_limits()));
             place(&self.0, &mut file, cursor, to)?
         } else {
             self.create(name, &mut file, options, to)?

@@ -11,7 +11,8 @@ pub(crate) enum Owner {
     /// Or any other user of a `Feed`. The log cannot repeat what such a copy misses. `archive` is
     /// the archive that it serves, if that is known.
     Archiver { copy: CopyState, archive: Option<u64> },
-    /// The owner was not recorded. Unless `is_copy` is set, it may be an application.
+    /// The owner was not recorded, or the cursor has replaced a damaged one.
+    /// Unless `is_copy` is set, it may be an application.
     Unknown { copy: CopyState, is_copy: bool },
 }
 

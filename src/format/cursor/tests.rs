@@ -108,3 +108,14 @@ fn damage_to_any_byte_of_one_slot_leaves_the_other_slot_current() {
         assert_eq!(Cursor::newest(&file[..at]), Err(CursorError::Damaged), "{at} bytes");
     }
 }
+
+#[test]
+fn an_uncounted_reset_of_an_unknown_owner_keeps_its_position_in_a_copy() {
+    let copy = CopyState { confirmation: Confirmation::Unconfirmed, ..COPY };
+    let stored =
+        Cursor { seq: 9, owner: Owner::Unknown { copy, is_copy: true }, ..Cursor::default() };
+    let in_copy = |it: Cursor| Cursor::decode(&it.for_copy().encode()).unwrap();
+    let reset = in_copy(Cursor::decode(&stored.encode()).unwrap());
+    assert_eq!((reset.seq, reset.resets, reset.is_of_copy()), (9, 1, false));
+    assert!(in_copy(stored).is_of_copy());
+}

@@ -70,3 +70,41 @@ fn one_failed_read_of_a_cursor_changes_no_backup_restore_or_promotion() {
         builder().replica_sim(standby)?.promote().map(|_| standby.clone())
     });
 }
+
+#[test]
+fn the_position_that_replaces_a_damaged_one_survives_every_copy() {
+    let repairs: [fn(&Consumers, Seq); 2] = [
+        |it, next| assert_eq!(it.reset(NAME, next).unwrap(), next),
+        |it, next| {
+            let bookmark = it.bookmark_before(next).unwrap();
+            it.open_after(NAME, bookmark, ConsumerOptions::new()).unwrap();
+        },
+    ];
+    for (harm, repair) in HARMS.into_iter().flat_map(|harm| repairs.map(|it| (harm, it))) {
+        for next in [1, 2, 6, 9] {
+            let (disk, earlier) = log_and_backup();
+            harm(&disk);
+            repair(&consumers(&disk), Seq::new(next));
+            let salvaged = SimDisk::new(4);
+            builder().salvage_sim(&disk).unwrap().write_sim(&salvaged).unwrap();
+            let standby = SimDisk::new(5);
+            follow(&standby, "db2", &disk).unwrap();
+            replica(&standby).promote().unwrap();
+            let twice = backup_of(&backup_of(&disk));
+            for copy in [restored(&disk, &earlier), twice, salvaged, standby] {
+                assert_eq!(next_of(&copy, NAME).unwrap(), next);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_follower_whose_damaged_cursor_was_reset_confirms_nothing_until_it_connects() {
+    let (leader, standby) = pair(SimDisk::new);
+    leader.remove("s00003-consumer-db2.cursor").unwrap();
+    consumers(&leader).reset("db2", TailFrom::END).unwrap();
+    let shipper = WalShipper::new(consumers(&leader));
+    assert!(!shipper.wait_for("db2", Seq::new(8), Duration::ZERO).unwrap());
+    follow(&standby, "db2", &leader).unwrap();
+    assert!(shipper.wait_for("db2", Seq::new(8), Duration::ZERO).unwrap());
+}
