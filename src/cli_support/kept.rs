@@ -5,15 +5,15 @@ use std::path::Path;
 use crate::cli_support::log_dir;
 use crate::engine::copy::backup::GENERATION;
 use crate::engine::dir::shard_files::ShardReaders;
-use crate::format::EpochReason;
+use crate::format::{Cursor, EpochReason, Owner};
 use crate::shard::ShardId;
 use crate::shell::shell_word;
 use crate::{Consumers, Log};
 
 /// The lines that list the consumers of these shards of the new log in `dir`, and say how to remove
-/// one; `None` if it has none. Those that cannot resume get a line each.
+/// one; `None` if it has none. Followers, and those that cannot resume, get a line each.
 pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
-    let (mut lines, mut warnings) = (Vec::new(), Vec::new());
+    let (mut lines, mut followers, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
     // The copy is complete, so a failure here must not make the command fail.
     let readers = match ShardReaders::of(&log_dir(dir), shards.iter().copied()) {
         Ok(readers) => readers,
@@ -33,6 +33,16 @@ pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
         if !names.is_empty() {
             lines.push(format!("kept:     consumers{of_shard}: {}", names.join(", ")));
         }
+        let option = if shard.get() == 0 { String::new() } else { format!(" --shard {shard}") };
+        for name in names {
+            if let Ok(Some(Cursor { owner: Owner::Follower { .. }, .. })) = consumers.cursor(name) {
+                followers.push(format!(
+                    "          follower {name} holds every record for its replica's consumers; if \
+                     it will not follow this log: ringwal consumers {} --remove {name}{option}",
+                    shell_word(dir)
+                ));
+            }
+        }
         let errors = listed.iter().filter_map(|info| info.error.as_ref());
         warnings.extend(errors.map(|error| format!("warning:  {error}")));
     }
@@ -41,6 +51,7 @@ pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
     if !lines.is_empty() {
         lines.push(format!("          each holds records; to remove one: {removal}"));
     }
+    lines.extend(followers);
     lines.extend(warnings);
     (!lines.is_empty()).then(|| lines.join("\n"))
 }

@@ -151,7 +151,7 @@ pub(crate) struct Cursor {
     pub(crate) is_carried_over: bool,
     /// The log's last record when the follower first connected, or when the log was copied with
     /// this cursor; 0 once the cursor has reached it. The records up to it count against no limit.
-    /// All ones in a copy that waits for its archiver.
+    /// All ones in a copy that waits for its archiver or follower.
     pub(crate) first_copy_end: u64,
     /// How often the cursor was reset after its first use. The count stops at its maximum.
     pub(crate) resets: u16,

@@ -1,5 +1,6 @@
 //! Cursors when two machines change roles, and cursors that vanish.
 
+mod followers;
 mod unreadable;
 
 use std::assert_matches;

@@ -58,13 +58,13 @@ pub(super) fn begun_in(cursor: &Cursor, state: &State, last_seq: Seq) -> Cursor 
         // A higher count would hide the copy's own cuts.
         return Cursor { cuts: cursor.cuts.min(cuts), trail, first_copy_end, ..*cursor };
     }
-    // An unmarked cursor may be a follower's, and then nothing would ever release its records.
-    let is_archiver = matches!(cursor.owner, Owner::Archiver { .. });
+    // A copy of unknown kind may be a follower that never connects, so it keeps its limits.
+    let is_awaited = !matches!(cursor.owner, Owner::Unknown { .. });
     Cursor {
         seq: state.first_seq - 1,
         cuts,
         committed_nanos: Clock::start().now_nanos(),
-        first_copy_end: if is_archiver { u64::MAX } else { first_copy_end },
+        first_copy_end: if is_awaited { u64::MAX } else { first_copy_end },
         ..cursor.for_copy()
     }
 }

@@ -21,11 +21,21 @@ use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::consumer_table::ConsumerTable;
-use crate::format::{CURSOR_BYTES, Cursor};
+use crate::format::{CURSOR_BYTES, Cursor, Owner};
 use crate::seq::Seq;
 
 /// A leader's consumers by name; `None` for a cursor that cannot be read.
 pub(crate) type Cursors = BTreeMap<String, Option<Cursor>>;
+
+/// Whether a leader's cursor that has the name of a replica may be that of the replica's follower.
+/// The replica must not keep that one: after a promotion, it would hold every record for ever.
+/// Further up a cascade, the name may be an application's.
+pub(super) fn may_be_follower(cursor: Option<&Cursor>) -> bool {
+    !matches!(cursor, Some(Cursor { owner: Owner::Application { .. }, .. }))
+}
+
+/// Tells whether a replica follows its leader under a name.
+pub(crate) type IsNamed<'a> = &'a dyn Fn(&str) -> Result<bool>;
 
 /// A log's own cursors, and those that it has of its leader.
 pub(crate) struct Handover {
@@ -114,9 +124,18 @@ impl Handover {
     /// An older table is usual when a standby fetches the last records before a failover. Taken as
     /// it is, it would move a consumer back to freed records, and drop the followers and the newest
     /// consumers.
-    pub(crate) fn renewed_by(&self, table: &ConsumerTable) -> Result<Cursors> {
+    pub(crate) fn renewed_by(
+        &self,
+        table: &ConsumerTable,
+        is_named: IsNamed<'_>,
+    ) -> Result<Cursors> {
         let first_seq = self.consumed.stored().state()?.first_seq;
         let mut cursors = table.cursors.clone();
+        for (name, cursor) in &table.cursors {
+            if may_be_follower(cursor.as_ref()) && is_named(name)? {
+                cursors.remove(name);
+            }
+        }
         for (name, read) in self.leader.read_all()? {
             let is_usable =
                 |it: &Cursor| !it.is_carried_over && it.seq.saturating_add(1) >= first_seq;
@@ -134,12 +153,16 @@ impl Handover {
     }
 
     /// Makes the leader's cursors that came with a copy begin in this replica, which ends at
-    /// `last_seq`, as they would in a copy that was made now.
-    pub(crate) fn begin_copied_cursors(&self, last_seq: Seq) -> Result<()> {
+    /// `last_seq`, as they would in a copy that was made now. Drops that of its own follower.
+    pub(crate) fn begin_copied_cursors(&self, last_seq: Seq, is_named: IsNamed<'_>) -> Result<()> {
         let dir = &self.leader;
         for (name, read) in dir.read_all()? {
             let Some(cursor) = read.ok().filter(|cursor| cursor.is_carried_over) else { continue };
             let mut file = dir.unlocked(&name)?;
+            if may_be_follower(Some(&cursor)) && is_named(&name)? {
+                file.remove()?;
+                continue;
+            }
             file.load_or_replace()?;
             file.write(begun_in(&cursor, &self.consumed.stored().state()?, last_seq))?;
         }

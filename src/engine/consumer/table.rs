@@ -4,7 +4,8 @@
 //! |---|---|
 //! | a consumer's | keeps its position and its limits, or its error |
 //! | an archiver's | is at the first record, and holds all records until an archiver connects |
-//! | a follower's | is left out: its replica can be copied again, and may never connect |
+//! | a follower's, if its replica has consumers | the same; they would miss the freed records |
+//! | any other follower's | is left out: its replica can be copied again, and may never connect |
 //! | a copy's, of an earlier release | is at the first record, and holds records within limits |
 //!
 //! The records that the copy has count against no limit. Otherwise an old backup's consumer would
@@ -13,14 +14,15 @@
 //! A copy gets no `.leader` files, because those hold nothing in a log that can be written.
 
 use crate::engine::consumer::cursor_file::{begun_in, position_of};
-use crate::engine::consumer::handover::{Cursors, Handover};
+use crate::engine::consumer::handover::{Cursors, Handover, may_be_follower};
+use crate::engine::consumer::owner::is_sink;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::unlimited;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::consumer_table::{ConsumerTable, TABLE_CONSUMERS_MAX};
-use crate::format::{CURSOR_BYTES, Cursor, History, Owner, State};
+use crate::format::{CURSOR_BYTES, Cursor, History, State};
 use crate::io::{Access, Storage};
 use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
@@ -45,17 +47,12 @@ impl Consumers {
     /// The cursors for the follower `name`.
     pub(crate) fn cursors_for(&self, name: &str) -> Result<Cursors> {
         let mut all = Handover::of(self).passed_on()?;
-        // Further up a cascade, the follower's name may be that of a consumer.
-        all.retain(|other, it| {
-            other != name || it.is_some_and(|it| matches!(it.owner, Owner::Application { .. }))
-        });
+        all.retain(|other, cursor| other != name || !may_be_follower(cursor.as_ref()));
         Ok(all)
     }
 
     pub(super) fn table_of(&self, mut cursors: Cursors) -> Result<ConsumerTable> {
-        cursors.retain(|_, cursor| {
-            cursor.is_none_or(|it| !matches!(it.owner, Owner::Follower { .. }))
-        });
+        cursors.retain(|_, cursor| cursor.as_ref().is_none_or(is_sink));
         if cursors.len() > TABLE_CONSUMERS_MAX {
             return Err(ConsumerError::TooMany { limit: TABLE_CONSUMERS_MAX }.into());
         }

@@ -151,3 +151,19 @@ fn a_replica_lists_the_consumers_of_its_leader_and_can_remove_one() {
     assert_eq!(paste(FOLLOW, root.path()), 0);
     assert_eq!(json(0, "consumers", &standby)["leader_consumers"][0]["name"], "billing");
 }
+
+#[test]
+fn a_restore_names_a_follower_whose_replica_has_consumers_and_the_command_that_removes_it() {
+    let (root, dir) = new_dir();
+    append("one\n", &dir);
+    for line in [FOLLOW, "ringwal tail standby --consumer audit", FOLLOW, "ringwal backup log b"] {
+        assert_eq!(paste(line, root.path()), 0);
+    }
+    let done = run(&["restore", dir.to_str().unwrap()], &root.path().join("b"));
+    assert_exit(&done, 0);
+    let said = stderr(&done);
+    let line = said.lines().find(|line| line.contains("follower db2")).expect(&said);
+    assert!(line.contains("ringwal consumers ") && line.ends_with(" --remove db2"), "{line}");
+    expect(0, "consumers --remove db2", &dir);
+    assert_eq!(expect(0, "consumers", &dir).stdout, b"the log has no consumers\n");
+}

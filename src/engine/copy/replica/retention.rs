@@ -45,7 +45,7 @@ impl Replica {
     /// consumer.
     ///
     /// A cursor that a follower has stored stays while the replica has its next record, unless the
-    /// table has caught up with it or shows a reset.
+    /// table has caught up with it or shows a reset. The replica's own follower is left out.
     ///
     /// # Errors
     ///
@@ -57,7 +57,8 @@ impl Replica {
         if !self.opened()?.gets_cursors {
             handover.settle_leader_cursors()?;
         }
-        match handover.store_leader_cursors(&handover.renewed_by(table)?) {
+        let cursors = handover.renewed_by(table, &|name| self.is_named(name))?;
+        match handover.store_leader_cursors(&cursors) {
             // On a full disk, only the point that follows frees space.
             Ok(()) | Err(Error::NoSpace { .. }) => self.expect_cursors(),
             Err(error) => return Err(error),

@@ -271,7 +271,7 @@ impl Replica {
         }
         let marker = replica_name(self.options.shard);
         let handover = Handover::of(&self.consumers());
-        handover.begin_copied_cursors(last.seq)?;
+        handover.begin_copied_cursors(last.seq, &|name| self.is_named(name))?;
         handover.check_take_over()?;
         let epoch = new_epoch(EpochReason::Promote, last.seq, Some(last.time_nanos))?;
         ballast::release_if_needed(&*self.storage)?;
