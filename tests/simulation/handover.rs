@@ -344,3 +344,30 @@ fn no_interruption_and_no_earlier_release_makes_a_cursor_look_vanished() {
     disk.remove(FILE).unwrap();
     assert!(is_damaged(&disk));
 }
+
+#[test]
+fn a_demotion_changes_nothing_while_an_application_has_a_consumer_open() {
+    let opens: [fn(&SimDisk) -> Consumer; 3] = [
+        |it| consume(it, NAME, 1, 1),
+        |it| consume(it, "new", 1, 0),
+        |it| {
+            it.remove(FILE).unwrap();
+            consumers(it).reset(NAME, TailFrom::First).unwrap();
+            consume(it, NAME, 1, 0)
+        },
+    ];
+    for open in opens {
+        let (leader, _) = pair(SimDisk::new);
+        let _archiver = consumers(&leader).feed("archive", ConsumerOptions::new(), None).unwrap();
+        let running = open(&leader);
+        let error = builder().demote_sim(&leader).unwrap_err();
+        let Error::Consumer(ConsumerError::InUse { name, .. }) = error else { panic!("{error}") };
+        assert_eq!(name, running.name());
+        assert!(!consumers(&leader).is_replica().unwrap());
+        assert!(consumers(&leader).list_of_leader().unwrap().is_empty());
+        drop(running);
+        builder().demote_sim(&leader).unwrap();
+        let staying = consumers(&leader).list().unwrap();
+        assert!(staying.iter().map(|info| &info.name).eq(["archive"]));
+    }
+}

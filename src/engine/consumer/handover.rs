@@ -228,15 +228,27 @@ impl Handover {
         Ok(Rivals { own, leader, is_open, own_resumes, own_holds, leader_resumes })
     }
 
-    /// Makes this log's consumers its leader's, except those that are open. They move on at the new
-    /// leader, so a cursor that stayed here would hold records, and be stale at the next promotion.
+    /// Fails if an open consumer would stop [`give_up_cursors`](Self::give_up_cursors).
+    pub(crate) fn check_give_up(&self) -> Result<()> {
+        self.lock_each_to_give_up(|_| Ok(()))
+    }
+
+    /// Makes this log's consumers its leader's. They move on at the new leader, so a cursor that
+    /// stayed here would hold records, and would repeat them after the next promotion. A follower
+    /// or an archiver that is running stays, because it knows its own position.
     pub(crate) fn give_up_cursors(&self) -> Result<()> {
+        self.lock_each_to_give_up(CursorFile::give_to_leader)
+    }
+
+    fn lock_each_to_give_up(&self, act: impl Fn(CursorFile) -> Result<()>) -> Result<()> {
+        let dir = &self.consumed.dir;
         // A name that was given up before has since been taken by a consumer of the replica.
         let given = self.leader.names()?;
-        for name in self.consumed.dir.names()?.iter().filter(|name| !given.contains(name)) {
-            match self.consumed.dir.lock(name, false) {
-                Err(Error::Consumer(ConsumerError::InUse { .. })) => {}
-                locked => locked?.give_to_leader()?,
+        for name in dir.names()?.iter().filter(|name| !given.contains(name)) {
+            match dir.lock(name, false) {
+                Err(Error::Consumer(ConsumerError::InUse { .. }))
+                    if dir.cursor(name).is_ok_and(|it| it.is_some_and(|it| it.is_of_copy())) => {}
+                locked => act(locked?)?,
             }
         }
         Ok(())

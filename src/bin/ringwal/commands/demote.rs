@@ -19,9 +19,10 @@ use crate::output::stdio::{print, say};
 Example:
   ringwal demote /srv/log
 
-Stop the log's service first. The log keeps every record, and `ringwal follow` then fetches only \
-what it lacks. If it has records that the new leader lacks, `follow` stops and names them. \
-`ringwal promote` undoes a demotion.
+Stop the log's service and its consumers first; demote refuses while one of them runs. An \
+archiver and followers may keep running. The log keeps every record, and `ringwal follow` then \
+fetches only what it lacks. If it has records that the new leader lacks, `follow` stops and names \
+them. `ringwal promote` undoes a demotion.
 
 demote reads only the last segment, so use `ringwal verify` to check the others.")]
 pub(crate) struct DemoteArgs {

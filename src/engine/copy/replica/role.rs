@@ -34,12 +34,14 @@ impl Builder {
     ///
     /// The log's consumers continue at the new leader. They return to this log, with their newest
     /// positions, when it is promoted again. Until then, opening one here fails with
-    /// [`OnLeader`](crate::ConsumerError::OnLeader). A consumer that is open stays. One that the
-    /// new leader does not have is forgotten here too, once this replica has followed it.
+    /// [`OnLeader`](crate::ConsumerError::OnLeader). A follower or an archiver that is running
+    /// stays. A consumer that the new leader does not have is forgotten here too, once this replica
+    /// has followed it.
     ///
     /// # Errors
     ///
-    /// [`Error::NotALog`] if there is no log. Otherwise as [`open`](Self::open).
+    /// [`InUse`](crate::ConsumerError::InUse) if an application's consumer is open; close it, and
+    /// demote again. [`Error::NotALog`] if there is no log. Otherwise as [`open`](Self::open).
     pub fn demote(self) -> Result<Replica> {
         let builder = self.for_replica()?;
         let storage = Arc::new(StdStorage::new(&builder.options.dir));
@@ -67,7 +69,9 @@ impl Replica {
         // Recover before the marker is created, so that a corrupt log does not become a replica.
         replica.recover(replica.options.skip)?;
         ballast::release_if_needed(&*replica.storage)?;
+        let handover = Handover::of(&replica.consumers());
         if !replica.is_marked(&replica.storage.list()?) {
+            handover.check_give_up()?;
             let name = replica_name(replica.options.shard);
             replica.change(|_, storage| {
                 storage.open(&name, Access::Create)?.sync()?;
@@ -79,7 +83,7 @@ impl Replica {
         // the log could be opened, and would free the records that its consumers still need. The
         // marker is empty until the replica has a name, so a repeated call finishes the work.
         if replica.marker(Access::Read)?.bytes()? == 0 {
-            Handover::of(&replica.consumers()).give_up_cursors()?;
+            handover.give_up_cursors()?;
             replica.restore_name()?;
         }
         ballast::refill(&*replica.storage);
