@@ -204,13 +204,41 @@ impl Consumers {
     ///
     /// [`ConsumerError::NotFound`]; otherwise as [`open_with`](Self::open_with).
     pub fn reset(&self, name: &str, to: impl Into<TailFrom>) -> Result<Seq> {
+        self.reset_unless(name, to.into(), |_| Ok(false))
+    }
+
+    /// Like [`reset`](Self::reset), but a consumer that can resume before `to` keeps its place. For
+    /// `ringwal consumers`; not stable.
+    #[doc(hidden)]
+    pub fn rewind(&self, name: &str, to: Seq) -> Result<Seq> {
+        self.reset_unless(name, to.into(), |cursor| {
+            if Seq::new(cursor.seq).next() >= to {
+                return Ok(false);
+            }
+            match self.resume(Some(name), cursor) {
+                Err(Error::Diverged { .. } | Error::Unmatched { .. })
+                | Err(Error::Consumer(ConsumerError::Lost { .. })) => Ok(false),
+                resumed => resumed.map(|_| true),
+            }
+        })
+    }
+
+    fn reset_unless(
+        &self,
+        name: &str,
+        to: TailFrom,
+        stays: impl FnOnce(&Cursor) -> Result<bool>,
+    ) -> Result<Seq> {
         may_block()?;
         self.require_log()?;
         let mut file = self.0.dir.lock(name, false)?;
-        let cursor = file.load_or_replace()?.unwrap_or_else(after_damage);
-        // No copy has acknowledged the new position.
-        let cursor = cursor.with_copy(|copy| copy.confirmation = Confirmation::Unconfirmed);
-        place(&self.0, &mut file, cursor, Place::Before(to.into()))?;
+        let stored = file.load_or_replace()?;
+        if stored.as_ref().map(stays).transpose()? != Some(true) {
+            // No copy has acknowledged the new position.
+            let cursor = stored.unwrap_or_else(after_damage);
+            let cursor = cursor.with_copy(|copy| copy.confirmation = Confirmation::Unconfirmed);
+            place(&self.0, &mut file, cursor, Place::Before(to))?;
+        }
         Ok(Seq::new(file.current().seq).next())
     }
 

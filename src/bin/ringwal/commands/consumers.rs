@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::parse_start;
+use crate::output::advice::shard_option;
 use crate::output::consumers::{problem, status};
 use crate::output::exit::Failure;
 use crate::output::shards::{json_line, judge_shards};
@@ -66,12 +67,13 @@ pub(crate) struct ConsumersArgs {
     #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start,
           requires = "places")]
     from: Option<TailFrom>,
-    /// Move the consumer to the first record written at or after this time: 2026-12-18,
+    /// Move the consumer back to the first record written at or after this time: 2026-12-18,
     /// "2026-12-18 03:00", 2026-12-18T03:00:00+01:00, or an age such as 15m. A time without an
     /// offset is UTC.
     ///
-    /// The consumer gets every record from that one on, even if some have earlier times. Standard
-    /// error says if records of that time may have been freed, or if no record is that late.
+    /// The consumer gets every record from that one on, even if some have earlier times. One that
+    /// is further behind keeps its place, unless it cannot resume there. Standard error says so,
+    /// and also if records of that time may have been freed, or if no record is that late.
     #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "reset",
           conflicts_with_all = ["set", "remove"])]
     since: Option<u64>,
@@ -126,8 +128,17 @@ fn run_on(args: &ConsumersArgs, shard: ShardId, named: Option<ShardId>) -> Resul
         consumers.reset(name, from)?;
     } else if let (Some(name), Some(since)) = (&args.reset, args.since) {
         let mut view = View::open(&dir, shard, true)?;
-        let next = start_at_time(&mut view, since, |seq| consumers.reset(name, seq))?;
-        if next > view.reader.end_seq() {
+        let rewind = |seq| Ok((seq, consumers.rewind(name, seq)?));
+        let (found, next) = start_at_time(&mut view, since, rewind)?;
+        if next < found {
+            say_also(format_args!(
+                "ringwal: {name} has yet to process records {next} to {}, which are from before \
+                 that time, so it keeps its place (to skip them: ringwal consumers DIR{} --reset \
+                 {name} --from {found})",
+                found.prev(),
+                shard_option(),
+            ));
+        } else if next > view.reader.end_seq() {
             say_also(format_args!(
                 "ringwal: no record was written at or after {}, so {name} continues at the end of \
                  the log",
