@@ -87,6 +87,14 @@ pub enum ConsumerError {
         /// Who uses it, in words, such as "a follower".
         owner: &'static str,
     },
+    /// A new position is after a record that this process cannot prove durable, even after a short
+    /// wait. Power loss could keep the position, and give that record's number to another.
+    NotDurable {
+        /// The record before the position.
+        seq: Seq,
+        /// The last record that is known to be durable.
+        durable_seq: Seq,
+    },
 }
 
 impl ConsumerError {
@@ -159,6 +167,13 @@ impl fmt::Display for ConsumerError {
                 f,
                 "consumer {name} belongs to {owner}, whose records this would release; use another \
                  name, or if that is retired, remove the consumer first"
+            ),
+            ConsumerError::NotDurable { seq, durable_seq } => write!(
+                f,
+                "record {seq} is not known to be durable, so no consumer can begin after it; begin \
+                 at record {} or earlier, or try again once the writer has synced it, or if that \
+                 was killed, once the log has been opened (`ringwal recover`)",
+                durable_seq.next()
             ),
             ConsumerError::OnLeader { name } => write!(
                 f,

@@ -190,6 +190,15 @@ impl Cursor {
         self.seq == 0 || self.placed_seq().checked_sub(1) == Some(self.seq)
     }
 
+    /// Whether the position is known to come from a commit in this log, and not from a placement.
+    pub(crate) fn is_committed(&self) -> bool {
+        let is_commit = match self.owner.copy() {
+            None => !self.is_unused(),
+            Some(copy) => self.is_of_copy() && copy.confirmation == Confirmation::Confirmed,
+        };
+        is_commit && !self.is_carried_over && self.parting().is_none()
+    }
+
     /// Whether the consumer is known to be where it was created, and never to have committed.
     pub(crate) fn was_never_used(&self) -> bool {
         self.is_unused() && self.resets == 0

@@ -1,6 +1,7 @@
 //! Cursors when two machines change roles, and cursors that vanish.
 
 mod followers;
+mod proof;
 mod unreadable;
 
 use std::assert_matches;

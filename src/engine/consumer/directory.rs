@@ -10,7 +10,7 @@ use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{Error, Result};
-use crate::format::{Comparison, Cursor, History, Lineage, State};
+use crate::format::{Comparison, History, Lineage, State};
 use crate::kind::Kind;
 use crate::segment::name::{EVENTS_DIR, is_expected, is_harmless};
 use crate::seq::Seq;
@@ -115,21 +115,9 @@ impl Consumers {
         Ok(false)
     }
 
-    /// The last record that a consumer has committed since the last open or cut of a log that has
-    /// `state`; 0 if there is none. Any other cursor may be of another branch.
+    /// The last record that a commit proves durable, in a log that has `state`.
     pub(crate) fn proven_seq(&self, state: &State) -> Result<u64> {
-        if state.cutting {
-            return Ok(0);
-        }
-        let is_current = |cursor: &Cursor| {
-            let epoch = cursor.trail.links().last().map(|link| link.id);
-            !cursor.is_carried_over
-                && cursor.parting().is_none()
-                && cursor.cuts == state.cuts.count()
-                && epoch == Some(state.epoch())
-        };
-        let cursors = self.0.dir.read_all()?.into_iter().filter_map(|(_, read)| read.ok());
-        Ok(cursors.filter(is_current).map(|cursor| cursor.seq).max().unwrap_or(0))
+        self.stored().committed_seq(state)
     }
 
     /// Whether the log is a [replica](crate::replication::Replica) now, complete or not.

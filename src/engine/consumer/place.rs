@@ -1,17 +1,22 @@
 //! Places a cursor, which is any move but a commit (C6).
 
+use std::time::Duration;
+
 use crate::engine::consumer::bookmark::Bookmark;
 use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
 use crate::engine::consumer::hold::DirLock;
 use crate::engine::consumer::view::{ConsumedLog, View};
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
-use crate::error::{ReplicationError, Result};
-use crate::format::{Comparison, Cursor, History, Owner};
+use crate::error::{ConsumerError, Error, ReplicationError, Result};
+use crate::format::{Comparison, Cursor, History, Owner, State};
 use crate::seq::Seq;
 
 /// The most attempts to place a cursor while the log is truncated or cut.
 const PLACEMENTS_MAX: usize = 8;
+
+/// By default, a writer syncs a record within 200 ms, and proves that within another second.
+const PROOF_WAIT: Duration = Duration::from_secs(3);
 
 /// Where a cursor goes.
 #[derive(Clone, Copy)]
@@ -33,8 +38,8 @@ pub(super) fn place(
     let mut paused = None;
     let mut attempts = 0;
     loop {
-        let (view, position) = locate(consumed, to, stored)?;
-        let placed = moved(cursor, stored, to, position, &view);
+        let (mut view, position) = locate(consumed, to, stored)?;
+        let placed = moved(cursor, stored, to, position, consumed, &mut view)?;
         if file.stored() == Some(placed) {
             return Ok(view);
         }
@@ -61,7 +66,7 @@ pub(super) fn locate(
     to: Place<'_>,
     stored: Option<Cursor>,
 ) -> Result<(View, Position)> {
-    let (view, position) = match to {
+    let (mut view, position) = match to {
         Place::Before(from) => {
             let view = consumed.view(from)?;
             let position = view.start()?;
@@ -81,7 +86,32 @@ pub(super) fn locate(
     if let Some(log) = consumed.log.as_ref().filter(|log| position.seq > log.durable_seq()) {
         log.flush()?;
     }
+    // A bookmark and a copy already have their record, so refusing them would protect nothing.
+    if matches!(to, Place::Before(_)) && !is_proven(consumed, &mut view, position.seq)? {
+        await_proof(consumed, position.seq)?;
+    }
     Ok((view, position))
+}
+
+/// Whether record `seq` is known to be durable.
+fn is_proven(consumed: &ConsumedLog, view: &mut View, seq: Seq) -> Result<bool> {
+    let State { first_seq, last_seq, .. } = view.state;
+    // If damage has destroyed the other proofs, a consumer must still be able to go back.
+    Ok(seq.get() <= last_seq.max(first_seq - 1)
+        || seq <= view.tail.durable_seq()?
+        || seq.get() <= consumed.stored().committed_seq(&view.state)?)
+}
+
+/// Waits briefly until the writer, which is another process, proves that record `seq` is durable.
+fn await_proof(consumed: &ConsumedLog, seq: Seq) -> Result<()> {
+    let wait = if consumed.stored().is_simulated() { Duration::ZERO } else { PROOF_WAIT };
+    let mut tail = consumed.view(seq.into())?.tail;
+    match tail.next_timeout(wait) {
+        Ok(None) => Err(ConsumerError::NotDurable { seq, durable_seq: tail.durable_seq()? }.into()),
+        // Only a durable record is reported as damaged, or freed.
+        Ok(Some(_)) | Err(Error::Corrupt(_) | Error::Truncated { .. }) => Ok(()),
+        Err(error) => Err(error),
+    }
 }
 
 /// `cursor` at `position`. `stored` is what it replaces.
@@ -90,21 +120,24 @@ fn moved(
     stored: Option<Cursor>,
     to: Place<'_>,
     position: Position,
-    view: &View,
-) -> Cursor {
+    consumed: &ConsumedLog,
+    view: &mut View,
+) -> Result<Cursor> {
     let cuts = view.state.cuts.count();
     let trail = view.trail();
     let is_reset = match (to, stored.filter(|it| !it.is_of_copy())) {
         (Place::Before(_), _) => true,
         (Place::AfterCopy { .. }, _) => false,
         (Place::AfterBookmark { .. }, Some(own)) if position_of(&own) == position => {
-            return Cursor { cuts, trail, ..cursor };
+            return Ok(Cursor { cuts, trail, ..cursor });
         }
         (Place::AfterBookmark { .. }, own) => {
             cursor.owner = Owner::Application { placed_seq: cursor.placed_seq() };
             // A move forwards is the commit that a crash has prevented. Any other is a reset, which
-            // the log's copies must not take for a stale position.
+            // the log's copies must not take for a stale position. Recovery takes a commit for
+            // proof that its record was durable, and a mere `Position` need not be.
             own.is_none_or(|it| it.seq >= position.seq.get())
+                || !is_proven(consumed, view, position.seq)?
         }
     };
     if is_reset {
@@ -113,7 +146,7 @@ fn moved(
             *placed_seq = position.seq.next().get();
         }
     }
-    cursor_at(cursor, position, cuts, trail)
+    Ok(cursor_at(cursor, position, cuts, trail))
 }
 
 /// Waits for the truncation in progress, which may not have seen a new cursor. The next one waits

@@ -129,6 +129,8 @@ impl Consumers {
     ///
     /// As [`open`](Self::open). [`Error::Truncated`] or [`Error::OutOfRange`] if a new consumer
     /// would start before the first record, or more than one after the last.
+    /// [`ConsumerError::NotDurable`] if it would start after a record that the writer, which is
+    /// another process, does not prove durable within three seconds.
     pub fn open_with(&self, name: &str, options: ConsumerOptions) -> Result<Consumer> {
         may_block()?;
         // First, so that no lock file is created in a directory that is not a log.

@@ -69,7 +69,8 @@ impl Consumers {
     /// # Errors
     ///
     /// [`Error::Truncated`] or [`Error::OutOfRange`] if `next` is before the first record, or more
-    /// than one after the last. Otherwise as [`Log::tail`] and [`Builder::tail`].
+    /// than one after the last. [`ConsumerError::NotDurable`] as in [`open_with`](Self::open_with).
+    /// Otherwise as [`Log::tail`] and [`Builder::tail`].
     pub fn bookmark_before(&self, next: impl Into<TailFrom>) -> Result<Bookmark> {
         may_block()?;
         let (view, position) = locate(&self.0, Place::Before(next.into()), None)?;

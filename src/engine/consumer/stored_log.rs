@@ -6,6 +6,7 @@ use crate::engine::catalog::state_watch::with_history;
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::read::tail::Tail;
+use crate::engine::recovery::cursors;
 use crate::error::Result;
 use crate::format::{History, Lineage, State};
 use crate::io::{Access, Storage};
@@ -38,6 +39,11 @@ impl StoredLog {
 
     pub(crate) fn lineage(&self) -> Result<Lineage> {
         Ok(Lineage::new(self.state()?.log_id, self.history()?.origin()))
+    }
+
+    /// See [`cursors::committed_seq`].
+    pub(crate) fn committed_seq(&self, state: &State) -> Result<u64> {
+        cursors::committed_seq(&*self.storage, state, &self.storage.list()?)
     }
 
     pub(crate) fn role(&self) -> Result<Role> {

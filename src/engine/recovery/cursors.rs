@@ -1,13 +1,39 @@
-//! Reads the cursor of a consumer, which its owner may be writing.
+//! Reads the cursors of consumers, which their owners may be writing, and what they prove.
 //!
 //! A cursor that cannot be read counts as damaged, and only an operator can end that. So a call
 //! that fails is repeated first, and so is a read that finds damage.
 
 use crate::error::{Error, Result};
-use crate::format::{CURSOR_BYTES, Cursor, CursorError};
+use crate::format::{CURSOR_BYTES, Cursor, CursorError, State};
 use crate::io::{Access, Storage, StorageFile};
+use crate::segment::name::ConsumerFile;
+use crate::shard::ShardId;
 
 const TRIES_MAX: usize = 3;
+
+/// The last record that a consumer has committed since the last open or cut of a log that has
+/// `state` and the files `names`; 0 if there is none. A consumer gets only durable records, so this
+/// one was durable. Any other cursor may be of another branch.
+pub(crate) fn committed_seq(storage: &dyn Storage, state: &State, names: &[String]) -> Result<u64> {
+    if state.cutting {
+        return Ok(0);
+    }
+    let is_current = |cursor: &Cursor| {
+        cursor.cuts == state.cuts.count()
+            && cursor.trail.links().last().is_some_and(|link| link.id == state.epoch())
+    };
+    let mut seq = 0;
+    let shard = ShardId(state.shard);
+    for name in names.iter().filter(|name| ConsumerFile::Cursor.parse(shard, name).is_some()) {
+        match open_cursor(storage, name, Access::Read).and_then(|file| read_cursor(&*file)) {
+            Ok(Ok((it, _))) if it.is_committed() && is_current(&it) => seq = seq.max(it.seq),
+            Err(error) if error.is_shortage() => return Err(error),
+            // A damaged cursor proves nothing, and must not stop the service.
+            _ => {}
+        }
+    }
+    Ok(seq)
+}
 
 pub(crate) fn open_cursor(
     storage: &dyn Storage,

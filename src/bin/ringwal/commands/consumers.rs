@@ -10,7 +10,7 @@ use ringwal::cli_support::left_out::require_one_shard;
 use ringwal::cli_support::parse::parse_time;
 use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
-use ringwal::{ConsumerInfo, ConsumerOptions, Consumers, Error, Log, TailFrom};
+use ringwal::{ConsumerError, ConsumerInfo, ConsumerOptions, Consumers, Error, Log, TailFrom};
 use serde_json::{Value, json};
 
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
@@ -121,9 +121,16 @@ fn run_on(args: &ConsumersArgs, shard: ShardId, named: Option<ShardId>) -> Resul
             Some(from) => from,
             None => default_start(&consumers, name)?,
         };
-        let options = ConsumerOptions::new().start(start);
+        let options = ConsumerOptions::new();
         let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
-        consumers.set(name, args.idle_max.map_or(options, |it| options.idle_max(it.0)))?;
+        let options = args.idle_max.map_or(options, |it| options.idle_max(it.0));
+        match consumers.set(name, options.start(start)) {
+            // Nobody has asked for that record. The leader's consumer is ahead of the replica.
+            Err(Error::Consumer(ConsumerError::NotDurable { .. })) if args.from.is_none() => {
+                consumers.set(name, options.start(TailFrom::END))?;
+            }
+            set => set?,
+        }
     } else if let (Some(name), Some(from)) = (&args.reset, args.from) {
         consumers.reset(name, from)?;
     } else if let (Some(name), Some(since)) = (&args.reset, args.since) {
