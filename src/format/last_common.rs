@@ -91,17 +91,18 @@ pub(crate) fn kept_seq(seq: Seq, count: u64, cuts: &CutHistory, first_seq: u64) 
 }
 
 /// Returns `trail`, which shares no epoch with the history `new`, with the place at which it left
-/// that history, if `old` is a history that knows both.
-pub(crate) fn bridged(trail: &Trail, old: &History, new: &History) -> Option<Trail> {
+/// that history, if the epochs `old` know both. They may themselves be a result of this function.
+pub(crate) fn bridged(trail: &Trail, old: &[EpochLink], new: &History) -> Option<Trail> {
     /// An open that wrote nothing is dropped from a history, so one shared epoch is not enough.
     const SHARED_MAX: usize = 2;
 
-    let old = old.links();
     let place = |link: &EpochLink| old.iter().rposition(|it| it.id == link.id);
     let own = trail.links();
     let (in_own, in_old) =
         own.iter().enumerate().rev().find_map(|(at, link)| Some((at, place(link)?)))?;
-    let whole = [&old[..in_old], &own[in_own..]].concat();
+    // The common epoch is taken from `old`, where its start may stand for dropped ones too. With
+    // the start that `trail` has, an undo would begin too late.
+    let whole = [&old[..=in_old], &own[in_own + 1..]].concat();
     let (shared, later) = whole.split_at(whole.iter().rposition(|it| new.has_epoch(it.id))? + 1);
     let shared = &shared[shared.len().saturating_sub(SHARED_MAX)..];
     let room = Trail::of(&whole).links().len() - shared.len();

@@ -2,6 +2,7 @@
 
 mod followers;
 mod proof;
+mod undo;
 mod unreadable;
 
 use std::assert_matches;

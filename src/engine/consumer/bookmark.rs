@@ -11,6 +11,7 @@ use crate::engine::consumer::view::View;
 use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::bookmark::StoredBookmark;
+use crate::format::last_common::bridged;
 use crate::format::{Cursor, Trail};
 use crate::seq::Seq;
 
@@ -80,22 +81,30 @@ impl Bookmark {
     }
 
     /// The cursor that the log of `view` compares with its history.
-    pub(super) fn cursor_in(&self, view: &View) -> Cursor {
+    pub(super) fn cursor_in(&self, view: &View) -> Result<Cursor> {
         let mut cursor = self.0.cursor;
         if cursor.trail.links().is_empty() {
             let links = view.history.links_of_record(Seq::new(cursor.seq), cursor.time_nanos);
             cursor.trail = Trail::of(&links);
+        } else if !view.history.shares_epoch(cursor.trail.links()) {
+            // A restore in place has told the log's cursors where their epochs left its history,
+            // but could not reach a bookmark. An epoch has one past, so any cursor will do.
+            let mut cursors = view.dir.read_all()?.into_iter().filter_map(|(_, read)| read.ok());
+            let bridge = |it: Cursor| bridged(&cursor.trail, it.trail.links(), &view.history);
+            cursor.trail = cursors.find_map(bridge).unwrap_or(cursor.trail);
         }
-        cursor
+        Ok(cursor)
     }
 
     /// The position that the record has in the log of `view`, if reading can continue after it.
     pub(super) fn find_in(&self, name: &str, view: &View) -> Result<Position> {
         let position = self.position();
         let unmatched = Error::Unmatched { consumer: None, seq: position.seq };
+        let cursor = self.cursor_in(view)?;
+        let has_epochs = !self.0.cursor.trail.links().is_empty();
         let has_same_numbers = position.seq == Seq::NONE
             || self.0.marked_id == view.marked_id()
-            || view.history.shares_epoch(self.0.cursor.trail.links());
+            || has_epochs && view.history.shares_epoch(cursor.trail.links());
         if !has_same_numbers {
             // The record may be here too, but a sink that has read a salvage has missed the records
             // that it lost, and this log may have those.
@@ -106,7 +115,7 @@ impl Bookmark {
                 return view.find_renumbered(position)?.ok_or(unmatched);
             }
         }
-        match view.check(Some(name), &self.cursor_in(view)) {
+        match view.check(Some(name), &cursor) {
             Ok(()) => Ok(position),
             // The position is not the consumer's, so a reset is not the next step.
             Err(Error::Unmatched { .. }) => Err(unmatched),

@@ -69,7 +69,7 @@ impl StoredLog {
         let lineage = self.lineage()?;
         // A log without `state` is related to no other by its id.
         let old_lineage = old.lineage().unwrap_or(Lineage::new([0; 16], None));
-        let old_history = old.history_even_without_state()?;
+        let old_history = old.history_even_without_state()?.links();
         for cursor in kept.cursors.values_mut().flatten() {
             // After many restarts, a cursor has none of the epochs that the two logs share.
             if !view.history.shares_epoch(cursor.trail.links())

@@ -91,7 +91,7 @@ impl Consumers {
         // The number alone would not do: after another cut or restore, it is another record's.
         let (seq, holds) = match *error {
             Error::Diverged { last_common, .. } => {
-                (last_common, view.common(&bookmark.into().cursor_in(&view))? >= Some(last_common))
+                (last_common, view.common(&bookmark.into().cursor_in(&view)?)? >= Some(last_common))
             }
             Error::Consumer(ConsumerError::Lost { last_seq, .. }) => {
                 (last_seq, last_seq.get() < view.state.first_seq)

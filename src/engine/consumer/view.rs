@@ -69,7 +69,7 @@ impl ConsumedLog {
 pub(super) struct View {
     pub(super) tail: Tail,
     watch: Arc<StateWatch>,
-    dir: CursorDir,
+    pub(super) dir: CursorDir,
     /// The writer's clock, if the log is open in this process.
     clock: Option<Arc<LogClock>>,
     /// The state and the history when the view was created.
