@@ -5,7 +5,8 @@
 
 use super::cursor::{Cursor, Trail};
 use super::cuts::CutHistory;
-use super::history::{Comparison, EpochLink, History};
+use super::history::lineage::is_marked;
+use super::history::{Comparison, Epoch, EpochLink, History};
 use crate::seq::Seq;
 
 /// What a comparison needs to know about a log.
@@ -77,6 +78,30 @@ impl LogFacts<'_> {
             _ => None,
         }
     }
+}
+
+/// Whether undoing the records after `common` is right for the owner of `cursor`, in a log that has
+/// this history and first record.
+///
+/// A salvage raises the numbers before each gap, but an owner keeps what it has processed under the
+/// old ones, and so would undo too little. The log knows neither its gaps nor when the owner read a
+/// record, so every record that it has inherited from a salvage is in doubt.
+pub(crate) fn may_undo_after(
+    common: Seq,
+    cursor: &Cursor,
+    history: &History,
+    first_seq: u64,
+) -> bool {
+    let may_be_renumbered = first_seq > 1 && history.origin().is_some_and(|id| is_marked(&id));
+    // A salvage records a parting only if it has kept that number.
+    if !may_be_renumbered || cursor.parting() == Some(common) {
+        return true;
+    }
+    // A cut that the owner has followed has left none of those records after it.
+    let epochs = history.epochs();
+    let is_shared = |epoch: &Epoch| cursor.trail.links().iter().any(|link| link.id == epoch.id);
+    let followed = epochs.iter().rposition(is_shared).unwrap_or(0);
+    epochs[..=followed].iter().any(|epoch| epoch.after <= common)
 }
 
 /// The last record up to `seq` that the cuts after the first `count` have kept. It is [`Seq::NONE`]

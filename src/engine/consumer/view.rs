@@ -15,7 +15,7 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::last_common::{self, LogFacts, RecordAtCursor};
+use crate::format::last_common::{self, LogFacts, RecordAtCursor, may_undo_after};
 use crate::format::{Comparison, Cursor, EpochLink, History, Lineage, State, Trail};
 use crate::kind::Kind;
 use crate::segment::end::Measure;
@@ -315,7 +315,7 @@ impl View {
         // Read after the record, which a truncation may have freed meanwhile.
         let first_seq = Seq::new(self.current_state()?.first_seq);
         if common != Some(seq) || seq.next() < first_seq {
-            return Err(cannot_resume(name, seq, common, first_seq));
+            return Err(self.cannot_resume(name, cursor, common, first_seq)?);
         }
         Ok(())
     }
@@ -342,28 +342,38 @@ impl View {
                 kept => Some(kept),
             },
         };
-        Ok(cannot_resume(Some(name), seq, common, Seq::new(state.first_seq)))
+        self.cannot_resume(Some(name), cursor, common, Seq::new(state.first_seq))
     }
-}
 
-/// The error for a reader that is at `seq`, and agrees with the log up to `last_common`.
-fn cannot_resume(name: Option<&str>, seq: Seq, last_common: Option<Seq>, first_seq: Seq) -> Error {
-    let consumer = name.map(str::to_owned);
-    // An undo cannot be taken back, so it is advised only from a known record, and only if the log
-    // can deliver all that follow it.
-    let first_missed = match last_common {
-        Some(last_common) if last_common.next() >= first_seq => {
-            return Error::Diverged { consumer, seq, last_common };
-        }
-        Some(last_common) => last_common.next(),
-        None if seq.next() >= first_seq => return Error::Unmatched { consumer, seq },
-        None => Seq::FIRST,
-    };
-    match consumer {
-        Some(name) => {
-            ConsumerError::Lost { name, first_seq: first_missed, last_seq: first_seq.prev() }.into()
-        }
-        None => Error::Truncated { seq: last_common.unwrap_or(seq).next(), first_seq },
+    /// The error for a reader that is at `cursor`, and agrees with the log up to `last_common`.
+    fn cannot_resume(
+        &self,
+        name: Option<&str>,
+        cursor: &Cursor,
+        last_common: Option<Seq>,
+        first_seq: Seq,
+    ) -> Result<Error> {
+        let seq = Seq::new(cursor.seq);
+        let consumer = name.map(str::to_owned);
+        // An undo cannot be taken back, so it is advised only from a known record, and only if the
+        // log can deliver all that follow it.
+        let first_missed = match last_common {
+            Some(last_common) if last_common.next() >= first_seq => {
+                let (_, history) = with_history(&*self.dir.storage, || self.current_state())?;
+                if may_undo_after(last_common, cursor, &history, first_seq.get()) {
+                    return Ok(Error::Diverged { consumer, seq, last_common });
+                }
+                return Ok(Error::Unmatched { consumer, seq });
+            }
+            Some(last_common) => last_common.next(),
+            None if seq.next() >= first_seq => return Ok(Error::Unmatched { consumer, seq }),
+            None => Seq::FIRST,
+        };
+        let last_seq = first_seq.prev();
+        Ok(match consumer {
+            Some(name) => ConsumerError::Lost { name, first_seq: first_missed, last_seq }.into(),
+            None => Error::Truncated { seq: last_common.unwrap_or(seq).next(), first_seq },
+        })
     }
 }
 

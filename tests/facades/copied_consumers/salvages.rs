@@ -6,7 +6,10 @@ use std::path::Path;
 
 use ringwal::{ConsumerError, ConsumerOptions, Error, Seq};
 
-use super::{append, backlog, builder, consume, consumers, damage, label, last_common, paths};
+use super::{
+    append, assert_unmatched, backlog, builder, consume, consumers, damage, label, last_common,
+    paths,
+};
 
 const LAST: u64 = 6;
 
@@ -90,7 +93,8 @@ fn a_consumer_that_was_lost_or_had_diverged_keeps_its_error() {
     let error = consumers(&copy).open("lost").unwrap_err();
     assert_matches!(error, Error::Consumer(ConsumerError::Lost { .. }));
     assert_eq!(found.new_seq(Seq::new(3)), Seq::new(4));
-    assert_eq!(last_common(&copy, "cut"), 4);
+    // An undo after record 4 would leave what the consumer did for the record 4 that was cut.
+    assert_unmatched(consumers(&copy).open("cut"));
 }
 
 #[test]

@@ -48,3 +48,62 @@ fn a_bookmark_is_compared_through_its_cursor_after_many_restarts_and_a_restore()
     assert_eq!(earlier.position(), bookmarks[0].position());
     assert_eq!(deliver(&disk, &earlier).unwrap().position().seq().get(), 73);
 }
+
+/// Loses the log's second segment, and returns its salvage.
+fn salvaged(disk: &SimDisk) -> SimDisk {
+    let mut names = disk.names();
+    names.retain(|name| name.ends_with(".seg"));
+    disk.remove(&names[1]).unwrap();
+    let new = SimDisk::new(2);
+    builder().salvage_sim(disk).unwrap().write_sim(&new).unwrap();
+    new
+}
+
+fn cut(disk: &SimDisk, seq: u64) {
+    let log = builder().open_sim(disk).unwrap();
+    log.truncate_after(Seq::new(seq)).unwrap();
+    log.close().unwrap();
+}
+
+#[test]
+fn no_undo_is_advised_among_records_that_a_salvage_has_renumbered() {
+    let old = SimDisk::new(1);
+    append(&old, 6);
+    let bookmark = deliver(&old, &consumers(&old).bookmark_before(Seq::FIRST).unwrap()).unwrap();
+    append(&old, 2);
+    append(&old, 2);
+    // Records 1 to 6 become 3 to 8.
+    let disk = salvaged(&old);
+    append(&disk, 4);
+    let bookmark = deliver(&disk, &bookmark).unwrap();
+    for (seq, undo) in [(2, None), (7, None), (10, Some(10)), (12, Some(12))] {
+        let disk = disk.fork();
+        let log = builder().open_sim(&disk).unwrap();
+        let mut running = log.consumer("running").unwrap();
+        assert_eq!(running.by_ref().take(12).count(), 12);
+        log.truncate_after(Seq::new(seq)).unwrap();
+        assert_eq!(undo_after(running.next_timeout(Duration::ZERO)), undo, "{seq}");
+        assert_eq!(undo_after(log.consumer(NAME)), undo, "{seq}");
+        assert_eq!(undo_after(log.consumer_after(NAME, &bookmark)), undo, "{seq}");
+    }
+
+    // Once the sink has followed a cut, the later numbers are those under which it gets records.
+    cut(&disk, 5);
+    let resumed = consumers(&disk).bookmark_before(TailFrom::END).unwrap();
+    append(&disk, 3);
+    let bookmark = deliver(&disk, &resumed).unwrap();
+    cut(&disk, 6);
+    assert_eq!(undo_after(deliver(&disk, &bookmark)), Some(6));
+}
+
+#[test]
+fn a_consumer_that_had_diverged_before_a_salvage_is_told_only_a_number_that_was_kept() {
+    for (seq, undo) in [(7, None), (13, Some(13))] {
+        let old = SimDisk::new(1);
+        [8, 2, 4].into_iter().for_each(|count| append(&old, count));
+        consume(&old, NAME, 1, 14);
+        cut(&old, seq);
+        [1, 1].into_iter().for_each(|count| append(&old, count));
+        assert_eq!(undo_after(next_of(&salvaged(&old), NAME)), undo, "{seq}");
+    }
+}

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use crate::engine::copy::salvage::Salvage;
 use crate::format::consumer_table::ConsumerTable;
-use crate::format::last_common::{LogFacts, RecordAtCursor};
+use crate::format::last_common::{LogFacts, RecordAtCursor, may_undo_after};
 use crate::format::{Cursor, History, Owner, RecordHead, Trail};
 use crate::seq::Seq;
 
@@ -77,11 +77,17 @@ impl Salvage {
         let new_seq = |seq| if self.is_unbroken { seq } else { self.new_seq(seq) };
         match old.last_common(cursor, record) {
             None => return cursor.parted_after(Seq::NONE),
-            // The new log can make the same comparison, and a backup may bring the record back.
-            Some(common) if common < seq && keeps_epochs && new_seq(common) == common => {
-                return *cursor;
+            // Its owner has the records under their old numbers, so a new one tells it nothing.
+            Some(common)
+                if common < seq
+                    && (new_seq(common) != common
+                        || !may_undo_after(common, cursor, history, first_seq)) =>
+            {
+                return cursor.parted_after(Seq::NONE);
             }
-            Some(common) if common < seq => return cursor.parted_after(new_seq(common)),
+            // The new log can make the same comparison, and a backup may bring the record back.
+            Some(common) if common < seq && keeps_epochs => return *cursor,
+            Some(common) if common < seq => return cursor.parted_after(common),
             Some(_) => {}
         }
         let (time_nanos, crc) = match saved {
