@@ -3,10 +3,11 @@
 //! A cursor that cannot be read counts as damaged, and only an operator can end that. So a call
 //! that fails is repeated first, and so is a read that finds damage.
 
+use crate::engine::manifest::state_file::StateOnDisk;
 use crate::error::{Error, Result};
 use crate::format::{CURSOR_BYTES, Cursor, CursorError, State};
 use crate::io::{Access, Storage, StorageFile};
-use crate::segment::name::ConsumerFile;
+use crate::segment::name::{ConsumerFile, Role};
 use crate::shard::ShardId;
 
 const TRIES_MAX: usize = 3;
@@ -33,6 +34,22 @@ pub(crate) fn committed_seq(storage: &dyn Storage, state: &State, names: &[Strin
         }
     }
     Ok(seq)
+}
+
+/// [`committed_seq`] for a scan. It must be read before the segments, which a writer may extend.
+pub(super) fn proof_among(
+    storage: &dyn Storage,
+    found: &StateOnDisk,
+    names: &[String],
+) -> Result<u64> {
+    let StateOnDisk::Valid(file) = found else { return Ok(0) };
+    let state = file.current();
+    match Role::of(ShardId(state.shard), |marker| names.contains(marker)) {
+        Role::Log => committed_seq(storage, state, names),
+        // A replica has its leader's epochs, so a cursor may be from before it was rewound, and it
+        // fetches a lost end again.
+        Role::Replica | Role::IncompleteReplica => Ok(0),
+    }
 }
 
 pub(crate) fn open_cursor(

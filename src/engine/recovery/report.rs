@@ -81,7 +81,8 @@ pub struct Recovery {
     /// | R-C6 | the last segment is empty | corrupt |
     /// | R-C7 | the header of a later, damaged batch proves the loss | corrupt |
     /// | R-C8 | two writers have used the same sequence numbers | corrupt |
-    /// | R-D1 to R-D4 | R-C3, C4, C6 or C7 at the very end, under `TolerateTail` | tolerated |
+    /// | R-C9 | a consumer's commit proves the loss | corrupt |
+    /// | R-D1 to R-D5 | R-C3, C4, C6, C7 or C9 at the very end, under `TolerateTail` | tolerated |
     /// | S-1 | `state` is valid | an R rule applies |
     /// | S-2 | `state` is unreadable | refused |
     /// | S-3 | the directory is empty | a new log is created |

@@ -44,6 +44,8 @@ pub(super) struct SegmentEnd {
     pub(super) voided: Option<u64>,
     /// The last record of another log's batch at this offset; 0 if there is none.
     pub(super) other_log_seq: u64,
+    /// The last record of the log that a commit proves durable; 0 if there is none.
+    pub(super) committed_seq: u64,
 }
 
 impl SegmentEnd {
@@ -65,7 +67,13 @@ impl SegmentEnd {
             is_overlap_durable: false,
             voided: None,
             other_log_seq: 0,
+            committed_seq: 0,
         }
+    }
+
+    /// Like [`without_file`](Self::without_file), in a log with this commit.
+    pub(super) fn at(next_seq: u64, committed_seq: u64) -> SegmentEnd {
+        SegmentEnd { committed_seq, ..SegmentEnd::without_file(next_seq) }
     }
 
     /// The first missing record. Truncated records do not count as missing.
@@ -97,6 +105,7 @@ impl SegmentEnd {
             later_segment: next.is_some(),
             checkpoint_proves: checkpoint_seq(state) >= missing,
             close_proves: state.last_seq >= missing,
+            commit_proves: self.committed_seq >= missing,
             policy,
         }
     }
@@ -108,7 +117,7 @@ impl SegmentEnd {
             (None, Some(later), _) => later.durable_seq.min(later.first_seq - 1).min(self.limit),
             (None, None, Some(voided)) => voided.min(self.limit),
             (None, None, None) => {
-                let known = checkpoint_seq(state).max(state.last_seq);
+                let known = checkpoint_seq(state).max(state.last_seq).max(self.committed_seq);
                 let known = known.max(self.beyond.durable_seq.min(self.limit));
                 known.max(self.other_log_seq).max(self.first_missing(state))
             }

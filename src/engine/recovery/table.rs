@@ -16,15 +16,18 @@
 //! R-C1   any        any          yes         any           any        Corrupt   refuse
 //! R-C2   any        proves       no          any           any        Corrupt   refuse
 //! R-C3   any        not proves   no          checkpoint    (*)        Corrupt   refuse
-//! R-C4   any        not proves   no          only close    (*)        Corrupt   refuse
+//! R-C4   any        not proves   no          close         (*)        Corrupt   refuse
 //! R-C5   OtherLog   not proves   no          no            any        Corrupt   refuse
 //! R-C6   Emptied    not proves   no          no            (*)        Corrupt   refuse
 //! R-C7   any        header       no          no            (*)        Corrupt   refuse
+//! R-C9   any        not proves   no          only commit   (*)        Corrupt   refuse
 //! R-D1   any        none         no          checkpoint    Tolerate   Corrupt   tolerate
-//! R-D2   any        none         no          only close    Tolerate   Corrupt   tolerate
+//! R-D2   any        none         no          close         Tolerate   Corrupt   tolerate
 //! R-D3   Emptied    none         no          no            Tolerate   Corrupt   tolerate
 //! R-D4   any        header       no          no            Tolerate   Corrupt   tolerate
+//! R-D5   any        none         no          only commit   Tolerate   Corrupt   tolerate
 //!
+//! commit: `state` does not prove the loss, but the cursor of a consumer does.
 //! header: no valid batch proves the loss, but the header of a damaged one does. The other rows
 //!     with no proof at all apply only without such a header.
 //! (*) Strict, or there is something valid: an unproven later batch after the damage, or a
@@ -79,6 +82,8 @@ pub(crate) struct TailFacts {
     pub(crate) checkpoint_proves: bool,
     /// The durable watermark in `state` covers the first missing record.
     pub(crate) close_proves: bool,
+    /// A consumer has committed the first missing record.
+    pub(crate) commit_proves: bool,
     pub(crate) policy: RecoveryPolicy,
 }
 
@@ -133,7 +138,15 @@ impl TailFacts {
     }
 
     fn state_proves(&self) -> bool {
-        self.checkpoint_proves || self.close_proves
+        self.checkpoint_proves || self.close_proves || self.commit_proves
+    }
+
+    fn is_for_close(&self) -> bool {
+        self.is_for_state() && !self.checkpoint_proves && self.close_proves
+    }
+
+    fn is_for_commit(&self) -> bool {
+        self.is_for_state() && !self.checkpoint_proves && !self.close_proves
     }
 
     fn ends_last(&self, end: End) -> bool {
@@ -160,7 +173,7 @@ const fn row(
     TailRow { name, matches, verdict, action }
 }
 
-const TAIL_ROWS: [TailRow; 17] = [
+const TAIL_ROWS: [TailRow; 19] = [
     row("R-A1", Verdict::Clean, TailAction::Keep, |f| f.ends_last(End::OfFile)),
     row("R-A2", Verdict::Clean, TailAction::Keep, |f| f.ends_last(End::Blank)),
     row("R-A3", Verdict::Clean, TailAction::Keep, |f| f.ends_last(End::Limit)),
@@ -177,7 +190,7 @@ const TAIL_ROWS: [TailRow; 17] = [
         f.is_for_state() && f.checkpoint_proves && !f.may_tolerate()
     }),
     row("R-C4", Verdict::Corrupt, TailAction::Refuse(Witness::CleanClose), |f| {
-        f.is_for_state() && !f.checkpoint_proves && !f.may_tolerate()
+        f.is_for_close() && !f.may_tolerate()
     }),
     row("R-C5", Verdict::Corrupt, TailAction::Refuse(Witness::Itself), |f| {
         f.end == End::OtherLog && f.is_unproven()
@@ -188,17 +201,23 @@ const TAIL_ROWS: [TailRow; 17] = [
     row("R-C7", Verdict::Corrupt, TailAction::Refuse(Witness::LaterBatch), |f| {
         f.only_header_proves() && !f.may_tolerate()
     }),
+    row("R-C9", Verdict::Corrupt, TailAction::Refuse(Witness::Consumer), |f| {
+        f.is_for_commit() && !f.may_tolerate()
+    }),
     row("R-D1", Verdict::Corrupt, TailAction::Tolerate(Witness::Checkpoint), |f| {
         f.is_for_state() && f.checkpoint_proves && f.may_tolerate()
     }),
     row("R-D2", Verdict::Corrupt, TailAction::Tolerate(Witness::CleanClose), |f| {
-        f.is_for_state() && !f.checkpoint_proves && f.may_tolerate()
+        f.is_for_close() && f.may_tolerate()
     }),
     row("R-D3", Verdict::Corrupt, TailAction::Tolerate(Witness::Itself), |f| {
         f.is_emptied() && f.may_tolerate()
     }),
     row("R-D4", Verdict::Corrupt, TailAction::Tolerate(Witness::LaterBatch), |f| {
         f.only_header_proves() && f.may_tolerate()
+    }),
+    row("R-D5", Verdict::Corrupt, TailAction::Tolerate(Witness::Consumer), |f| {
+        f.is_for_commit() && f.may_tolerate()
     }),
 ];
 
@@ -307,7 +326,7 @@ mod tests {
         for end in ENDS {
             for later_batch in LATERS {
                 for policy in POLICIES {
-                    for bits in 0..16 {
+                    for bits in 0..32 {
                         all.push(TailFacts {
                             end,
                             later_batch,
@@ -315,6 +334,7 @@ mod tests {
                             checkpoint_proves: bits & 2 != 0,
                             close_proves: bits & 4 != 0,
                             header_proves: bits & 8 != 0,
+                            commit_proves: bits & 16 != 0,
                             policy,
                         });
                     }
@@ -332,11 +352,12 @@ mod tests {
             || facts.checkpoint_proves
             || facts.header_proves
             || facts.close_proves
+            || facts.commit_proves
     }
 
     #[test]
     fn exactly_one_row_matches_every_tail() {
-        assert_eq!(all_tails().len(), 7 * 3 * 2 * 16);
+        assert_eq!(all_tails().len(), 7 * 3 * 2 * 32);
         for facts in all_tails() {
             let rows: Vec<_> =
                 TAIL_ROWS.iter().filter(|row| (row.matches)(&facts)).map(|r| r.name).collect();
@@ -391,6 +412,7 @@ mod tests {
                     }
                     Witness::Checkpoint => facts.checkpoint_proves,
                     Witness::CleanClose => facts.close_proves,
+                    Witness::Consumer => facts.commit_proves,
                     Witness::Itself => matches!(facts.end, End::Emptied | End::OtherLog),
                 },
             };
