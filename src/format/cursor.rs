@@ -174,6 +174,12 @@ impl Cursor {
         !matches!(self.owner, Owner::Application { .. } | Owner::Unknown { is_copy: false, .. })
     }
 
+    /// Whether a follower or an archive is known to have the records up to the position.
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_of_copy()
+            && self.owner.copy().is_some_and(|copy| copy.confirmation == Confirmation::Confirmed)
+    }
+
     /// This cursor with a change to the state of its copy. An application's stays as it is.
     pub(crate) fn with_copy(mut self, change: impl FnOnce(&mut CopyState)) -> Cursor {
         self.owner.copy_mut().map(change);
@@ -192,10 +198,8 @@ impl Cursor {
 
     /// Whether the position is known to come from a commit in this log, and not from a placement.
     pub(crate) fn is_committed(&self) -> bool {
-        let is_commit = match self.owner.copy() {
-            None => !self.is_unused(),
-            Some(copy) => self.is_of_copy() && copy.confirmation == Confirmation::Confirmed,
-        };
+        let is_application = matches!(self.owner, Owner::Application { .. });
+        let is_commit = self.is_confirmed() || is_application && !self.is_unused();
         is_commit && !self.is_carried_over && self.parting().is_none()
     }
 

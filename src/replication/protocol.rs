@@ -24,8 +24,8 @@
 use std::time::Duration;
 
 use crate::crc;
+use crate::engine::consumer::cursor_file::Cursors;
 use crate::engine::consumer::feed::Update;
-use crate::engine::consumer::handover::Cursors;
 use crate::engine::manifest::summary::{LogIdentity, RetentionPoint};
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;

@@ -54,6 +54,11 @@ impl Bookmark {
         Bookmark(StoredBookmark::of(cursor, marked_id))
     }
 
+    /// The bookmark of `position`, which the log has contained since `view` was created.
+    pub(super) fn at(position: Position, view: &View) -> Bookmark {
+        Bookmark::of(&view.cursor_at(Cursor::default(), position), view.marked_id())
+    }
+
     /// The position of the record.
     pub fn position(&self) -> Position {
         position_of(&self.0.cursor)
@@ -89,7 +94,7 @@ impl Bookmark {
         } else if !view.history.shares_epoch(cursor.trail.links()) {
             // A restore in place has told the log's cursors where their epochs left its history,
             // but could not reach a bookmark. An epoch has one past, so any cursor will do.
-            let mut cursors = view.dir.read_all()?.into_iter().filter_map(|(_, read)| read.ok());
+            let mut cursors = view.dir.cursors()?.into_values().flatten();
             let bridge = |it: Cursor| bridged(&cursor.trail, it.trail.links(), &view.history);
             cursor.trail = cursors.find_map(bridge).unwrap_or(cursor.trail);
         }
@@ -128,12 +133,6 @@ impl Bookmark {
 }
 
 impl View {
-    /// The bookmark of `position`, which the log has contained since the view was created.
-    pub(super) fn bookmark(&self, position: Position) -> Bookmark {
-        let cursor = cursor_at(Cursor::default(), position, self.state.cuts.count(), self.trail());
-        Bookmark::of(&cursor, self.marked_id())
-    }
-
     /// No later record can be older than the log's history, and so come from a salvage.
     fn inherited_seq(&self) -> Seq {
         let last_seq = self.tail.written_seq();

@@ -11,7 +11,7 @@
 //!    counts as damage. A crash can leave the lock file alone, and an earlier release that removes
 //!    or demotes a consumer leaves the other file alone.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,6 +31,9 @@ use crate::shard::ShardId;
 
 /// The most consumers of one log. Each truncation reads all their cursors.
 const CONSUMERS_MAX: usize = 256;
+
+/// Consumers by name; `None` for a cursor that cannot be read.
+pub(crate) type Cursors = BTreeMap<String, Option<Cursor>>;
 
 pub(super) fn position_of(cursor: &Cursor) -> Position {
     Position { seq: Seq::new(cursor.seq), time_nanos: cursor.time_nanos, crc: cursor.crc }
@@ -134,6 +137,11 @@ impl CursorDir {
         self.read_each(self.names()?)
     }
 
+    /// Like [`read_all`](Self::read_all), without the reasons.
+    pub(super) fn cursors(&self) -> Result<Cursors> {
+        Ok(self.read_all()?.into_iter().map(|(name, read)| (name, read.ok())).collect())
+    }
+
     /// Whether a cursor that was `read` here holds records. A leader's cursor that came with a copy
     /// does not, because it would fill the disk if nothing renewed it. One that cannot be read may
     /// be such a cursor.
@@ -146,17 +154,14 @@ impl CursorDir {
     pub(super) fn read_each(&self, names: Vec<String>) -> Result<Vec<(String, Result<Cursor>)>> {
         let mut all = Vec::new();
         for name in names {
-            match self.open(&name, Access::Read).and_then(|file| self.read(&name, &*file)) {
-                Err(error) if error.is_missing() => {
-                    // Otherwise the consumer was removed after the listing.
-                    if self.was_created(&name)? {
-                        let error = self.damaged(&name);
-                        all.push((name, Err(error)));
-                    }
-                }
-                Err(error) if error.is_shortage() => return Err(error),
-                read => all.push((name, read.map(|(cursor, _)| cursor))),
-            }
+            let read = match self.cursor(&name).transpose() {
+                None if self.was_created(&name)? => Err(self.damaged(&name)),
+                // The consumer was removed after the listing.
+                None => continue,
+                Some(Err(error)) if error.is_shortage() => return Err(error),
+                Some(read) => read,
+            };
+            all.push((name, read));
         }
         Ok(all)
     }

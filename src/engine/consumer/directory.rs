@@ -1,18 +1,15 @@
 //! What a copy of a log must know about the log and its directory.
 
-use std::fs;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use crate::engine::consumer::owner::{ArchiveId, Claimant, is_sink};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::read::position::Position;
+pub use crate::engine::read::stored_log::may_hold_state;
 use crate::engine::read::tail::TailFrom;
-use crate::error::{Error, Result};
+use crate::error::Result;
 use crate::format::{Comparison, History, Lineage, State};
-use crate::kind::Kind;
-use crate::segment::name::{EVENTS_DIR, is_expected, is_harmless};
 use crate::seq::Seq;
 
 impl Consumers {
@@ -47,7 +44,7 @@ impl Consumers {
     ///
     /// # Errors
     ///
-    /// [`Error::NotALog`], [`Error::Io`].
+    /// [`Error::NotALog`](crate::Error::NotALog), [`Error::Io`](crate::Error::Io).
     pub fn state(&self) -> Result<State> {
         self.stored().state()
     }
@@ -83,7 +80,7 @@ impl Consumers {
     ///
     /// # Errors
     ///
-    /// As [`list`](Self::list), and [`Error::Corrupt`].
+    /// As [`list`](Self::list), and [`Error::Corrupt`](crate::Error::Corrupt).
     pub fn position(&self, seq: Seq) -> Result<Option<Position>> {
         let record = self.0.view(TailFrom::First)?.tail.record_at(seq)?;
         Ok(record.map(|record| record.position()))
@@ -124,7 +121,7 @@ impl Consumers {
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] if the log's directory cannot be listed.
+    /// [`Error::Io`](crate::Error::Io) if the log's directory cannot be listed.
     pub fn is_replica(&self) -> Result<bool> {
         self.stored().is_replica()
     }
@@ -133,12 +130,7 @@ impl Consumers {
     /// shows the old one. Only for the archive.
     #[doc(hidden)]
     pub fn has_moved(&self) -> bool {
-        use ErrorKind::{NotADirectory, NotFound, Other};
-        let storage = &self.0.dir.storage;
-        // The check also covers the files of a replica that was opened with this storage. A later
-        // follower may have freed or replaced those.
-        matches!(storage.check_place(), Err(Error::Io { path, source, .. })
-            if path == storage.dir() && matches!(source.kind(), NotFound | NotADirectory | Other))
+        self.stored().has_moved()
     }
 
     /// The entries of the log's directory that belong to no log, such as a snapshot file, sorted.
@@ -156,44 +148,8 @@ impl Consumers {
     ///
     /// # Errors
     ///
-    /// [`Error::Io`] if the log's directory cannot be listed.
+    /// [`Error::Io`](crate::Error::Io) if the log's directory cannot be listed.
     pub fn other_files(&self) -> Result<Vec<PathBuf>> {
-        let storage = &self.0.dir.storage;
-        let dir = storage.dir();
-        // `history.replaced` is a user's file that the log has renamed.
-        let is_other = |name: &String| {
-            !is_expected(name)
-                || name.ends_with("history.replaced")
-                || is_harmless(name) && may_hold_state(&storage.real_path(name))
-        };
-        let names = storage.list()?.into_iter().filter(is_other);
-        let mut paths: Vec<_> = names.map(|name| dir.join(name)).collect();
-        paths.sort_unstable();
-        // A log of format 1, or one whose `state` is lost, does not say that it has events.
-        let may_be_events =
-            || matches!(self.state().ok().and_then(|it| it.kind), None | Some(Kind::Events));
-        if dir.ends_with(EVENTS_DIR) && !self.stored().is_simulated() && may_be_events() {
-            paths.extend(next_to(dir));
-        }
-        Ok(paths)
+        self.stored().other_files()
     }
-}
-
-/// Whether an entry that a new log ignores may be a program's saved state, so that a copy must say
-/// that it lacks it. File servers show their snapshots under this name too, but as a directory.
-pub fn may_hold_state(path: &Path) -> bool {
-    path.ends_with(".snapshot") && path.symlink_metadata().is_ok_and(|found| !found.is_dir())
-}
-
-/// The other entries of the directory that contains an event log's `wal`, sorted.
-fn next_to(dir: &Path) -> Vec<PathBuf> {
-    let parent = dir.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
-    // The log itself does not need the permission to list its parent.
-    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
-    let is_other = |it: &fs::DirEntry| {
-        it.file_name() != EVENTS_DIR && (!is_harmless(it.file_name()) || may_hold_state(&it.path()))
-    };
-    let mut paths: Vec<_> = entries.filter(is_other).map(|entry| entry.path()).collect();
-    paths.sort_unstable();
-    paths
 }

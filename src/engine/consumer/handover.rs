@@ -11,9 +11,7 @@
 //! A replica can have consumers of its own under the same names. They never change the leader's
 //! cursors, here or further down a cascade. Promotion keeps one cursor for each name.
 
-use std::collections::BTreeMap;
-
-use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, begun_in};
+use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, Cursors, begun_in};
 use crate::engine::consumer::hold::{self, Intent};
 use crate::engine::consumer::precedence::{Rivals, is_ahead, keeps_own};
 use crate::engine::consumer::registry::Consumers;
@@ -23,9 +21,6 @@ use crate::error::{ConsumerError, Error, Result};
 use crate::format::consumer_table::ConsumerTable;
 use crate::format::{CURSOR_BYTES, Cursor, Owner};
 use crate::seq::Seq;
-
-/// A leader's consumers by name; `None` for a cursor that cannot be read.
-pub(crate) type Cursors = BTreeMap<String, Option<Cursor>>;
 
 /// Whether a leader's cursor that has the name of a replica may be that of the replica's follower.
 /// The replica must not keep that one: after a promotion, it would hold every record for ever.
@@ -57,22 +52,20 @@ impl Handover {
     /// whose names the leader does not use.
     pub(super) fn passed_on(&self) -> Result<Cursors> {
         // In this order, a promotion that renames the files meanwhile hides none of them.
-        let mut of_leader = self.leader.read_all()?;
+        let mut of_leader = self.leader.cursors()?;
         // An earlier release leaves these files behind when it promotes a replica.
         if !of_leader.is_empty() && !self.consumed.stored().is_replica()? {
             of_leader.clear();
         }
-        let all = self.consumed.dir.read_all()?.into_iter().chain(of_leader);
-        Ok(all.map(|(name, read)| (name, read.ok())).collect())
+        Ok(self.consumed.dir.cursors()?.into_iter().chain(of_leader).collect())
     }
 
     /// Makes sure that the leader's cursors are durable as they read now. A failed or killed
     /// session may have left one only in the page cache, and an unchanged one is not stored again.
     pub(crate) fn settle_leader_cursors(&self) -> Result<()> {
-        let dir = &self.leader;
-        for (name, cursor) in dir.read_all()? {
-            if cursor.is_ok_and(|cursor| dir.sync(&name, &cursor).is_err()) {
-                dir.unlocked(&name)?.load_or_replace()?;
+        for (name, cursor) in self.leader.cursors()? {
+            if cursor.is_some_and(|cursor| self.leader.sync(&name, &cursor).is_err()) {
+                self.leader.unlocked(&name)?.load_or_replace()?;
             }
         }
         Ok(())
@@ -87,7 +80,7 @@ impl Handover {
         for name in dir.names()?.iter().filter(|name| !cursors.contains_key(*name)) {
             dir.unlocked(name)?.remove()?;
         }
-        let stored: BTreeMap<_, _> = dir.read_all()?.into_iter().collect();
+        let stored = dir.cursors()?;
         let mut created = Ok(());
         for (name, cursor) in cursors {
             let Some(cursor) = *cursor else {
@@ -96,7 +89,7 @@ impl Handover {
                 }
                 continue;
             };
-            let old = stored.get(name).and_then(|read| read.as_ref().ok());
+            let old = stored.get(name).and_then(Option::as_ref);
             // Each file counts its own writes, and each log its own cuts.
             let local =
                 |old: &Cursor| Cursor { generation: old.generation, cuts: old.cuts, ..cursor };
@@ -156,8 +149,8 @@ impl Handover {
     /// `last_seq`, as they would in a copy that was made now. Drops that of its own follower.
     pub(crate) fn begin_copied_cursors(&self, last_seq: Seq, is_named: IsNamed<'_>) -> Result<()> {
         let dir = &self.leader;
-        for (name, read) in dir.read_all()? {
-            let Some(cursor) = read.ok().filter(|cursor| cursor.is_carried_over) else { continue };
+        for (name, read) in dir.cursors()? {
+            let Some(cursor) = read.filter(|cursor| cursor.is_carried_over) else { continue };
             let mut file = dir.unlocked(&name)?;
             if may_be_follower(Some(&cursor)) && is_named(&name)? {
                 file.remove()?;

@@ -9,7 +9,6 @@
 //! | `feed` | a consumer for a copy of the log: batches and retention points |
 //! | `confirmed` | what the cursor of a copy confirms |
 //! | `directory` | what a copy must know about the log |
-//! | `stored_log` | the files of a log that may be closed or damaged |
 //! | `handover` | moves cursors between a leader and its replica |
 //! | `table` | reads the consumers for a copy of the log, and writes them into it |
 //! | `replaced` | locks and keeps the consumers of a log that is being replaced |
@@ -40,7 +39,7 @@
 
 pub(crate) mod bookmark;
 pub(crate) mod confirmed;
-mod cursor_file;
+pub(crate) mod cursor_file;
 pub(crate) mod directory;
 pub(crate) mod feed;
 pub(crate) mod full_disk;
@@ -56,7 +55,6 @@ mod precedence;
 pub(crate) mod registry;
 pub(crate) mod replaced;
 mod sink;
-pub(crate) mod stored_log;
 mod table;
 pub(crate) mod unlimited;
 pub(crate) mod view;

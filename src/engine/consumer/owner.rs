@@ -15,7 +15,8 @@
 
 use crate::engine::consumer::cursor_file::{CursorDir, CursorFile};
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Confirmation, Cursor, Owner};
+use crate::format::Confirmation::Unconfirmed;
+use crate::format::{Cursor, Owner};
 
 /// What the content of an archive says about which one it is. Only for the archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,24 +70,21 @@ impl Claimant {
     }
 
     fn require_own(self, name: &str, cursor: Option<Cursor>) -> Result<()> {
-        match cursor.filter(|it| !is_free(it)).and_then(|it| self.other_owner(it.owner)) {
+        match cursor.filter(|it| !is_free(it)).and_then(|it| self.other_owner(&it)) {
             Some(owner) => Err(ConsumerError::Taken { name: name.to_owned(), owner }.into()),
             None => Ok(()),
         }
     }
 
-    fn other_owner(self, owner: Owner) -> Option<&'static str> {
+    fn other_owner(self, cursor: &Cursor) -> Option<&'static str> {
         use Claimant::{Application, Archiver, Feed, Follower};
         let serves_another = |archive: Option<u64>| match self {
-            Archiver(ArchiveId::Empty) => {
-                archive.is_some()
-                    || owner.copy().is_some_and(|it| it.confirmation == Confirmation::Confirmed)
-            }
+            Archiver(ArchiveId::Empty) => archive.is_some() || cursor.is_confirmed(),
             Archiver(ArchiveId::Known(id)) => archive.is_some_and(|own| own != id),
             Feed => archive.is_some(),
             Archiver(ArchiveId::Unknown) | Application | Follower { .. } => false,
         };
-        match (owner, self) {
+        match (cursor.owner, self) {
             (Owner::Application { .. }, Application) => None,
             (Owner::Application { .. }, _) => Some("an application"),
             (Owner::Follower { .. }, Follower { .. }) => None,
@@ -107,12 +105,10 @@ impl Claimant {
 fn is_free(cursor: &Cursor) -> bool {
     match cursor.owner {
         Owner::Application { .. } => cursor.was_never_used(),
-        Owner::Unknown { copy, is_copy } => {
-            !is_copy || copy.confirmation == Confirmation::Unconfirmed
-        }
+        Owner::Unknown { copy, is_copy } => !is_copy || copy.confirmation == Unconfirmed,
         Owner::Archiver { archive: Some(_), .. } => false,
         Owner::Follower { copy, .. } | Owner::Archiver { copy, .. } => {
-            copy.confirmation == Confirmation::Unconfirmed
+            copy.confirmation == Unconfirmed
                 && cursor.seq == copy.start_seq.saturating_sub(1)
                 && cursor.resets == 0
                 && !cursor.is_carried_over

@@ -3,15 +3,13 @@
 //! The new log gets them in addition to its own, because a consumer that was created after the
 //! backup needs its records too. The replaced log may be damaged, so only its cursors are required.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::engine::consumer::cursor_file::position_of;
-use crate::engine::consumer::handover::Cursors;
+use crate::engine::consumer::cursor_file::{Cursors, position_of};
 use crate::engine::consumer::precedence::replaces;
 use crate::engine::consumer::registry::Consumers;
-use crate::engine::consumer::stored_log::StoredLog;
 use crate::engine::consumer::view::View;
+use crate::engine::read::stored_log::StoredLog;
 use crate::engine::read::tail::TailFrom;
 use crate::error::Result;
 use crate::format::last_common::bridged;
@@ -42,9 +40,8 @@ impl StoredLog {
     /// The cursor of each consumer. Fails if one is open, but leaves none locked.
     pub(crate) fn idle_cursors(&self) -> Result<Cursors> {
         let dir = self.consumers().0.dir;
-        let names = dir.names()?;
-        names.iter().try_for_each(|name| dir.lock_name(name).map(drop))?;
-        Ok(dir.read_each(names)?.into_iter().map(|(name, it)| (name, it.ok())).collect())
+        dir.names()?.iter().try_for_each(|name| dir.lock_name(name).map(drop))?;
+        dir.cursors()
     }
 
     /// Adds the consumers of `old` to this log, which is closed and is about to replace it. The
@@ -55,8 +52,11 @@ impl StoredLog {
         let mut kept = if self.is_replica()? {
             // The new replica has its leader's consumers already. Those of a former leader are
             // among them, as after a demotion.
-            let own = if old.is_replica()? { of_old.0.dir.read_all()? } else { Vec::new() };
-            of_old.table_of(own.into_iter().map(|(name, it)| (name, it.ok())).collect())?
+            of_old.table_of(if old.is_replica()? {
+                of_old.0.dir.cursors()?
+            } else {
+                Cursors::new()
+            })?
         } else {
             of_old.table()?
         };
@@ -81,9 +81,9 @@ impl StoredLog {
         let is_related = |cursor: &Cursor| {
             lineage.is_related_to(old_lineage) || view.history.shares_epoch(cursor.trail.links())
         };
-        let own: BTreeMap<_, _> = consumed.dir.read_all()?.into_iter().collect();
+        let own = consumed.dir.cursors()?;
         kept.cursors.retain(|name, old| match (own.get(name), old) {
-            (Some(Ok(new)), Some(old)) => replaces(old, new, is_related(old)),
+            (Some(Some(new)), Some(old)) => replaces(old, new, is_related(old)),
             // One that cannot be read stays damaged. Only its owner knows whether the new log's
             // position would repeat records or skip them.
             _ => true,
@@ -95,7 +95,7 @@ impl StoredLog {
                 continue;
             };
             *cursor = adopted(cursor, &view, lineage.excludes(old_lineage));
-            if let Some(Ok(new)) = own.get(name)
+            if let Some(Some(new)) = own.get(name)
                 && !new.is_of_copy()
                 && position_of(new) != position_of(cursor)
             {

@@ -74,7 +74,7 @@ impl Consumers {
     pub fn bookmark_before(&self, next: impl Into<TailFrom>) -> Result<Bookmark> {
         may_block()?;
         let (view, position) = locate(&self.0, Place::Before(next.into()), None)?;
-        Ok(view.bookmark(position))
+        Ok(Bookmark::at(position, &view))
     }
 
     /// The bookmark with which a sink resumes after [`open_after`](Self::open_after) has refused
@@ -102,7 +102,7 @@ impl Consumers {
         if !holds || !view.is_current(&view.current_state()?) {
             return Err(error.clone());
         }
-        Ok(view.bookmark(position))
+        Ok(Bookmark::at(position, &view))
     }
 }
 

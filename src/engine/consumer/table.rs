@@ -13,8 +13,8 @@
 //!
 //! A copy gets no `.leader` files, because those hold nothing in a log that can be written.
 
-use crate::engine::consumer::cursor_file::{begun_in, position_of};
-use crate::engine::consumer::handover::{Cursors, Handover, may_be_follower};
+use crate::engine::consumer::cursor_file::{Cursors, begun_in, position_of};
+use crate::engine::consumer::handover::{Handover, may_be_follower};
 use crate::engine::consumer::owner::is_sink;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::unlimited;

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use crate::clock::nanos;
 use crate::engine::Log;
 use crate::engine::catalog::state_watch::{StateWatch, with_history};
-use crate::engine::consumer::cursor_file::{CursorDir, position_of};
+use crate::engine::consumer::cursor_file::{CursorDir, cursor_at, position_of};
 use crate::engine::consumer::options::UNLIMITED;
-use crate::engine::consumer::stored_log::StoredLog;
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::log_clock::LogClock;
 use crate::engine::read::position::Position;
+use crate::engine::read::stored_log::StoredLog;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::engine::record::Record;
 use crate::error::{ConsumerError, Error, Result};
@@ -153,6 +153,11 @@ impl View {
 
     pub(super) fn trail(&self) -> Trail {
         Trail::of(&self.history.links())
+    }
+
+    /// `cursor` moved to `position`, which the log has contained since the view was created.
+    pub(super) fn cursor_at(&self, cursor: Cursor, position: Position) -> Cursor {
+        cursor_at(cursor, position, self.state.cuts.count(), self.trail())
     }
 
     /// The trail for `record`, which the tail has just returned; `None` if it was removed since.

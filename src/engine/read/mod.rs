@@ -6,6 +6,7 @@
 //! - `by_time`: finds records by the time at which they were written.
 //! - `replay`: callbacks during recovery; opening a log read-only.
 //! - `tail/`: follows a log of this process or of another one.
+//! - `stored_log`: what the files of a log say about it, whether or not it is open.
 //! - `paced`: limits how much a tail's reads delay the appends.
 //! - `appended`: reads a record that may not be written yet.
 //! - `position`, `batches`: the identity of a record, and batches outside their log.
@@ -24,6 +25,7 @@ pub(crate) mod position;
 pub(crate) mod reader;
 pub(crate) mod replay;
 pub(crate) mod slot;
+pub(crate) mod stored_log;
 pub(crate) mod tail;
 #[cfg(test)]
 mod tests;

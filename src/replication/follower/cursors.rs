@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use crate::engine::consumer::handover::Cursors;
+use crate::engine::consumer::cursor_file::Cursors;
 use crate::engine::consumer::view::bytes_after;
 use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::RetentionPoint;

@@ -8,7 +8,8 @@
 
 use std::thread::{self, JoinHandle};
 
-use crate::engine::consumer::handover::{Cursors, Handover};
+use crate::engine::consumer::cursor_file::Cursors;
+use crate::engine::consumer::handover::Handover;
 use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::RetentionPoint;
 use crate::error::{Error, Result};

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::engine::consumer::handover::Cursors;
-use crate::engine::consumer::stored_log::StoredLog;
+use crate::engine::consumer::cursor_file::Cursors;
 use crate::engine::dir::log_dir::create_all;
 use crate::engine::dir::look::exists;
 use crate::engine::dir::shard_files::ShardFiles;
+use crate::engine::read::stored_log::StoredLog;
 use crate::error::Result;
 use crate::io::{Access, LockGuard, StdStorage, Storage};
 use crate::segment::name::{lock_name, state_name};

@@ -1,5 +1,8 @@
 //! [`StoredLog`]: what the files of a log say about it. The log may be closed or damaged.
 
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::engine::catalog::state_watch::with_history;
@@ -7,10 +10,11 @@ use crate::engine::manifest::history_file;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::read::tail::Tail;
 use crate::engine::recovery::cursors;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::format::{History, Lineage, State};
 use crate::io::{Access, Storage};
-use crate::segment::name::Role;
+use crate::kind::Kind;
+use crate::segment::name::{EVENTS_DIR, Role, is_expected, is_harmless};
 use crate::shard::ShardId;
 
 /// One shard of a directory. It takes no lock.
@@ -29,7 +33,7 @@ impl StoredLog {
         Ok(with_history(&*self.storage, || self.state())?.1)
     }
 
-    pub(super) fn history_even_without_state(&self) -> Result<History> {
+    pub(crate) fn history_even_without_state(&self) -> Result<History> {
         self.history().or_else(|_| history_file::load_newest(&*self.storage, self.shard))
     }
 
@@ -61,11 +65,62 @@ impl StoredLog {
         Ok(self.role()? != Role::Log)
     }
 
+    /// See [`Consumers::has_moved`](crate::Consumers::has_moved).
+    pub(crate) fn has_moved(&self) -> bool {
+        use ErrorKind::{NotADirectory, NotFound, Other};
+        let storage = &self.storage;
+        // The check also covers the files of a replica that was opened with this storage. A later
+        // follower may have freed or replaced those.
+        matches!(storage.check_place(), Err(Error::Io { path, source, .. })
+            if path == storage.dir() && matches!(source.kind(), NotFound | NotADirectory | Other))
+    }
+
+    /// See [`Consumers::other_files`](crate::Consumers::other_files).
+    pub(crate) fn other_files(&self) -> Result<Vec<PathBuf>> {
+        let storage = &self.storage;
+        let dir = storage.dir();
+        // `history.replaced` is a user's file that the log has renamed.
+        let is_other = |name: &String| {
+            !is_expected(name)
+                || name.ends_with("history.replaced")
+                || is_harmless(name) && may_hold_state(&storage.real_path(name))
+        };
+        let names = storage.list()?.into_iter().filter(is_other);
+        let mut paths: Vec<_> = names.map(|name| dir.join(name)).collect();
+        paths.sort_unstable();
+        // A log of format 1, or one whose `state` is lost, does not say that it has events.
+        let may_be_events =
+            || matches!(self.state().ok().and_then(|it| it.kind), None | Some(Kind::Events));
+        if dir.ends_with(EVENTS_DIR) && !self.is_simulated() && may_be_events() {
+            paths.extend(next_to(dir));
+        }
+        Ok(paths)
+    }
+
     /// Whether the log is on a simulated disk, which only its owner's thread may use.
     pub(crate) fn is_simulated(&self) -> bool {
         // Under a model checker, such a log has threads.
         cfg!(unix) && !cfg!(ringwal_model) && self.storage.dir_file().is_none()
     }
+}
+
+/// Whether an entry that a new log ignores may be a program's saved state, so that a copy must say
+/// that it lacks it. File servers show their snapshots under this name too, but as a directory.
+pub fn may_hold_state(path: &Path) -> bool {
+    path.ends_with(".snapshot") && path.symlink_metadata().is_ok_and(|found| !found.is_dir())
+}
+
+/// The other entries of the directory that contains an event log's `wal`, sorted.
+fn next_to(dir: &Path) -> Vec<PathBuf> {
+    let parent = dir.parent().filter(|it| *it != Path::new("")).unwrap_or(Path::new("."));
+    // The log itself does not need the permission to list its parent.
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
+    let is_other = |it: &fs::DirEntry| {
+        it.file_name() != EVENTS_DIR && (!is_harmless(it.file_name()) || may_hold_state(&it.path()))
+    };
+    let mut paths: Vec<_> = entries.filter(is_other).map(|entry| entry.path()).collect();
+    paths.sort_unstable();
+    paths
 }
 
 #[cfg(unix)]
