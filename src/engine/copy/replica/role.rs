@@ -250,12 +250,9 @@ impl Replica {
     /// [`missing_records`](Self::missing_records). Returns its last record.
     ///
     /// The leader's consumers become the log's own, at the positions that the follower last
-    /// received; see the [manual](crate::manual::failover#consumers-after-a-promotion). If the
-    /// call is interrupted, repeat it.
-    ///
-    /// If the replica has a consumer of the same name, the leader's cursor is used, unless the
-    /// replica's has committed records, is behind, and is within its limits. A running consumer
-    /// continues, unless it would skip records or the leader's cannot resume.
+    /// received. The [manual](crate::manual::failover#consumers-after-a-promotion) says which
+    /// cursor is kept if the replica has one of the same name. If the call is interrupted, repeat
+    /// it.
     ///
     /// # Errors
     ///
