@@ -28,9 +28,7 @@ use crate::format::{BatchHeader, State};
 use crate::io::{Access, Storage};
 use crate::kind::Kind;
 use crate::segment::headers::Headers;
-use crate::segment::name::{
-    count_truncated, incomplete_name, is_spare, replica_name, segments_among,
-};
+use crate::segment::name::{Role, count_truncated, is_spare, segments_among};
 use crate::segment::window::Window;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -267,8 +265,9 @@ impl LogStats {
         };
         self.take_state(state.as_ref());
         self.losses = losses_among(storage.dir(), self.shard, &names);
-        self.is_incomplete = names.contains(&incomplete_name(self.shard));
-        self.is_replica = self.is_incomplete || names.contains(&replica_name(self.shard));
+        let role = Role::of(self.shard, |marker| names.contains(marker));
+        self.is_incomplete = role == Role::IncompleteReplica;
+        self.is_replica = role != Role::Log;
         self.spares = (0, 0);
         for name in names.iter().filter(|name| is_spare(self.shard, name)) {
             if let Some(file) = or_gone(storage.open(name, Access::Read))? {

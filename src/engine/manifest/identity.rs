@@ -13,7 +13,7 @@ use crate::error::{Error, ReplicationError, Result};
 use crate::format::State;
 use crate::io::Storage;
 use crate::kind::{Kind, LABEL_BYTES, NO_LABEL};
-use crate::segment::name::{incomplete_name, replica_name};
+use crate::segment::name::Role;
 use crate::shard::ShardId;
 
 /// Whether recovery may change files.
@@ -53,14 +53,11 @@ impl Identity {
         mode: Mode,
     ) -> Result<()> {
         let path = storage.dir().to_path_buf();
-        let refusal = if self.is_replica {
-            return Ok(());
-        } else if names.contains(&incomplete_name(shard)) {
-            ReplicationError::Incomplete { path }
-        } else if mode == Mode::Repair && names.contains(&replica_name(shard)) {
-            ReplicationError::IsReplica { path }
-        } else {
-            return Ok(());
+        let refusal = match Role::of(shard, |marker| names.contains(marker)) {
+            _ if self.is_replica => return Ok(()),
+            Role::IncompleteReplica => ReplicationError::Incomplete { path },
+            Role::Replica if mode == Mode::Repair => ReplicationError::IsReplica { path },
+            Role::Replica | Role::Log => return Ok(()),
         };
         Err(unless_replacing(storage, shard, refusal.into()))
     }
