@@ -25,7 +25,8 @@
 //! 12. A replica is reported as diverged from the archive only if each has records that the other
 //!     lacks, and always if no cut has removed those of either.
 //! 13. A backup, a salvage, a restore and a standby have their log's consumers, and a log that is
-//!     replaced in its directory keeps its own. None of them misses a record that the copy has.
+//!     replaced in its directory keeps its own. None of them misses a record that the copy has, nor
+//!     does one of a replica. A damaged cursor stays so until it is reset, and the reset is kept.
 //! 14. A sink that stores a bookmark has the effect of each record of the surviving path exactly
 //!     once, unless an error says that the record is missed, or that its fate is unknown.
 //!
@@ -39,6 +40,7 @@
 // clocks     time, wrong wall clocks and the age limit
 // following  followers, confirmations, promotion and demotion
 // consuming  consumers, and a tail that stores its own position
+// cursors    damaged cursors, and those that must survive a restore
 // sinking    a sink that stores a bookmark
 // archiving  archivers, with a concurrent pruner and packer
 // standby    the replica that follows the archive
@@ -59,6 +61,7 @@ macro_rules! note {
 mod archiving;
 mod clocks;
 mod consuming;
+mod cursors;
 mod following;
 mod machine;
 mod replacing;
@@ -93,7 +96,7 @@ const STEPS: u64 = 60;
 const STANDBY: usize = 3;
 
 /// What must happen in a default run, so that no invariant holds only because nothing tests it.
-const EXPECTED: [Event; 29] = [
+const EXPECTED: [Event; 34] = [
     Event::Confirmed,
     Event::ConfirmedLater,
     Event::Promoted,
@@ -123,6 +126,11 @@ const EXPECTED: [Event; 29] = [
     Event::SinkUndone,
     Event::SinkLost,
     Event::SinkRenumbered,
+    Event::SinkUnmatchedByCut,
+    Event::KeptDamage,
+    Event::KeptReset,
+    Event::HeldForReplica,
+    Event::CommitProvedLoss,
 ];
 
 /// An outcome that a run counts and prints.
@@ -185,6 +193,16 @@ enum Event {
     SinkLost,
     /// The sink continued after a record that a salvage had renumbered.
     SinkRenumbered,
+    /// A cut reached the records of a salvage, so the sink got no point of undo.
+    SinkUnmatchedByCut,
+    /// A log with a damaged cursor was replaced by one that has that consumer.
+    KeptDamage,
+    /// So was a log whose damaged cursor had been reset.
+    KeptReset,
+    /// A restored log kept its records for the consumers of a replica.
+    HeldForReplica,
+    /// A log lacked a record that a consumer had committed in its present epoch.
+    CommitProvedLoss,
 }
 
 type Counts = BTreeMap<Event, u64>;
@@ -238,6 +256,8 @@ struct World {
     machines: [Machine; STANDBY + 1],
     /// The machine that the operator regards as the leader. Any other writer is a stray.
     leader: usize,
+    /// The records up to this one come from a salvage that may have renumbered them.
+    salvaged_seq: u64,
     /// Backups and file copies.
     images: Vec<Image>,
     applications: Applications,
@@ -275,6 +295,7 @@ impl World {
             tree: Tree::new(),
             machines: std::array::from_fn(|_| Machine::new(rng.next_u64())),
             leader: 0,
+            salvaged_seq: 0,
             images: Vec::new(),
             applications: Applications::default(),
             sink: Sink::default(),
@@ -317,7 +338,7 @@ impl World {
             let at = if self.rng.percent(70) { writer } else { other };
             self.disturb_clock(at);
         }
-        match self.rng.below(111) {
+        match self.rng.below(114) {
             0..32 => self.write(writer),
             32..46 if !self.machines[other].is_writer() => {
                 let source = if faults.chains { self.some_source(other) } else { writer };
@@ -343,7 +364,9 @@ impl World {
             100..104 => self.run_archiver(other),
             104..108 => self.consume_on_replica(other),
             108 if faults.losses && faults.salvages => self.salvage(writer),
-            109.. if faults.losses && faults.salvages => self.salvage(other),
+            109..111 if faults.losses && faults.salvages => self.salvage(other),
+            111..113 if faults.losses => self.damage_cursor(),
+            113 if faults.losses => self.restore_beside_replica(other),
             _ => self.write(writer),
         }
         if self.rng.percent(12) {

@@ -23,6 +23,8 @@ pub(super) struct Applications {
     stored: Option<Position>,
     /// The furthest that a consumer of each name has been on any replica.
     pub(super) on_replicas: [u64; 2],
+    /// The times at which damaged cursors were reset.
+    pub(super) resets: BTreeSet<u64>,
 }
 
 /// An open consumer, and the last record that it has returned or committed.
@@ -56,7 +58,7 @@ impl World {
                 Err(
                     Error::Diverged { .. }
                     | Error::Unmatched { .. }
-                    | Error::Consumer(ConsumerError::Lost { .. }),
+                    | Error::Consumer(ConsumerError::Lost { .. } | ConsumerError::Damaged { .. }),
                 ) => {
                     return consumers.reset(NAMES[who], start).map(drop);
                 }
@@ -73,7 +75,7 @@ impl World {
     }
 
     /// Reads up to `count` records, or deals with an error. Returns whether there was none.
-    fn read(&mut self, who: usize, count: u64, needs_writer: bool) -> bool {
+    pub(super) fn read(&mut self, who: usize, count: u64, needs_writer: bool) -> bool {
         let at = self.leader;
         let outcome = self.run(at, |world| {
             let reader = world.service(at).readers[who].take().filter(|_| !needs_writer);
@@ -161,17 +163,26 @@ impl World {
     fn advise_consumer(&mut self, who: usize, error: Error, returned: Option<Position>) {
         let (at, name, faults) = (self.leader, NAMES[who], self.faults);
         let consumers = self.consumers(at);
+        let listed = || consumers.list().unwrap().into_iter().find(|it| it.name == name);
+        let tip = self.machines[at].tip;
+        let id = returned.or_else(|| listed()?.committed).and_then(|it| self.tree.find(it));
+        let is_damaged = matches!(error, Error::Consumer(ConsumerError::Damaged { .. }));
         let to = match error {
+            Error::Consumer(ConsumerError::Damaged { .. }) => {
+                assert!(faults.losses, "8: a cursor is damaged without a cause");
+                // The application knows what it has processed.
+                let unseen =
+                    self.tree.path(tip).filter(|id| !self.applications.seen[who].contains(id));
+                Seq::new(unseen.last().map_or(self.tree[tip].seq + 1, |id| self.tree[id].seq))
+            }
             Error::Consumer(ConsumerError::Lost { first_seq, last_seq, .. }) => {
                 assert!(faults.may_leave_gaps(), "8: a consumer within its limits is lost");
                 self.excuse(who, first_seq.get(), last_seq.get());
                 last_seq.next()
             }
             Error::Diverged { last_common, .. } => {
-                let listed = || consumers.list().unwrap().into_iter().find(|it| it.name == name);
-                let position = returned.or_else(|| listed()?.committed);
-                if let Some(id) = position.and_then(|it| self.tree.find(it)) {
-                    let common = self.tree.common(id, self.machines[at].tip);
+                if let Some(id) = id {
+                    let common = self.tree.common(id, tip);
                     assert!(last_common.get() <= common, "3: a consumer's last_common is too high");
                     let is_exact = last_common.get() == common && common < self.tree[id].seq;
                     assert!(is_exact || faults.forgets, "3: a consumer's last_common is too low");
@@ -179,7 +190,9 @@ impl World {
                 last_common.next()
             }
             Error::Unmatched { .. } => {
-                assert!(faults.forgets, "3: a consumer's last_common is unknown");
+                let common = id.map_or(0, |id| self.tree.common(id, tip));
+                let may_not_know = faults.forgets || common < self.salvaged_seq;
+                assert!(may_not_know, "3: a consumer's last_common is unknown");
                 Seq::FIRST
             }
             error => panic!("a consumer: {error}"),
@@ -190,8 +203,14 @@ impl World {
                 self.excuse(who, seq.get(), first_seq.prev().get());
                 consumers.reset(name, TailFrom::First).unwrap()
             }
+            Err(Error::Consumer(ConsumerError::NotDurable { durable_seq, .. })) => {
+                consumers.reset(name, durable_seq.next()).unwrap()
+            }
             reset => reset.unwrap(),
         };
+        if is_damaged {
+            self.applications.resets.extend(listed().unwrap().committed_nanos);
+        }
     }
 
     /// Reads a few records after a position that the application has stored.

@@ -14,7 +14,7 @@ use super::machine::{Machine, Open, Role};
 use super::tree::{Fact, Id};
 use super::{Event, STANDBY, World};
 
-const NAMES: [&str; STANDBY] = ["m0", "m1", "m2"];
+pub(super) const NAMES: [&str; STANDBY] = ["m0", "m1", "m2"];
 
 /// One connection of a follower.
 struct Session {

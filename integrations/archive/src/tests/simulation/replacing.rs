@@ -12,7 +12,7 @@ use super::{Event, World};
 
 impl World {
     /// The applications' consumers on a disk.
-    fn applications_on(&self, disk: &SimDisk) -> Vec<ConsumerInfo> {
+    pub(super) fn applications_on(&self, disk: &SimDisk) -> Vec<ConsumerInfo> {
         // The log may be damaged, or a replica that has received nothing.
         let mut listed = self.builder().consumers_sim(disk).list().unwrap_or_default();
         listed.retain(|info| NAMES.contains(&info.name.as_str()));
@@ -62,13 +62,18 @@ impl World {
         event: Event,
     ) {
         note!(self, "  {} is replaced in its directory: {event:?}", self.show(at));
+        let before = self.applications_on(&new.disk);
         self.builder().replace_sim(old, &new.disk).unwrap();
         let kept = self.applications_on(&new.disk);
         for info in self.applications_on(old) {
-            assert!(
-                kept.iter().any(|it| it.name == info.name),
-                "13: a replacement drops a consumer"
-            );
+            let [before, kept] =
+                [&before, &kept].map(|all| all.iter().find(|it| it.name == info.name));
+            let kept = kept.expect("13: a replacement drops a consumer");
+            if let Some(before) = before
+                && self.machines[at].is_writer()
+            {
+                self.assert_keeps_damage_and_reset(&info, before, kept);
+            }
             self.count(event);
         }
         let knows = &self.machines[at].knows;

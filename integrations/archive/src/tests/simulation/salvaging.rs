@@ -33,6 +33,13 @@ impl World {
     /// Usually damages the log or the replica of machine `at`, and makes its salvage the leader.
     pub(super) fn salvage(&mut self, at: usize) {
         self.run_sink();
+        // Only a gap after the sink's record renumbers that.
+        let has_gap = at == self.leader && self.kind == Kind::Raw && self.rng.percent(60);
+        if has_gap {
+            self.append_segment(at);
+            self.run_sink();
+            (0..2).for_each(|_| self.append_segment(at));
+        }
         if self.machines[at].is_writer() {
             self.flush(at);
         }
@@ -44,7 +51,7 @@ impl World {
         self.show_clock(at);
         let old = self.machines[at].disk.fork();
         let was_marked = has_mark(&self.builder().consumers_sim(&old));
-        let keeps_state = self.harm(&old);
+        let keeps_state = self.harm(&old, has_gap);
         let mut found = self.builder().salvage_sim(&old).unwrap();
         if self.kind == Kind::Raw && self.rng.percent(30) {
             found = found.up_to_first_loss();
@@ -71,10 +78,15 @@ impl World {
         }
     }
 
-    /// Damages one file, or none. Returns false if `state` is lost.
-    fn harm(&mut self, disk: &SimDisk) -> bool {
+    /// Damages one file, or none. Returns false if `state` is lost. With `has_gap`, that is the
+    /// segment before the last.
+    fn harm(&mut self, disk: &SimDisk, has_gap: bool) -> bool {
         let names = disk.names();
         let segments: Vec<_> = names.iter().filter(|name| name.ends_with(".seg")).collect();
+        if has_gap && let [.., lost, _] = segments[..] {
+            disk.remove(lost).unwrap();
+            return true;
+        }
         let segment = self.rng.pick(&segments);
         match self.rng.below(10) {
             0..5 => {
@@ -214,6 +226,7 @@ impl World {
         }
         self.applications = self.applications_in(&tree, tip, old_tip);
         self.sink.note_salvage();
+        self.salvaged_seq = tree[tip].seq;
         self.tree = tree;
         self.images.clear();
         self.archiving = Archiving::random(&mut self.rng);
@@ -222,6 +235,14 @@ impl World {
         }
         self.replace(self.leader, Machine::on(new.kill(), tip, cursors));
         self.count(Event::StartedAnew);
+        if self.faults.cuts && self.rng.percent(70) {
+            self.run_sink();
+            if let Open::Raw(log) = &self.service(self.leader).open {
+                let log = log.clone();
+                self.cut(self.leader, &log).transpose().unwrap();
+                self.run_sink();
+            }
+        }
     }
 
     /// What the applications have received of a salvage, whose records are the path of `tip` in

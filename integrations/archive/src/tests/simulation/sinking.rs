@@ -1,6 +1,7 @@
 //! A sink that stores a bookmark with its effects, and is sometimes put back to an older copy.
 //!
-//! It knows a record by its time and its checksum, because a salvage changes the numbers.
+//! It knows a record by its time and its checksum, because a salvage changes the numbers. But
+//! like a real sink, it undoes effects by the numbers with which their records arrived.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,10 +21,19 @@ fn key_of(position: Position) -> Key {
 
 #[derive(Clone, Copy)]
 struct Effect {
+    /// The number that the record has now.
     seq: u64,
+    arrived_as: u64,
     key: Key,
     /// False if an error has said that the record is missed.
     is_applied: bool,
+}
+
+impl Effect {
+    fn of(position: Position) -> Effect {
+        let seq = position.seq().get();
+        Effect { seq, arrived_as: seq, key: key_of(position), is_applied: true }
+    }
 }
 
 #[derive(Clone, Default)]
@@ -80,8 +90,7 @@ impl World {
     /// The records of the leader's path up to `last`, oldest first, as missed ones.
     fn path_up_to(&self, last: Seq) -> Vec<Effect> {
         let path = self.tree.path(self.tree.at(self.machines[self.leader].tip, last.get()));
-        let missed =
-            |it: Position| Effect { seq: it.seq().get(), key: key_of(it), is_applied: false };
+        let missed = |it| Effect { is_applied: false, ..Effect::of(it) };
         let mut effects = Vec::from_iter(path.filter_map(|id| self.tree[id].position).map(missed));
         effects.reverse();
         effects
@@ -105,8 +114,7 @@ impl World {
             let Some(record) = consumer.next_timeout(Duration::ZERO)? else { break };
             last = record.position();
             self.tree.copied(last);
-            let effect = Effect { seq: last.seq().get(), key: key_of(last), is_applied: true };
-            effects.push(effect);
+            effects.push(Effect::of(last));
         }
         note!(self, "the sink has read up to {}", last.seq());
         self.sink.current.effects.extend(effects);
@@ -131,20 +139,24 @@ impl World {
         };
         note!(self, "the sink at {bookmark:?} of {}: {error}", self.show(self.leader));
         let may_not_know = self.faults.forgets || self.sink.current.is_before_salvage;
+        let Machine { tip, first, .. } = self.machines[self.leader];
+        let id = self.tree.find(bookmark.position()).filter(|_| !may_not_know);
+        let common = id.map(|id| self.tree.common(id, tip));
         if let Error::Unmatched { .. } = error {
-            assert!(may_not_know, "14: a sink stops although the histories tell");
+            if !may_not_know {
+                let is_renumbered = common.unwrap_or(0) < self.salvaged_seq;
+                assert!(is_renumbered, "14: a sink stops although the histories tell");
+                self.count(Event::SinkUnmatchedByCut);
+            }
             self.start_sink(consumers)?;
             return consumers.open_after(NAME, self.sink_bookmark().unwrap(), limits);
         }
         let next = consumers.bookmark_past(&bookmark, &error)?;
-        let Machine { tip, first, .. } = self.machines[self.leader];
-        let id = self.tree.find(bookmark.position()).filter(|_| !may_not_know);
-        let common = id.map(|id| self.tree.common(id, tip));
         match error {
             Error::Diverged { last_common, .. } => {
                 assert!(common.is_none_or(|it| it == last_common.get()), "3: a sink's last_common");
                 assert!(last_common.next().get() >= first, "14: an undo cannot be made good");
-                self.sink.current.effects.retain(|it| it.seq <= last_common.get());
+                self.sink.current.effects.retain(|it| it.arrived_as <= last_common.get());
                 self.count(Event::SinkUndone);
             }
             Error::Consumer(ConsumerError::Lost { first_seq, last_seq, .. }) => {
@@ -165,7 +177,7 @@ impl World {
     }
 
     /// Asserts that the sink has each record up to `last` once, or was told that it missed it, and
-    /// has no other. Gives the effects their present numbers.
+    /// has no other. Notes the present number of each record.
     fn assert_sink_has_path(&mut self, last: Seq) {
         let Machine { tip, first, .. } = self.machines[self.leader];
         let mut path = self.path_up_to(last);
@@ -181,6 +193,7 @@ impl World {
             let effect = left.get_mut(&record.key).and_then(Vec::pop);
             assert!(effect.is_some() || is_incomparable, "14: a sink skips {}", record.seq);
             record.is_applied = effect.is_some_and(|it| it.is_applied);
+            record.arrived_as = effect.map_or(record.seq, |it| it.arrived_as);
         }
         for effect in left.values().flatten().filter(|it| it.is_applied) {
             assert!(later.iter().all(|it| it.key != effect.key), "14: a sink gets a record twice");

@@ -92,6 +92,15 @@ impl World {
         log.at(durability).append(&batch).map(drop)
     }
 
+    /// Appends to a new segment, if the log is a raw one.
+    pub(super) fn append_segment(&mut self, at: usize) {
+        self.flush(at);
+        let Open::Raw(log) = &self.service(at).open else { return };
+        let log = log.clone();
+        let appended = self.run(at, |world| log.rotate().and_then(|_| world.append(at, &log)));
+        appended.transpose().unwrap();
+    }
+
     /// Makes every record of a writer durable.
     pub(super) fn flush(&mut self, at: usize) {
         match &self.service(at).open {
@@ -136,7 +145,7 @@ impl World {
         })
     }
 
-    fn cut(&mut self, at: usize, log: &Log) -> Option<Result<()>> {
+    pub(super) fn cut(&mut self, at: usize, log: &Log) -> Option<Result<()>> {
         let Machine { tip, first, durable, .. } = self.machines[at];
         let last = self.tree[tip].seq;
         let min = checkpoint_of(log).max(first - 1).max(last.saturating_sub(6));
@@ -159,8 +168,12 @@ impl World {
 
     /// Makes a backup of a running log, or a snapshot of its files, which the log cannot notice.
     pub(super) fn save_image(&mut self, at: usize) {
-        let Machine { disk, tip, knows, .. } = &self.machines[at];
         let is_backup = self.rng.percent(50);
+        self.save_image_as(at, is_backup);
+    }
+
+    pub(super) fn save_image_as(&mut self, at: usize, is_backup: bool) {
+        let Machine { disk, tip, knows, .. } = &self.machines[at];
         let mut image = Image { disk: disk.fork(), tip: *tip, knows: knows.clone(), is_backup };
         if is_backup {
             image.disk = SimDisk::new(self.rng.next_u64());
@@ -179,15 +192,23 @@ impl World {
     /// Puts an image in the place of the leader, or starts it as a stray on machine `other`.
     pub(super) fn restore_image(&mut self, other: usize) {
         let number = self.rng.below(self.images.len() as u64) as usize;
-        let Some(image) = self.images.get(number) else { return self.save_image(self.leader) };
-        let mut machine = Machine::on(image.disk.fork(), image.tip, image.knows.clone());
+        if self.images.is_empty() {
+            return self.save_image(self.leader);
+        }
         let at = if self.rng.percent(75) { self.leader } else { other };
+        self.restore_onto_machine(number, at);
+    }
+
+    pub(super) fn restore_onto_machine(&mut self, number: usize, at: usize) {
+        let image = &self.images[number];
+        let mut machine = Machine::on(image.disk.fork(), image.tip, image.knows.clone());
         let keeps_cursors = at == self.leader && self.rng.percent(40);
         if image.is_backup && self.rng.percent(60) {
             let old = self.machines[at].disk.fork();
             self.keep_consumers(at, &old, &mut machine, Event::ReplacedByBackup);
         } else if keeps_cursors {
             copy_cursors(&self.machines[at].disk, &machine.disk);
+            self.reset_cursors_that_prove_a_loss(&machine.disk);
             machine.knows.forget_cursors();
         }
         self.replace(at, machine);
@@ -208,6 +229,9 @@ impl World {
             disk.damage(&name, offset, &[!byte]);
         }
         self.show_clock(at);
+        if self.rng.percent(50) {
+            self.reset_cursors_that_prove_a_loss(&disk);
+        }
         // Damage before a valid batch, to the copies of a compaction, or to the only snapshot needs a
         // salvage.
         let open = match self.open(&disk, RecoveryPolicy::TolerateTail) {
