@@ -26,6 +26,10 @@ pub(crate) trait Locations {
     /// Names a record's owner, a key or a stream, and the slot in which the record was found.
     type Original;
 
+    /// Changes the kind of a record, but not its length, so that a consumer does not take the copy
+    /// for another write.
+    fn mark_as_copy(bytes: &mut [u8]);
+
     /// Locks the owners of `candidates`, drops those that have died, and calls `append` with the
     /// others before it unlocks.
     fn while_live<T>(
@@ -75,10 +79,11 @@ impl<'a, L: Locations> Copies<'a, L> {
     }
 
     /// Adds the next record in log order. Copies the earlier ones first if their group is full.
-    pub(crate) fn add(&mut self, slot: Slot, candidate: Candidate<L::Original>) -> Result<()> {
+    pub(crate) fn add(&mut self, slot: Slot, mut candidate: Candidate<L::Original>) -> Result<()> {
         if self.group.begins_at(&slot, self.log) {
             self.copy()?;
         }
+        L::mark_as_copy(&mut candidate.1);
         self.candidates.push(candidate);
         Ok(())
     }

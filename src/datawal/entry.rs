@@ -19,6 +19,7 @@
 //!    opens there.
 //! 2. The other records have no meaning in a key-value log, which refuses to open them because
 //!    compaction would lose them.
+//! 3. The compaction of a key-value log writes copies of puts, of kind `C`. They are read as puts.
 
 use crate::datawal::format::RecordType;
 
@@ -31,6 +32,7 @@ pub(crate) enum Entry<'a> {
 
 const PUT: u8 = b'P';
 const DELETE: u8 = b'D';
+const COPY: u8 = b'C';
 const RAW: u8 = b'R';
 const NEW_SEGMENT: u8 = b'S';
 
@@ -45,6 +47,7 @@ impl<'a> Entry<'a> {
         }
         let record_type = match kind.to_ascii_uppercase() {
             PUT => RecordType::Put,
+            COPY if kind == COPY => RecordType::Put,
             DELETE => RecordType::Delete,
             RAW => RecordType::Raw,
             _ => return None,
@@ -129,6 +132,8 @@ mod tests {
             }
         }
         assert_eq!(Entry::parse(&encode_new_segment(9)), Some(Entry::NewSegment(9)));
+        assert_eq!(Entry::parse(b"C\x00\x00kv"), Entry::parse(b"P\x00\x00kv"));
+        assert_eq!(Entry::parse(b"c"), None);
         for bad in [&b""[..], b"P", b"P\x00\x00", b"S\x00", b"S\x00\x00\x00\x00\x00", b"Q", b"s"] {
             assert_eq!(Entry::parse(bad), None, "{bad:?}");
         }

@@ -36,7 +36,7 @@ use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
 use crate::kv::plan::{CompactionPlan, Goal};
-use crate::kv::record::KvRecord;
+use crate::kv::record::{mark_as_copy, pair};
 use crate::kv::stats::Stats;
 use crate::kv::store::Store;
 use crate::wakers::may_block;
@@ -210,9 +210,7 @@ impl Store {
             pace.reach(&slot);
             scan.records += 1;
             scan.bytes += slot.record_bytes();
-            let Some(KvRecord { key, value: Some(_) }) = KvRecord::parse(record.data()) else {
-                continue;
-            };
+            let Some((key, _)) = pair(record.data()) else { continue };
             let hash = self.index.hash(key);
             if self.index.get(hash) != Some(slot) {
                 // A superseded record never becomes live again, so no shard lock is needed.
@@ -244,10 +242,10 @@ impl Store {
                 }
                 read => read?,
             };
-            let Some(parsed) = KvRecord::parse(record.data()) else {
+            let Some((key, _)) = pair(record.data()) else {
                 return Err(slot.not_the_record(self.log.dir()));
             };
-            let hash = self.index.hash(parsed.key);
+            let hash = self.index.hash(key);
             match self.index.get(hash) {
                 Some(found) if found == slot => {
                     copies.add(slot, (Original { hash, slot }, record.into_data()))?;
@@ -283,6 +281,10 @@ impl Store {
 
 impl Locations for Store {
     type Original = Original;
+
+    fn mark_as_copy(bytes: &mut [u8]) {
+        mark_as_copy(bytes);
+    }
 
     fn while_live<T>(
         &self,

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::kv::builder::StoreOptions;
-use crate::kv::{Snapshot, sort};
+use crate::kv::{Snapshot, record, sort};
 use crate::{Batch, Durability, Log, PartialDir, Result};
 
 /// What [`compact_to`](crate::kv::DataWal::compact_to) or [`compact`](crate::kv::DataWal::compact)
@@ -37,7 +37,7 @@ impl Snapshot {
         Ok(copied)
     }
 
-    /// Writes the records of all keys into a new log, sorted by key, and closes it.
+    /// Writes copies of the records of all keys into a new log, sorted by key, and closes it.
     fn write_log(&self, log: Log) -> Result<CopyStats> {
         const BATCH_BYTES: u64 = 1 << 20;
         let mut copied = CopyStats::default();
@@ -49,7 +49,9 @@ impl Snapshot {
                 batch.clear();
                 bytes = 0;
             }
-            batch.push(self.inner.record(&slot)?.data())?;
+            let mut copy = self.inner.record(&slot)?.into_data();
+            record::mark_as_copy(&mut copy);
+            batch.push(&copy)?;
             bytes += slot.record_bytes();
             copied.add(slot.record_bytes());
         }

@@ -19,7 +19,7 @@ use std::path::Path;
 
 use crate::kv::json_line::{parse_line, write_line};
 use crate::kv::partial::ExportTarget;
-use crate::kv::record::{KEY_BYTES_MAX, KvRecord, VALUE_BYTES_MAX};
+use crate::kv::record::{KEY_BYTES_MAX, VALUE_BYTES_MAX, pair};
 use crate::kv::{DataReader, DataWal, Snapshot, WriteBatch, sort};
 use crate::{Durability, Error, Result};
 
@@ -163,7 +163,7 @@ impl Snapshot {
         let mut out = BufWriter::new(file);
         for slot in sort::by_key(&self.inner)? {
             let record = self.inner.record(&slot)?;
-            if let Some(KvRecord { key, value: Some(value) }) = KvRecord::parse(record.data()) {
+            if let Some((key, value)) = pair(record.data()) {
                 write_line(&mut out, key, value).map_err(failed)?;
             }
         }

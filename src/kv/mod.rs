@@ -36,7 +36,7 @@
 //!    keys the chance of a collision is 2⁻⁶⁵, and a get compares the key.
 //! 5. *Compaction copies only the newest record of a key*, while it holds the key's shard lock and
 //!    no newer record has a number. A log with both the copy and the original therefore replays to
-//!    the same store by rule 1 alone.
+//!    the same store by rule 1 alone. A copy is [marked](KvRecord::Copy) for the sake of consumers.
 //! 6. *Segments are removed oldest first*, and only once everything appended so far is durable.
 //!    That includes whatever supersedes a record in the segment: its copy, or a write that
 //!    compaction saw. A delete can be removed with its segment, because the records that it deletes
@@ -90,7 +90,7 @@
 // | `handle`, `store` | the open store: get, snapshots, open and close |
 // | `at`, `write` | the write path: blocking, submitted and async |
 // | `write_gate`, `pending_writes` | writes in progress; writes that no thread waits for |
-// | `record`, `batch` | the bytes of a put and of a delete; write batches |
+// | `record`, `batch` | the bytes of a put, a delete and a copy; write batches |
 // | `index` | the location of each key's newest record; write ordering |
 // | `snapshot`, `sort` | all keys as of one number; sorting by key |
 // | `compact`, `plan` | compaction in place: the steps, and how far |

@@ -1,8 +1,8 @@
-//! The record format of a key-value log: the bytes of a put and of a delete.
+//! The record format of a key-value log: the bytes of a put, a delete and a copy.
 //!
 //! ```text
 //!  at bytes
-//!   0    1  kind: `P` a put, `D` a delete
+//!   0    1  kind: `P` a put, `D` a delete, `C` a copy of a put
 //!   1    2  the key's length less one, little-endian
 //!   3    n  the key
 //! 3+n    m  the value, up to the end of the record; nothing in a delete
@@ -10,6 +10,9 @@
 //!
 //! 1. The engine stores the record's length and checksum, so this format has neither.
 //! 2. A record of any other form does not belong to a key-value log.
+//! 3. This is version 2. Version 1 has no `C`, and stores a copy as `P`. No byte holds the version:
+//!    a reader of version 1 refuses a log at its first copy, by rule 2, and programs that only move
+//!    records need not know it.
 
 use crate::{Error, Result};
 
@@ -20,6 +23,7 @@ pub const VALUE_BYTES_MAX: usize = 64 << 20;
 
 const PUT: u8 = b'P';
 const DELETE: u8 = b'D';
+const COPY: u8 = b'C';
 const HEAD_SIZE: usize = 1 + 2;
 
 /// The maximum record size, which is passed to the engine as its limit.
@@ -27,7 +31,8 @@ pub(crate) const RECORD_BYTES_MAX: usize = HEAD_SIZE + KEY_BYTES_MAX + VALUE_BYT
 
 const _: () = assert!(KEY_BYTES_MAX - 1 == u16::MAX as usize);
 
-/// A zero-copy view of a put or delete record, for tools that read the log directly.
+/// A decoded record of a key-value log, for consumers and other programs that read the log
+/// directly. The manual shows [what to do with each kind](crate::manual::kv#consumers).
 ///
 /// ```
 /// use ringwal::Log;
@@ -36,16 +41,32 @@ const _: () = assert!(KEY_BYTES_MAX - 1 == u16::MAX as usize);
 /// let dir = tempfile::tempdir()?;
 /// DataWal::open(dir.path().join("store"))?.put("apple", "green")?;
 /// let record = Log::builder(dir.path().join("store")).read_only()?.next().expect("a record")?;
-/// let pair = KvRecord::parse(record.data()).expect("a put");
-/// assert_eq!((pair.key, pair.value), (&b"apple"[..], Some(&b"green"[..])));
+/// let put = KvRecord::Put { key: b"apple", value: b"green" };
+/// assert_eq!(KvRecord::parse(record.data()), Some(put));
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KvRecord<'a> {
-    /// The key.
-    pub key: &'a [u8],
-    /// The value; `None` in a delete.
-    pub value: Option<&'a [u8]>,
+pub enum KvRecord<'a> {
+    /// The program has put a value.
+    Put {
+        /// The key.
+        key: &'a [u8],
+        /// Its new value.
+        value: &'a [u8],
+    },
+    /// The program has deleted a key.
+    Delete {
+        /// The key.
+        key: &'a [u8],
+    },
+    /// Compaction has repeated a key's current value. This changes nothing for a reader that has
+    /// seen the put, but one that started later learns of the key only this way.
+    Copy {
+        /// The key.
+        key: &'a [u8],
+        /// Its value.
+        value: &'a [u8],
+    },
 }
 
 impl<'a> KvRecord<'a> {
@@ -55,17 +76,40 @@ impl<'a> KvRecord<'a> {
         let (key, value) =
             rest.split_at_checked(usize::from(u16::from_le_bytes([low, high])) + 1)?;
         match kind {
-            PUT if value.len() <= VALUE_BYTES_MAX => Some(KvRecord { key, value: Some(value) }),
-            DELETE if value.is_empty() => Some(KvRecord { key, value: None }),
+            _ if value.len() > VALUE_BYTES_MAX => None,
+            PUT => Some(KvRecord::Put { key, value }),
+            COPY => Some(KvRecord::Copy { key, value }),
+            DELETE if value.is_empty() => Some(KvRecord::Delete { key }),
             _ => None,
         }
     }
+
+    /// The key, which every kind of record has.
+    pub fn key(self) -> &'a [u8] {
+        let (KvRecord::Put { key, .. } | KvRecord::Delete { key } | KvRecord::Copy { key, .. }) =
+            self;
+        key
+    }
 }
 
-/// The offset of the value, if the record is a put of this key.
+/// The key and the value of a put or a copy, which are the same to the store.
+pub(crate) fn pair(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    match KvRecord::parse(bytes)? {
+        KvRecord::Put { key, value } | KvRecord::Copy { key, value } => Some((key, value)),
+        KvRecord::Delete { .. } => None,
+    }
+}
+
+/// The offset of the value, if the record is a put or a copy of this key.
 pub(crate) fn value_at(bytes: &[u8], key: &[u8]) -> Option<usize> {
-    let record = KvRecord::parse(bytes)?;
-    (record.key == key && record.value.is_some()).then_some(HEAD_SIZE + key.len())
+    (pair(bytes)?.0 == key).then_some(HEAD_SIZE + key.len())
+}
+
+/// Turns a put into its copy. A copy stays one.
+pub(crate) fn mark_as_copy(bytes: &mut [u8]) {
+    if let Some(kind @ &mut PUT) = bytes.first_mut() {
+        *kind = COPY;
+    }
 }
 
 /// Encodes a put, or a delete if there is no value.
@@ -111,14 +155,23 @@ mod tests {
         assert_eq!(encode(b"key", Some(b"value")).unwrap(), b"P\x02\x00keyvalue");
         assert_eq!(encode(b"k", Some(b"")).unwrap(), b"P\x00\x00k");
         assert_eq!(encode(b"key", None).unwrap(), b"D\x02\x00key");
+        let mut bytes = encode(b"key", Some(b"value")).unwrap();
+        for _ in 0..2 {
+            mark_as_copy(&mut bytes);
+            assert_eq!(bytes, b"C\x02\x00keyvalue");
+        }
     }
 
     #[test]
     fn every_record_reads_back_and_nothing_else_does() {
         let long = vec![7; KEY_BYTES_MAX];
-        for (key, value) in [(&b"k"[..], Some(&b"v"[..])), (&long, Some(b"")), (&long, None)] {
-            let bytes = encode(key, value).unwrap();
-            assert_eq!(KvRecord::parse(&bytes), Some(KvRecord { key, value }));
+        for (key, value) in [(&b"k"[..], &b"v"[..]), (&long, b"")] {
+            let mut bytes = encode(key, Some(value)).unwrap();
+            assert_eq!(KvRecord::parse(&bytes), Some(KvRecord::Put { key, value }));
+            mark_as_copy(&mut bytes);
+            assert_eq!(KvRecord::parse(&bytes), Some(KvRecord::Copy { key, value }));
+            let bytes = encode(key, None).unwrap();
+            assert_eq!(KvRecord::parse(&bytes), Some(KvRecord::Delete { key }));
         }
         for bad in [&b""[..], b"P", b"P\x00\x00", b"P\x01\x00k", b"D\x00\x00kv", b"Q\x00\x00k"] {
             assert_eq!(KvRecord::parse(bad), None, "{bad:?}");

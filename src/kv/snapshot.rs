@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::compaction::Pin;
 use crate::kv::index::Index;
-use crate::kv::record::{self, KvRecord};
+use crate::kv::record;
 use crate::{Error, Neighbours, Reader, Record, RecordRef, Result, Seq, Slot};
 
 /// Where a snapshot reads its records.
@@ -90,26 +90,26 @@ pub(crate) struct SnapshotInner {
 }
 
 impl SnapshotInner {
-    /// Reads and verifies the record of a slot, which is a put.
+    /// Reads and verifies the record of a slot, which is a put or a copy.
     pub(crate) fn record(&self, slot: &Slot) -> Result<Record> {
         let record = self.source.read(slot.place())?;
-        match KvRecord::parse(record.data()) {
-            Some(KvRecord { value: Some(_), .. }) => Ok(record),
-            _ => Err(slot.not_the_record(self.source.dir())),
+        match record::pair(record.data()) {
+            Some(_) => Ok(record),
+            None => Err(slot.not_the_record(self.source.dir())),
         }
     }
 
     /// The key and the value at the first of `slots`.
     fn pair(&self, slots: &[Slot], neighbours: &mut Neighbours) -> Result<(Vec<u8>, Vec<u8>)> {
         if let Some(data) = neighbours.next(slots, |close| self.source.read_together(close))
-            && let Some(KvRecord { key, value: Some(value) }) = KvRecord::parse(data)
+            && let Some((key, value)) = record::pair(data)
         {
             self.source.check()?;
             return Ok((key.to_vec(), value.to_vec()));
         }
         let slot = &slots[0];
         let record = self.record(slot)?;
-        let Some(KvRecord { key, value: Some(value) }) = KvRecord::parse(record.data()) else {
+        let Some((key, value)) = record::pair(record.data()) else {
             return Err(slot.not_the_record(self.source.dir()));
         };
         // Copy the key, so that collecting keys does not keep the values in memory.

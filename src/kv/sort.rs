@@ -30,7 +30,7 @@ pub(crate) fn by_key(snapshot: &SnapshotInner) -> Result<Vec<Slot>> {
     let mut slots = snapshot.slots.clone();
     let read = |slot: &Slot, from: usize, max: usize, into: &mut Vec<u8>| {
         let record = snapshot.record(slot)?;
-        let key = KvRecord::parse(record.data()).map_or(&[][..], |record| record.key);
+        let key = KvRecord::parse(record.data()).map_or(&[][..], KvRecord::key);
         let part = key.get(from..).unwrap_or(&[]);
         into.extend_from_slice(&part[..part.len().min(max)]);
         Ok(part.len() > max)

@@ -38,8 +38,8 @@ pub(crate) fn replay(index: &mut Index, dir: &Path, place: RecordRef, bytes: &[u
         let reason = format!("record {} is not a record of a key-value log", place.seq());
         return Err(Error::NotALog { path: dir.to_path_buf(), reason });
     };
-    let hash = index.hash(record.key);
-    let is_put = record.value.is_some();
+    let hash = index.hash(record.key());
+    let is_put = !matches!(record, KvRecord::Delete { .. });
     index.replay(IndexEntry { hash, slot, is_put });
     Ok(())
 }

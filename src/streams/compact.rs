@@ -4,9 +4,9 @@
 //! The [`plan`](super::plan) chooses the segments. They are processed oldest first, a few at a
 //! time:
 //!
-//! 1. *Copy.* Read the live records and append them again unchanged. Their streams are locked while
-//!    the copies get sequence numbers, and records that have died are left out. A copy therefore
-//!    never follows the truncation of its record, and replay need not recognize copies.
+//! 1. *Copy.* Read the live records and append copies of them. Their streams are locked while the
+//!    copies get sequence numbers, and records that have died are left out. A copy therefore never
+//!    follows the truncation of its record, and replay treats it like its original.
 //! 2. *Relocate.* Once the copies are written, point the streams to them, unless the record was
 //!    truncated meanwhile.
 //! 3. *Sync*, and only then *retire*. The segments are removed once no [`Entries`] pin them.
@@ -26,6 +26,7 @@ use std::sync::atomic::Ordering;
 
 use crate::compaction::{Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally};
 use crate::streams::damaged::DamagedEntry;
+use crate::streams::record::mark_as_copy;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::LiveStep;
 use crate::streams::write::LockedStreams;
@@ -237,6 +238,10 @@ impl Shared {
 
 impl Locations for Shared {
     type Original = Found;
+
+    fn mark_as_copy(bytes: &mut [u8]) {
+        mark_as_copy(bytes);
+    }
 
     fn while_live<T>(
         &self,

@@ -86,7 +86,7 @@ impl Shared {
     #[inline(always)]
     fn entry(&self, stream: &StreamCell, index: u64, slot: Slot, record: Record) -> Result<Entry> {
         match Step::parse(record.data()) {
-            Some((id, Step::Record { index: found, data }))
+            Some((id, Step::Record { index: found, data } | Step::Copy { index: found, data }))
                 if id == stream.id.as_ref() && found == index =>
             {
                 let at = record.data().len() - data.len();

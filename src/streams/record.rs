@@ -2,7 +2,8 @@
 //!
 //! ```text
 //!  at bytes
-//!   0    1  kind: `R` a record of the stream, `B` its beginning, `E` its end, `D` its deletion
+//!   0    1  kind: `R` a record of the stream, `B` its beginning, `E` its end, `D` its deletion;
+//!           `r` and `b` are copies of `R` and `B`, with the same fields
 //!   1    1  the length of the stream's number (0 to 8), or 15 for a name; plus 16 times the
 //!           length of the index (0 to 8)
 //!   2    n  the number, little-endian; or the name, after one byte with its length
@@ -15,6 +16,11 @@
 //!
 //! 1. The engine stores the length and the checksum, so this format has neither.
 //! 2. A record of any other form does not belong to a log of streams.
+//! 3. This is version 2. Version 1 has no `r` or `b`, and stores a copy like its original. No byte
+//!    holds the version: a reader of version 1 refuses a log at its first copy, by rule 2, and
+//!    programs that only move records need not know it.
+//! 4. No kind is the `C` of a key-value log. If `state` is lost, the records must tell which kind of
+//!    log they belong to, even if all are copies.
 
 use crate::streams::id::{IdRef, NAME_BYTES_MAX, StreamId};
 
@@ -22,6 +28,8 @@ const RECORD: u8 = b'R';
 const BEGINNING: u8 = b'B';
 const END: u8 = b'E';
 const DELETION: u8 = b'D';
+const COPY: u8 = b'r';
+const BEGINNING_COPY: u8 = b'b';
 
 /// The maximum first index of a stream. It leaves enough indexes for appends never to overflow.
 pub(crate) const INDEX_MAX: u64 = i64::MAX as u64;
@@ -33,8 +41,8 @@ const HEAD_BYTES_MAX: usize = 2 + 1 + NAME_BYTES_MAX + 8;
 
 const _: () = assert!(NAME_BYTES_MAX == u8::MAX as usize);
 
-/// A decoded record of a log of streams, for programs that read the log directly. In a compacted
-/// log, copies of old records follow newer records.
+/// A decoded record of a log of streams, for consumers and other programs that read the log
+/// directly. The manual says [what to do with copies](crate::manual::streams#consumers).
 ///
 /// ```
 /// use ringwal::Log;
@@ -75,6 +83,21 @@ pub enum Step<'a> {
     },
     /// The stream was deleted.
     Deletion,
+    /// Compaction has repeated a [`Record`](Step::Record) that the stream still has. It can follow
+    /// records with higher indexes.
+    Copy {
+        /// Its index.
+        index: u64,
+        /// Its bytes.
+        data: &'a [u8],
+    },
+    /// Compaction has repeated the stream's newest [`Beginning`](Step::Beginning).
+    BeginningCopy {
+        /// The index of its first record, or of the next one.
+        first: u64,
+        /// The metadata.
+        meta: &'a [u8],
+    },
 }
 
 /// A buffer for a record's header.
@@ -115,6 +138,8 @@ impl<'a> Step<'a> {
             Step::Beginning { first, meta } => (BEGINNING, first, meta),
             Step::End { next } => (END, next, &[][..]),
             Step::Deletion => (DELETION, 0, &[][..]),
+            Step::Copy { index, data } => (COPY, index, data),
+            Step::BeginningCopy { first, meta } => (BEGINNING_COPY, first, meta),
         };
         let (id_len, id_end) = match id {
             IdRef::Number(number) => {
@@ -154,7 +179,8 @@ impl<'a> Step<'a> {
             }
         };
         let (index, data) = number(rest, lens >> 4)?;
-        let index_max = if kind == BEGINNING { INDEX_MAX } else { u64::MAX - 1 };
+        let index_max =
+            if matches!(kind, BEGINNING | BEGINNING_COPY) { INDEX_MAX } else { u64::MAX - 1 };
         if index > index_max {
             return None;
         }
@@ -163,9 +189,20 @@ impl<'a> Step<'a> {
             BEGINNING => Step::Beginning { first: index, meta: data },
             END if data.is_empty() => Step::End { next: index },
             DELETION if data.is_empty() && index == 0 => Step::Deletion,
+            COPY => Step::Copy { index, data },
+            BEGINNING_COPY => Step::BeginningCopy { first: index, meta: data },
             _ => return None,
         };
         Some((id, step))
+    }
+}
+
+/// Turns a record or a beginning into its copy. A copy stays one.
+pub(crate) fn mark_as_copy(bytes: &mut [u8]) {
+    match bytes.first_mut() {
+        Some(kind @ &mut RECORD) => *kind = COPY,
+        Some(kind @ &mut BEGINNING) => *kind = BEGINNING_COPY,
+        _ => {}
     }
 }
 
@@ -191,6 +228,12 @@ mod tests {
         assert_eq!(encoded(IdRef::Number(7), record), b"R\x21\x07\x01\x02data");
         assert_eq!(encoded(IdRef::Name("ab"), Step::End { next: 5 }), b"E\x1f\x02ab\x05");
         assert_eq!(encoded(IdRef::Number(0), Step::Deletion), b"D\x00");
+        for (mut bytes, copy) in [(*b"R\x00x", b"r\x00x"), (*b"B\x00x", b"b\x00x")] {
+            for _ in 0..2 {
+                mark_as_copy(&mut bytes);
+                assert_eq!(&bytes, copy);
+            }
+        }
     }
 
     #[test]
@@ -205,6 +248,8 @@ mod tests {
                     Step::Beginning { first: index, meta: b"meta" },
                     Step::End { next: index },
                     Step::Deletion,
+                    Step::Copy { index, data: b"data" },
+                    Step::BeginningCopy { first: index, meta: b"meta" },
                 ] {
                     assert_eq!(Step::parse(&encoded(id, step)), Some((id, step)));
                 }
@@ -215,5 +260,8 @@ mod tests {
         }
         assert_eq!(Step::parse(b"D\x00x"), None);
         assert_eq!(Step::parse(b"E\x00x"), None);
+        assert_eq!(Step::parse(b"C\x00\x00kv"), None);
+        let beyond = Step::BeginningCopy { first: INDEX_MAX + 1, meta: b"" };
+        assert_eq!(Step::parse(&encoded(IdRef::Number(0), beyond)), None);
     }
 }

@@ -107,8 +107,10 @@ impl Replay {
 impl Replayed {
     fn apply(&mut self, step: &Step<'_>, slot: Slot) {
         match *step {
-            Step::Record { index, .. } => return self.enter(index, slot),
-            Step::Beginning { first, .. } => {
+            Step::Record { index, .. } | Step::Copy { index, .. } => {
+                return self.enter(index, slot);
+            }
+            Step::Beginning { first, .. } | Step::BeginningCopy { first, .. } => {
                 self.remove_before(first);
                 self.beginning = Some(slot);
             }
@@ -216,9 +218,8 @@ mod tests {
     #[test]
     fn a_copy_replaces_its_original_so_that_it_is_not_copied_again() {
         let mut stream = Replayed::default();
-        for (seq, index) in [(1, 0), (2, 1), (3, 0)] {
-            stream.apply(&Step::Record { index, data: b"" }, slot(seq));
-        }
+        (0..2).for_each(|index| stream.apply(&Step::Record { index, data: b"" }, slot(index + 1)));
+        stream.apply(&Step::Copy { index: 0, data: b"" }, slot(3));
         let state = stream.finish().unwrap();
         assert_eq!([0, 1].map(|index| state.slot(index)), [Some(slot(3)), Some(slot(2))]);
     }

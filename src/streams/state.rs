@@ -68,7 +68,8 @@ impl Bounds {
     pub(crate) fn apply(&mut self, step: &Step<'_>) {
         match *step {
             Step::Record { index, .. } => self.next = index + 1,
-            Step::Beginning { first, meta } => {
+            Step::Copy { .. } => {}
+            Step::Beginning { first, meta } | Step::BeginningCopy { first, meta } => {
                 self.first = first;
                 self.next = self.next.max(first);
                 if *self.meta != *meta {
@@ -206,6 +207,7 @@ impl StreamState {
         self.bounds.apply(step);
         match step {
             Step::Record { .. } => unreachable!("a record is pushed, not applied"),
+            Step::Copy { .. } | Step::BeginningCopy { .. } => unreachable!("a copy is relocated"),
             Step::Beginning { .. } => {
                 let gone = (self.bounds.first - first).min(self.slots.len() as u64);
                 self.slots.drain(..gone as usize).chain(self.beginning).for_each(mark_dead);

@@ -6,6 +6,7 @@ mod access_lists;
 mod by_stream;
 #[cfg(feature = "sim")]
 mod clocks;
+mod compacted;
 mod covered;
 mod delivered;
 #[cfg(unix)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ringwal::kv::{DataWal, KvRecord};
-use ringwal::streams::Streams;
+use ringwal::streams::{Step, Streams};
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, ConsumerOptions, Consumers, Durability, Record, Retention};
 use support::{disk_bytes, poll_until};
@@ -44,11 +44,11 @@ fn compaction_of_a_store_frees_nothing_that_a_consumer_needs_and_blocks_no_write
     let store = builder.compact_above_percent(Some(50)).open().unwrap();
     let put = |n| store.at(Durability::Synced).put("key", [n; 4000]).unwrap();
     let records = outlive_compaction(dir.path(), &store.consumers(), bytes, put);
-    let value = |record: &Record| KvRecord::parse(record.data()).unwrap().value.unwrap()[0];
-    let mut values: Vec<_> = records.iter().map(value).collect();
-    // A copy repeats the current value.
-    values.dedup();
-    assert!(values.into_iter().eq(0..WRITES as u8));
+    let puts = records.iter().filter_map(|record| match KvRecord::parse(record.data()).unwrap() {
+        KvRecord::Put { value, .. } => Some(value[0]),
+        _ => None,
+    });
+    assert!(puts.eq(0..WRITES as u8));
 }
 
 #[test]
@@ -64,6 +64,38 @@ fn compaction_of_streams_frees_nothing_that_a_consumer_needs_and_blocks_no_write
     };
     let records = outlive_compaction(dir.path(), &streams.consumers(), segment_bytes(), replace);
     assert!(records.len() >= 2 * WRITES - 1 && records[0].seq().get() == 1);
+    let appends = records.iter().filter_map(|record| match Step::of(record.data()).unwrap().1 {
+        Step::Record { index, .. } => Some(index),
+        _ => None,
+    });
+    assert!(appends.eq(0..WRITES as u64));
+}
+
+#[test]
+fn a_store_that_is_compacted_again_or_into_another_directory_has_only_copies() {
+    let parent = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|name| parent.path().join(name));
+    let store = DataWal::builder(&old).compact_above_percent(None).open().unwrap();
+    let overwrite = |key, value| store.put(key, "old").and_then(|()| store.put(key, value));
+    overwrite("a", "1").unwrap();
+    store.compact().unwrap();
+    overwrite("b", "2").unwrap();
+    store.compact_to(&new).unwrap();
+    store.compact().unwrap();
+    store.close().unwrap();
+    for dir in [old, new] {
+        let records = ringwal::Log::builder(&dir).read_only().unwrap().map(Result::unwrap);
+        let records: Vec<Record> = records.collect();
+        let copies = [(b"a", b"1"), (b"b", b"2")].map(|(key, value)| KvRecord::Copy { key, value });
+        let found: Vec<_> = records.iter().map(|it| KvRecord::parse(it.data()).unwrap()).collect();
+        assert_eq!(found, copies, "{}", dir.display());
+        assert_eq!(DataWal::open(&dir).unwrap().get("a").unwrap().unwrap(), b"1");
+        #[cfg(feature = "datawal")]
+        assert_eq!(
+            ringwal::datawal::DataWal::open(&dir).unwrap().get(b"b").unwrap().unwrap(),
+            b"2"
+        );
+    }
 }
 
 #[test]

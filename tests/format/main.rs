@@ -17,6 +17,7 @@ mod history;
 mod machine;
 #[cfg(feature = "sim")]
 mod older_cuts;
+mod records;
 mod releases;
 mod replica;
 mod salvage;

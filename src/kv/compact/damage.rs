@@ -52,7 +52,7 @@ impl Store {
     /// The key of a damaged record, if the key is intact. It is if its hash maps to this slot.
     fn key_of(&self, slot: &Slot) -> Option<Vec<u8>> {
         let bytes = self.log.read_unverified(slot.place()).ok()?;
-        let key = KvRecord::parse(&bytes)?.key;
+        let key = KvRecord::parse(&bytes)?.key();
         (self.index.get(self.index.hash(key)) == Some(*slot)).then(|| key.to_vec())
     }
 }

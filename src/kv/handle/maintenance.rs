@@ -42,7 +42,7 @@ impl DataWal {
 
     /// Writes the live records as of this call, sorted by key, into a new store in `dir`, durably.
     /// `dir` must not exist, or be an empty directory. This store does not change and stays usable
-    /// meanwhile.
+    /// meanwhile. A consumer of the new store gets them as [copies](crate::kv::KvRecord::Copy).
     ///
     /// The new store is built in a temporary directory next to `dir`, whose name starts with that
     /// of `dir` and ends in `.partial`, and is renamed when it is complete. Temporary directories

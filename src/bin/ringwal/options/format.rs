@@ -67,7 +67,7 @@ pub(crate) enum Format {
     Digest,
     /// One JSON object per event of an event log: seq and the event's four fields.
     Events,
-    /// One JSON object per put or delete of a key-value log: seq, op, key and value.
+    /// One JSON object per record of a key-value log: seq, op (put, delete or copy), key and value.
     Kv,
     /// One JSON object per record of a log of streams: seq, stream, step, index and data.
     Streams,

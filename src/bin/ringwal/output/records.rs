@@ -184,12 +184,14 @@ fn write_bytes(
     }
 }
 
-/// Writes a put or delete. Other records fall back to [`write_json`].
+/// Writes a record of a key-value log. Other records fall back to [`write_json`].
 fn write_pair(out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()> {
-    let Some(KvRecord { key, value }) = KvRecord::parse(data) else {
-        return write_json(out, head, data);
+    let (op, key, value) = match KvRecord::parse(data) {
+        Some(KvRecord::Put { key, value }) => ("put", key, Some(value)),
+        Some(KvRecord::Delete { key }) => ("delete", key, None),
+        Some(KvRecord::Copy { key, value }) => ("copy", key, Some(value)),
+        None => return write_json(out, head, data),
     };
-    let op = if value.is_some() { "put" } else { "delete" };
     write!(out, r#"{{{head},"op":"{op}","#)?;
     write_bytes(out, ("key", "key_hex"), key)?;
     if let Some(value) = value {
@@ -197,6 +199,27 @@ fn write_pair(out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()
         write_bytes(out, ("value", "value_hex"), value)?;
     }
     out.write_all(b"}\n")
+}
+
+/// A step of a stream, as every command names it.
+pub(crate) struct StepFields<'a> {
+    pub(crate) name: &'static str,
+    pub(crate) index: Option<u64>,
+    data: Option<&'a [u8]>,
+}
+
+impl StepFields<'_> {
+    pub(crate) fn of(step: Step<'_>) -> StepFields<'_> {
+        let (name, index, data) = match step {
+            Step::Record { index, data } => ("record", Some(index), Some(data)),
+            Step::Beginning { first, meta } => ("beginning", Some(first), Some(meta)),
+            Step::End { next } => ("end", Some(next), None),
+            Step::Deletion => ("deletion", None, None),
+            Step::Copy { index, data } => ("copy", Some(index), Some(data)),
+            Step::BeginningCopy { first, meta } => ("beginning_copy", Some(first), Some(meta)),
+        };
+        StepFields { name, index, data }
+    }
 }
 
 /// Writes a record of a log of streams. Other records fall back to [`write_json`].
@@ -207,12 +230,7 @@ fn write_step(mut out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Resul
         StreamId::Number(number) => write!(out, "{}", Integer(*number))?,
         StreamId::Name(name) => serde_json::to_writer(&mut out, &**name)?,
     }
-    let (name, index, data) = match step {
-        Step::Record { index, data } => ("record", Some(index), Some(data)),
-        Step::Beginning { first, meta } => ("beginning", Some(first), Some(meta)),
-        Step::End { next } => ("end", Some(next), None),
-        Step::Deletion => ("deletion", None, None),
-    };
+    let StepFields { name, index, data } = StepFields::of(step);
     write!(out, r#","step":"{name}""#)?;
     if let Some(index) = index {
         write!(out, r#","index":{}"#, Integer(index))?;
@@ -263,10 +281,11 @@ mod tests {
     }
 
     #[test]
-    fn puts_and_deletes_are_told_apart_and_other_records_are_shown() {
+    fn puts_deletes_and_copies_are_told_apart_and_other_records_are_shown() {
         for (record, json) in [
             (&b"P\x02\x00keya\"b"[..], r#"{"seq":7,"op":"put","key":"key","value":"a\"b"}"#),
             (b"P\x00\x00k\xff", r#"{"seq":7,"op":"put","key":"k","value_hex":"ff"}"#),
+            (b"C\x00\x00kv", r#"{"seq":7,"op":"copy","key":"k","value":"v"}"#),
             (b"D\x00\x00\xfe", r#"{"seq":7,"op":"delete","key_hex":"fe"}"#),
             (b"?", r#"{"seq":7,"bytes":1,"text":"?"}"#),
         ] {
@@ -286,6 +305,11 @@ mod tests {
             (
                 b"B\x1f\x01a\x02\xff",
                 r#"{"seq":1,"stream":"a","step":"beginning","index":2,"bytes":1,"hex":"ff"}"#,
+            ),
+            (b"r\x00a", r#"{"seq":1,"stream":0,"step":"copy","index":0,"bytes":1,"text":"a"}"#),
+            (
+                b"b\x10\x02a",
+                r#"{"seq":1,"stream":0,"step":"beginning_copy","index":2,"bytes":1,"text":"a"}"#,
             ),
             (b"E\x01\x07", r#"{"seq":1,"stream":7,"step":"end","index":0}"#),
             (b"D\x01\x07", r#"{"seq":1,"stream":7,"step":"deletion"}"#),

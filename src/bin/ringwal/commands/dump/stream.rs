@@ -15,7 +15,7 @@ pub(crate) struct StreamArgs {
     /// quoted name may contain the escapes that `stat` prints.
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     pub(super) stream: Option<StreamId>,
-    /// Print only the stream's records with this index.
+    /// Print only the stream's records with this index, and their copies.
     #[arg(long, value_name = "N", requires = "stream")]
     index: Option<u64>,
     #[arg(skip)]
@@ -26,7 +26,10 @@ impl StreamArgs {
     pub(super) fn chooses(&self, record: &Record) -> bool {
         let Some(wanted) = &self.stream else { return true };
         let Some((id, step)) = Step::of(record.data()) else { return false };
-        let has = |wanted| matches!(step, Step::Record { index, .. } if index == wanted);
+        let has = |wanted| match step {
+            Step::Record { index, .. } | Step::Copy { index, .. } => index == wanted,
+            _ => false,
+        };
         self.is_seen.update(|is_seen| is_seen || id == *wanted);
         id == *wanted && self.index.is_none_or(has)
     }

@@ -11,6 +11,7 @@ use ringwal::{Kind, Result, Salvage, Seq};
 use serde_json::{Value, json};
 
 use crate::output::json::stream_to_json;
+use crate::output::records::StepFields;
 use crate::util::text::count;
 
 /// The most keys or streams that the text report lists.
@@ -34,17 +35,21 @@ struct Key {
     saved: Option<Change>,
 }
 
-/// A put or a delete.
+/// A put, a copy or a delete.
 #[derive(Clone, Copy)]
 struct Change {
     seq: Seq,
-    /// The length and the CRC of a put; `None` for a delete.
+    /// The length and the CRC of the value; `None` for a delete.
     put: Option<RecordHead>,
 }
 
 impl Change {
-    fn of(seq: Seq, bytes: &[u8], record: KvRecord<'_>) -> Change {
-        Change { seq, put: record.value.map(|_| RecordHead::of(bytes)) }
+    fn of(seq: Seq, record: KvRecord<'_>) -> Change {
+        let put = match record {
+            KvRecord::Put { value, .. } | KvRecord::Copy { value, .. } => Some(value),
+            KvRecord::Delete { .. } => None,
+        };
+        Change { seq, put: put.map(RecordHead::of) }
     }
 }
 
@@ -76,12 +81,7 @@ struct LostStep {
 impl LostStep {
     fn of(seq: Seq, bytes: &[u8]) -> Option<LostStep> {
         let (id, step) = Step::of(bytes)?;
-        let (step, index) = match step {
-            Step::Record { index, .. } => ("record", Some(index)),
-            Step::Beginning { first, .. } => ("beginning", Some(first)),
-            Step::End { next } => ("end", Some(next)),
-            Step::Deletion => ("deletion", None),
-        };
+        let StepFields { name: step, index, .. } = StepFields::of(step);
         Some(LostStep { seq, id, step, index })
     }
 }
@@ -98,9 +98,9 @@ impl Effects {
         if !new.keys.is_empty() {
             found.for_each_record(&mut |position, bytes| {
                 if let Some(record) = KvRecord::parse(bytes)
-                    && let Some(key) = new.keys.get_mut(record.key)
+                    && let Some(key) = new.keys.get_mut(record.key())
                 {
-                    key.saved = Some(Change::of(position.seq(), bytes, record));
+                    key.saved = Some(Change::of(position.seq(), record));
                 }
                 Ok(())
             })?;
@@ -114,8 +114,8 @@ impl Effects {
             self.steps.push(LostStep::of(seq, bytes)?);
         } else {
             let record = KvRecord::parse(bytes)?;
-            let lost = Change::of(seq, bytes, record);
-            self.keys.insert(record.key.to_vec(), Key { lost, saved: None });
+            let lost = Change::of(seq, record);
+            self.keys.insert(record.key().to_vec(), Key { lost, saved: None });
         }
         Some(())
     }
@@ -161,13 +161,17 @@ impl Effects {
             let index = index.unwrap_or_default();
             let what = match *step {
                 "record" => format!("index {index}"),
+                "copy" => format!("a copy of index {index}"),
                 "beginning" => format!("the metadata and the truncation before index {index}"),
+                "beginning_copy" => {
+                    format!("a copy of the metadata and the truncation before index {index}")
+                }
                 "end" => format!("the truncation from index {index} on"),
                 _ => "the deletion".to_owned(),
             };
             writeln!(f, "stream:  record {seq} was {what} of stream {id}")?;
         }
-        if self.steps.iter().any(|lost| lost.step != "record") {
+        if self.steps.iter().any(|lost| !matches!(lost.step, "record" | "copy")) {
             writeln!(f, "         Removed records or older metadata may be back.")?;
         }
         fmt_more(self.steps.len(), f)
