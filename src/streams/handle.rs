@@ -80,7 +80,8 @@ impl Streams {
     /// Returns a handle whose changes, and those of its streams, are acknowledged at another
     /// durability. With [`Durability::Written`], a change requests no sync: it survives a process
     /// crash, and becomes durable with the next sync, at the latest after
-    /// [`sync_after`](crate::Builder::sync_after). `Queued` is treated as `Written`.
+    /// [`sync_after`](crate::Builder::sync_after). `Queued` is treated as `Written`. The handle's
+    /// [reads](Stream::read) wait for the same level.
     ///
     /// ```
     /// use ringwal::Durability;
@@ -132,8 +133,8 @@ impl Streams {
         self.open.write(&HeldBatch::new(&self.open, batch)?.writes(), self.durability).map(drop)
     }
 
-    /// Applies a batch atomically, and returns a [`Commit`] without waiting for the disk. Readers
-    /// see the changes immediately. Blocks only under backpressure.
+    /// Applies a batch atomically, and returns a [`Commit`] without waiting for the disk. The
+    /// changes [take effect](crate::streams#a-stream) immediately. Blocks only under backpressure.
     ///
     /// # Errors
     ///

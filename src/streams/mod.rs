@@ -14,7 +14,7 @@
 //! let orders = streams.stream("orders")?; // or a number: streams.stream(7)?
 //! assert_eq!(orders.append("order 17 paid")?, 0); // durable when this returns
 //! let (index, commit) = orders.submit("order 18 paid")?; // queued
-//! assert_eq!(orders.read(index)?.data(), b"order 18 paid"); // and readable
+//! assert_eq!(orders.read(index)?.data(), b"order 18 paid"); // waits until it is durable
 //! commit.wait()?;
 //!
 //! let mut batch = StreamBatch::new(); // atomic across streams
@@ -39,8 +39,10 @@
 //! | [`set_meta`](Stream::set_meta) | the metadata is replaced |
 //! | [`delete`](Stream::delete) | the stream does not exist |
 //!
-//! A change is visible to readers as soon as it is queued, whether or not it is durable. A
-//! [`StreamBatch`] applies several changes, to any streams, atomically.
+//! A change takes effect as soon as it is queued, and [`range`](Stream::range) and
+//! [`meta`](Stream::meta) show it then. [`read`](Stream::read) and the iterators return a record
+//! only once it is durable, and wait for that. A [`StreamBatch`] applies several changes, to any
+//! streams, atomically.
 //!
 //! # Durability
 //!
@@ -73,11 +75,11 @@
 //! | append entries | [`StreamBatch::append`] each, `submit_async`, and `Commit::on_done` |
 //! | remove entries that conflict | [`StreamBatch::truncate_after`], and await the `Commit` |
 //! | purge | [`StreamBatch::truncate_before`], with the purged log id in the metadata |
-//! | read entries | [`Stream::entries`] |
+//! | read entries | [`Stream::entries`], of a handle [`with_queued_reads`](Stream::with_queued_reads) |
 //!
-//! Entries are readable when `submit_async` returns, and durable when the `on_done` callback runs.
-//! A purge may go beyond the last entry, as it does after a snapshot is installed. `entries` reads
-//! a consistent snapshot of the stream.
+//! That handle reads entries when `submit_async` returns; they are durable when the `on_done`
+//! callback runs. A purge may go beyond the last entry, as it does after a snapshot is installed.
+//! `entries` reads a consistent snapshot of the stream.
 //!
 //! ```
 //! use ringwal::streams::{StreamBatch, Streams};
@@ -85,7 +87,7 @@
 //! # let dir = tempfile::tempdir()?;
 //! let streams = Streams::open(dir.path().join("raft"))?;
 //! let group = 7;
-//! let log = streams.stream(group)?;
+//! let log = streams.stream(group)?.with_queued_reads();
 //! log.set_meta("term 3, voted for node 2")?.wait()?;
 //!
 //! let mut batch = StreamBatch::new(); // entries of a new leader, which replace those from 5 on

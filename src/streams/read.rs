@@ -1,4 +1,7 @@
 //! The read path: recent records come from the cache, others from a positional read.
+//!
+//! A record is returned only once it has the reader's *level* of durability. Otherwise a crash
+//! could undo a record that the program has acted on, and give its index to another one.
 
 use std::fmt;
 use std::ops::{Bound, Range, RangeBounds};
@@ -9,7 +12,7 @@ use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::{Bounds, LOCKED_SLOTS, StreamState};
 use crate::sync::plain::MutexGuard;
-use crate::{Error, Neighbours, Record, Result, Slot};
+use crate::{Durability, Error, Neighbours, Record, Result, Slot};
 
 /// A record that was read from a stream.
 #[derive(Clone)]
@@ -61,7 +64,7 @@ impl fmt::Debug for Entry {
 
 impl Shared {
     /// Reads one record of a stream.
-    pub(crate) fn read(&self, stream: &StreamCell, index: u64) -> Result<Entry> {
+    pub(crate) fn read(&self, stream: &StreamCell, index: u64, level: Durability) -> Result<Entry> {
         self.log.require_own_process()?;
         let mut last = None;
         loop {
@@ -69,26 +72,36 @@ impl Shared {
             // Check after the lookup, even if that found nothing.
             self.check_usable()?;
             let slot = found?;
-            match self.read_at(stream, index, slot) {
+            match self.log.read_appended(slot.place()) {
                 // Compaction removed the segment between the lookup and the read. The stream
                 // already points to the copy, so retry. If the slot has not changed, the error is
                 // real.
                 Err(Error::Truncated { .. }) if last != Some(slot) => last = Some(slot),
-                read => return read,
+                read => return self.entry(stream, index, slot, read?, level),
             }
         }
     }
 
-    fn read_at(&self, stream: &StreamCell, index: u64, slot: Slot) -> Result<Entry> {
-        self.entry(stream, index, slot, self.log.read_appended(slot.place())?)
-    }
-
+    /// Checks that `record` is the one that was asked for, and waits until it has `level`.
     #[inline(always)]
-    fn entry(&self, stream: &StreamCell, index: u64, slot: Slot, record: Record) -> Result<Entry> {
+    fn entry(
+        &self,
+        stream: &StreamCell,
+        index: u64,
+        slot: Slot,
+        record: Record,
+        level: Durability,
+    ) -> Result<Entry> {
         match Step::parse(record.data()) {
-            Some((id, Step::Record { index: found, data } | Step::Copy { index: found, data }))
-                if id == stream.id.as_ref() && found == index =>
-            {
+            Some((
+                id,
+                step @ (Step::Record { index: found, data } | Step::Copy { index: found, data }),
+            )) if id == stream.id.as_ref() && found == index => {
+                // A copy needs no wait. Its original is in a sealed segment, which is durable, and
+                // stays until the copy is durable too.
+                if let Step::Record { .. } = step {
+                    self.log.wait_until_at(slot.place().seq(), level)?;
+                }
                 let at = record.data().len() - data.len();
                 Ok(Entry { index, record, at })
             }
@@ -117,6 +130,7 @@ fn not_found(stream: &StreamCell, bounds: &Bounds, index: u64) -> Error {
 pub struct Entries {
     shared: Arc<Shared>,
     stream: Arc<StreamCell>,
+    level: Durability,
     /// The index of the next entry.
     next: u64,
     slots: std::vec::IntoIter<Slot>,
@@ -131,6 +145,7 @@ impl Entries {
         stream: &Arc<StreamCell>,
         range: impl RangeBounds<u64>,
         is_strict: bool,
+        level: Durability,
     ) -> Result<Entries> {
         shared.log.require_own_process()?;
         // Pin first, so that the segments of the slots listed next cannot be removed.
@@ -157,6 +172,7 @@ impl Entries {
         Ok(Entries {
             shared,
             stream,
+            level,
             next,
             slots: slots.into_iter(),
             neighbours: Neighbours::new(),
@@ -164,12 +180,16 @@ impl Entries {
         })
     }
 
-    /// Whether all remaining records are cached, so that neither iterating nor dropping this waits
-    /// for the disk. If so, an async task can iterate directly instead of using a blocking thread.
+    /// Whether all remaining records are cached and as durable as the handle requires, so that
+    /// neither iterating nor dropping this waits for the disk. If so, an async task can iterate
+    /// directly instead of using a blocking thread.
     pub fn are_recent(&self) -> bool {
         let Some(pin) = &self.pin else { return true };
-        let oldest = self.slots.as_slice().iter().map(|slot| slot.place().seq()).min();
-        let are_recent = oldest.is_none_or(|seq| self.shared.log.is_recent(seq));
+        let log = &self.shared.log;
+        let seqs = self.slots.as_slice().iter().map(|slot| slot.place().seq());
+        let span = seqs.map(|seq| (seq, seq)).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)));
+        let are_recent = span
+            .is_none_or(|(oldest, newest)| log.is_at(newest, self.level) && log.is_recent(oldest));
         let never_waits = are_recent && !pin.keeps_any();
         pin.must_not_wait(never_waits);
         never_waits
@@ -249,13 +269,12 @@ impl Iterator for Entries {
     fn next(&mut self) -> Option<Result<Entry>> {
         let Entries { shared, stream, slots, .. } = self;
         let slot = *slots.as_slice().first()?;
-        let entry = match self.neighbours.next(slots.as_slice(), |it| shared.log.read_together(it))
-        {
-            Some(data) => {
-                shared.entry(stream, self.next, slot, Record::of(slot.place(), data.to_vec()))
-            }
-            None => shared.read_at(stream, self.next, slot),
+        let together = self.neighbours.next(slots.as_slice(), |it| shared.log.read_together(it));
+        let record = match together {
+            Some(data) => Ok(Record::of(slot.place(), data.to_vec())),
+            None => shared.log.read_appended(slot.place()),
         };
+        let entry = record.and_then(|it| shared.entry(stream, self.next, slot, it, self.level));
         slots.next();
         // Check after the read: if the log has failed, a cached record may not exist on disk.
         let entry = self.shared.check_usable().and(entry);

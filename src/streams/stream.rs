@@ -40,11 +40,18 @@ pub struct Stream {
     /// Held until the handle is dropped.
     cell: Arc<StreamCell>,
     durability: Durability,
+    /// The durability that a record needs before a read returns it.
+    read_level: Durability,
 }
 
 impl Stream {
     pub(crate) fn new(open: &Arc<OpenStreams>, id: &StreamId, durability: Durability) -> Stream {
-        Stream { open: Arc::clone(open), cell: open.streams.hold(id), durability }
+        Stream {
+            open: Arc::clone(open),
+            cell: open.streams.hold(id),
+            durability,
+            read_level: durability,
+        }
     }
 
     /// Its number or name.
@@ -62,8 +69,8 @@ impl Stream {
         self.write_change(&Change::Append(data.as_ref().into()))
     }
 
-    /// Appends a record, and returns its index and a [`Commit`] without waiting for the disk. The
-    /// record is readable immediately. Blocks only under backpressure.
+    /// Appends a record, and returns its index and a [`Commit`] without waiting for the disk.
+    /// Blocks only under backpressure.
     ///
     /// # Errors
     ///
@@ -94,18 +101,40 @@ impl Stream {
         Ok(index)
     }
 
-    /// Reads one record.
+    /// Returns a handle whose reads never wait for a write or a sync. They return a record as soon
+    /// as it is queued, so **a crash can undo it, and give its index to another record**. This is for
+    /// Raft, whose leader sends entries while it syncs them. Changes keep their durability.
+    ///
+    /// ```
+    /// let dir = tempfile::tempdir()?;
+    /// let log = ringwal::streams::Streams::open(dir.path().join("raft"))?.stream(7)?;
+    /// let (index, commit) = log.submit("entry")?;
+    /// assert_eq!(log.with_queued_reads().read(index)?.data(), b"entry");
+    /// commit.wait()?; // only now may it count for a quorum
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn with_queued_reads(&self) -> Stream {
+        let mut stream = self.clone();
+        stream.read_level = Durability::Queued;
+        stream
+    }
+
+    /// Reads one record. If it does not have the [durability](crate::streams::Streams::at) of this
+    /// handle yet, this requests its write or its sync, and blocks until it has.
     ///
     /// # Errors
     ///
     /// [`Error::NoStream`], [`Error::IndexTruncated`], [`Error::IndexAhead`]; [`Error::Corrupt`],
     /// with file and offset, when the record is damaged; [`Error::Closed`] or [`Error::Poisoned`].
+    /// [`Error::InWaker`] in a callback, if it would block.
     pub fn read(&self, index: u64) -> Result<Entry> {
-        self.open.read(&self.cell, index)
+        self.open.read(&self.cell, index, self.read_level)
     }
 
     /// Iterates over a snapshot of the stream's records within `range`. Later appends and
-    /// truncations are not visible. The snapshot takes 20 bytes of memory per record.
+    /// truncations are not visible. The snapshot takes 20 bytes of memory per record. Like
+    /// [`read`](Self::read), the iterator waits for each record to be durable.
     ///
     /// Give the range an end: `entries(n..).take(100)` pays for the whole range, which among a
     /// million entries takes milliseconds instead of tens of microseconds.
@@ -117,7 +146,7 @@ impl Stream {
     ///
     /// [`Error::Closed`] or [`Error::Poisoned`]. The items fail as [`read`](Self::read).
     pub fn entries(&self, range: impl RangeBounds<u64>) -> Result<Entries> {
-        Entries::new(self.open.shared(), &self.cell, range, false)
+        Entries::new(self.open.shared(), &self.cell, range, false, self.read_level)
     }
 
     /// Like [`entries`](Self::entries), but fails instead of starting at another index than the one
@@ -143,11 +172,11 @@ impl Stream {
     /// [`Error::IndexAhead`], or [`Error::NoStream`] if the stream does not exist. Otherwise as
     /// `entries`.
     pub fn entries_strict(&self, range: impl RangeBounds<u64>) -> Result<Entries> {
-        Entries::new(self.open.shared(), &self.cell, range, true)
+        Entries::new(self.open.shared(), &self.cell, range, true, self.read_level)
     }
 
     /// The range from the first index to the next one to be appended. It is empty if there are no
-    /// records, and `0..0` if the stream does not exist.
+    /// records, and `0..0` if the stream does not exist. It includes changes that are only queued.
     ///
     /// # Errors
     ///
@@ -156,7 +185,7 @@ impl Stream {
         self.with_bounds(|bounds| bounds.first..bounds.next)
     }
 
-    /// The current metadata; empty if it was never set.
+    /// The current metadata, even if it is only queued; empty if it was never set.
     ///
     /// # Errors
     ///
@@ -282,7 +311,7 @@ impl Stream {
 
 impl Clone for Stream {
     fn clone(&self) -> Stream {
-        Stream { open: Arc::clone(&self.open), cell: self.cell.hold(), durability: self.durability }
+        Stream { open: Arc::clone(&self.open), cell: self.cell.hold(), ..*self }
     }
 }
 

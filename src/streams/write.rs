@@ -2,8 +2,7 @@
 //!
 //! A write locks its streams while its records get sequence numbers, and updates their state under
 //! the same locks. The log therefore has a stream's records in the order of its state changes, and
-//! replay reaches the same state. Readers see a record immediately, from memory until it is
-//! written.
+//! replay reaches the same state. Readers find a record immediately, in memory until it is written.
 
 use std::future::poll_fn;
 use std::io::IoSlice;

@@ -129,7 +129,8 @@ impl World {
         let mut kept = None;
         for _ in 0..steps {
             let done = match self.rng.below(20) {
-                0..=14 => self.change(streams, &mut tickets),
+                0..=13 => self.change(streams, &mut tickets),
+                14 => self.read_newest(streams),
                 15 => streams.flush().map(|()| self.durable = self.changes.len()),
                 16 => {
                     streams.step();
@@ -161,6 +162,17 @@ impl World {
         }
     }
 
+    /// Reads the record of the last change, if that has one. No crash may undo that change then.
+    fn read_newest(&mut self, streams: &Streams) -> ringwal::Result<()> {
+        let last = self.changes.last().and_then(|change| change.last());
+        if let Some((id, Act::Append(data))) = last {
+            let stream = streams.stream(id)?;
+            assert_eq!(stream.read(stream.range()?.end - 1)?.data(), data);
+            self.durable = self.changes.len();
+        }
+        Ok(())
+    }
+
     /// Compacts while an iterator from before the previous compaction is still open.
     fn compact(&mut self, streams: &Streams, kept: &mut Option<Kept>) -> ringwal::Result<()> {
         if let Some((entries, records)) = kept.take() {
@@ -168,7 +180,7 @@ impl World {
             assert_eq!(found.collect::<Result<Vec<_>, _>>()?, records, "what is read changed");
         }
         if let Some((id, stream)) = self.now().into_iter().next() {
-            *kept = Some((streams.stream(id)?.entries(..)?, stream.records));
+            *kept = Some((streams.stream(id)?.with_queued_reads().entries(..)?, stream.records));
         }
         streams.compact().map(drop)
     }

@@ -159,6 +159,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<SnapshotOf<TypeConfig, SnapshotBytes>>> {
+        // The read would block this thread while `keep` waits for its sync.
+        let _not_keeping = self.kept.lock().await;
         let mut kept =
             self.streams.stream(SNAPSHOT).and_then(|stream| stream.entries(..)).map_err(other)?;
         let Some(entry) = kept.next() else { return Ok(None) };

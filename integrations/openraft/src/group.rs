@@ -99,7 +99,7 @@ impl<C: RaftTypeConfig> RaftLogStorage<C> for GroupLog<C> {
     }
 
     async fn get_log_reader(&mut self) -> GroupReader<C> {
-        GroupReader::new(self.stream.clone())
+        GroupReader::new(&self.stream)
     }
 
     async fn save_vote(&mut self, vote: &VoteOf<C>) -> io::Result<()> {

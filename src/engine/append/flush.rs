@@ -1,4 +1,4 @@
-//! Waiting for the durable watermark: as a thread, as a task, or with a ticket.
+//! Waiting for a watermark: as a thread, as a task, or with a ticket.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -9,6 +9,7 @@ use crate::engine::Log;
 use crate::engine::append::ticket::Commit;
 use crate::engine::commit::latch::{Latch, Stage};
 use crate::engine::commit::ring_thread::control::Control;
+use crate::engine::options::Durability;
 use crate::error::Result;
 use crate::seq::Seq;
 use crate::wakers::budget::YieldPoint;
@@ -32,7 +33,7 @@ impl Target {
 
 impl Log {
     /// Blocks until every record appended so far is durable, whichever thread appended it and with
-    /// whichever [`Durability`](crate::Durability). Returns the last sequence number.
+    /// whichever [`Durability`]. Returns the last sequence number.
     ///
     /// # Errors
     ///
@@ -115,13 +116,37 @@ impl Log {
     }
 
     pub(crate) fn block_until_durable(&self, target: Target) -> Result<()> {
+        self.block_until(target, Stage::Synced)
+    }
+
+    /// Blocks until the appended record `seq` has `durability`, and requests the write or the sync
+    /// that it lacks. If it lacks nothing, this takes no lock.
+    #[inline]
+    pub(crate) fn wait_until_at(&self, seq: Seq, durability: Durability) -> Result<()> {
+        match self.stage_lacking(seq, durability) {
+            Some(stage) => self.block_until(Target::Appended(seq), stage),
+            None => Ok(()),
+        }
+    }
+
+    /// Whether the appended record `seq` has `durability`. Takes no lock.
+    pub(crate) fn is_at(&self, seq: Seq, durability: Durability) -> bool {
+        self.stage_lacking(seq, durability).is_none()
+    }
+
+    #[inline]
+    fn stage_lacking(&self, seq: Seq, durability: Durability) -> Option<Stage> {
+        durability.stage().filter(|&stage| self.shared().watermarks.of(stage) < seq.get())
+    }
+
+    fn block_until(&self, target: Target, stage: Stage) -> Result<()> {
         // Inside a waker, fail only if the call would really block.
-        if self.durable_seq() < target.seq() {
+        if self.shared().watermarks.of(stage) < target.seq().get() {
             may_block()?;
         }
-        let Some(latch) = self.request_durable(target)? else { return Ok(()) };
-        self.step_until_open(&latch);
-        latch.wait(Stage::Synced, None).map(drop)
+        let Some(latch) = self.request(target, stage)? else { return Ok(()) };
+        self.step_until_open(&latch, stage);
+        latch.wait(stage, None).map(drop)
     }
 
     /// Requests a sync through `seq`, for a log whose end is never truncated. Returns a ticket for
@@ -134,13 +159,18 @@ impl Log {
     /// Registers a waiter on the durable watermark and asks the ring thread for the sync. Returns
     /// the latch to wait on, or `None` if there is nothing to wait for.
     pub(crate) fn request_durable(&self, target: Target) -> Result<Option<Arc<Latch>>> {
+        self.request(target, Stage::Synced)
+    }
+
+    /// [`request_durable`](Self::request_durable) for either watermark.
+    fn request(&self, target: Target, stage: Stage) -> Result<Option<Arc<Latch>>> {
         let shared = self.shared();
         let seq = target.seq();
-        if self.durable_seq() >= seq {
+        if shared.watermarks.of(stage) >= seq.get() {
             return Ok(None);
         }
         shared.require_own_process()?;
-        let latch = shared.watermarks.latch_for(seq.get());
+        let latch = shared.watermarks.latch_for(seq.get(), stage);
         // Check after registering: if the log ends from here on, it fails this latch.
         let usable = shared.check();
         let is_truncated = matches!(target, Target::Appended(_)) && self.appended_seq() < seq;
@@ -148,13 +178,16 @@ impl Log {
             shared.watermarks.forget(&latch);
             return usable.map(|()| None);
         }
-        shared.control(Control::WantDurable(seq.get()));
+        shared.control(match stage {
+            Stage::Written => Control::WantWritten(seq.get()),
+            Stage::Synced => Control::WantDurable(seq.get()),
+        });
         Ok(Some(latch))
     }
 
     /// On a simulated disk, does the ring thread's work until the latch opens or fails.
-    fn step_until_open(&self, latch: &Latch) {
-        self.inner.run_until(|| !matches!(latch.check(Stage::Synced), Ok(false)));
+    fn step_until_open(&self, latch: &Latch, stage: Stage) {
+        self.inner.run_until(|| !matches!(latch.check(stage), Ok(false)));
     }
 }
 
@@ -179,7 +212,7 @@ impl Durable<'_> {
             if let Some(latch) = &self.latch
                 && self.log.appended_seq() >= self.target.seq()
             {
-                self.log.step_until_open(latch);
+                self.log.step_until_open(latch, Stage::Synced);
             }
         }
         Ok(self.latch.clone())
@@ -218,7 +251,6 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::*;
-    use crate::engine::options::Durability;
     use crate::error::Error;
     use crate::io::BackendKind;
     use crate::wakers::{block_on, poll_once};

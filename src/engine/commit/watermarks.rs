@@ -13,12 +13,19 @@ use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::wakers::run_callback;
 
+/// A latch that opens when the watermark of `stage` reaches `seq`.
+#[derive(Debug)]
+struct Waiter {
+    seq: u64,
+    stage: Stage,
+    latch: Arc<Latch>,
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Watermarks {
     written: AtomicU64,
     durable: AtomicU64,
-    /// Latches that open when the durable watermark reaches their sequence number.
-    waiters: Mutex<Vec<(u64, Arc<Latch>)>>,
+    waiters: Mutex<Vec<Waiter>>,
     /// Tailing readers, each with the next record that it needs. They request no sync, and are also
     /// woken by a truncation or the end of the log.
     followers: Mutex<Vec<(u64, Waker)>>,
@@ -42,6 +49,13 @@ impl Watermarks {
         self.durable.load(Ordering::Acquire)
     }
 
+    pub(crate) fn of(&self, stage: Stage) -> u64 {
+        match stage {
+            Stage::Written => self.written(),
+            Stage::Synced => self.durable(),
+        }
+    }
+
     /// Stores new values without waking any waiter.
     pub(crate) fn publish(&self, written: u64, durable: u64) {
         debug_assert!(durable <= written);
@@ -49,7 +63,7 @@ impl Watermarks {
         self.durable.store(durable, Ordering::Release);
     }
 
-    /// Wakes the waiters and followers that the published durable watermark satisfies.
+    /// Wakes the waiters and followers that the published watermarks satisfy.
     pub(crate) fn wake_reached(&self) {
         let mut waiters = self.waiters.lock();
         let reached = self.take_reached(&mut waiters);
@@ -102,33 +116,33 @@ impl Watermarks {
         self.wake_followers(u64::MAX);
     }
 
-    fn take_reached(&self, waiters: &mut Vec<(u64, Arc<Latch>)>) -> Vec<Arc<Latch>> {
-        let durable = self.durable();
-        let reached = waiters.extract_if(.., |(seq, _)| *seq <= durable);
-        reached.map(|(_, latch)| latch).collect()
+    fn take_reached(&self, waiters: &mut Vec<Waiter>) -> Vec<Waiter> {
+        waiters.extract_if(.., |waiter| waiter.seq <= self.of(waiter.stage)).collect()
     }
 
-    /// A latch that opens when the durable watermark reaches `seq`.
-    pub(crate) fn latch_for(&self, seq: u64) -> Arc<Latch> {
+    /// A latch that reaches `stage` when the watermark of that stage reaches `seq`.
+    pub(crate) fn latch_for(&self, seq: u64, stage: Stage) -> Arc<Latch> {
         let latch = Latch::new();
         let mut waiters = self.waiters.lock();
-        waiters.push((seq, Arc::clone(&latch)));
-        if self.durable() >= seq {
-            latch.reach(Stage::Synced);
+        waiters.push(Waiter { seq, stage, latch: Arc::clone(&latch) });
+        if self.of(stage) >= seq {
+            latch.reach(stage);
         }
         drop(waiters);
         latch
     }
 
-    /// The highest record up to `written` that a waiter waits for.
+    /// The highest record up to `written` whose sync a waiter waits for.
     pub(crate) fn awaited_up_to(&self, written: u64) -> Option<u64> {
-        self.waiters.lock().iter().map(|(seq, _)| *seq).filter(|seq| *seq <= written).max()
+        let waiters = self.waiters.lock();
+        let synced = waiters.iter().filter(|waiter| waiter.stage == Stage::Synced);
+        synced.map(|waiter| waiter.seq).filter(|seq| *seq <= written).max()
     }
 
     /// Removes a waiter.
     pub(crate) fn forget(&self, latch: &Arc<Latch>) {
         let mut waiters = self.waiters.lock();
-        let at = waiters.iter().position(|(_, waiting)| Arc::ptr_eq(waiting, latch));
+        let at = waiters.iter().position(|waiter| Arc::ptr_eq(&waiter.latch, latch));
         let gone = at.map(|at| waiters.swap_remove(at));
         drop(waiters);
         drop(gone);
@@ -144,7 +158,7 @@ impl Watermarks {
         self.followers.lock().len()
     }
 
-    /// Fails all waiters whose records are not durable.
+    /// Fails all waiters whose records have not reached their stage.
     pub(crate) fn fail(&self, cause: &Arc<Error>) {
         let (reached, waiters) = {
             let mut waiters = self.waiters.lock();
@@ -152,16 +166,16 @@ impl Watermarks {
         };
         // The thread that published the watermark may not have woken these yet.
         open(reached);
-        for (_, latch) in waiters {
-            latch.fail(cause);
+        for waiter in waiters {
+            waiter.latch.fail(cause);
         }
         self.wake_followers(u64::MAX);
     }
 }
 
-fn open(latches: Vec<Arc<Latch>>) {
-    for latch in latches {
-        latch.reach(Stage::Synced);
+fn open(waiters: Vec<Waiter>) {
+    for waiter in waiters {
+        waiter.latch.reach(waiter.stage);
     }
 }
 
@@ -172,21 +186,35 @@ mod tests {
     #[test]
     fn a_wait_for_a_durable_record_succeeds_although_the_log_fails() {
         let marks = Watermarks::new(0);
-        let (reached, future) = (marks.latch_for(1), marks.latch_for(2));
+        let (reached, future) =
+            (marks.latch_for(1, Stage::Synced), marks.latch_for(2, Stage::Synced));
         marks.publish(1, 1);
         marks.fail(&Arc::new(Error::Closed));
         assert!(reached.check(Stage::Synced).unwrap() && future.check(Stage::Synced).is_err());
     }
 
     #[test]
+    fn a_wait_for_a_write_asks_for_no_sync_and_ends_with_the_write_or_the_log() {
+        let marks = Watermarks::new(0);
+        let [first, second] = [1, 2].map(|seq| marks.latch_for(seq, Stage::Written));
+        assert_eq!(marks.awaited_up_to(2), None);
+        marks.publish(1, 0);
+        marks.wake_reached();
+        assert!(first.check(Stage::Written).unwrap() && !second.check(Stage::Written).unwrap());
+        marks.fail(&Arc::new(Error::Closed));
+        assert!(second.check(Stage::Written).is_err());
+    }
+
+    #[test]
     fn setting_the_watermarks_back_ends_the_waits_for_what_had_been_durable() {
         let marks = Watermarks::new(0);
-        let (reached, future) = (marks.latch_for(3), marks.latch_for(6));
+        let (reached, future) =
+            (marks.latch_for(3, Stage::Synced), marks.latch_for(6, Stage::Synced));
         marks.publish(5, 5);
         marks.reset(2);
         assert!(reached.check(Stage::Synced).unwrap());
         assert!(!future.check(Stage::Synced).unwrap());
-        assert!(!marks.latch_for(3).check(Stage::Synced).unwrap());
+        assert!(!marks.latch_for(3, Stage::Synced).check(Stage::Synced).unwrap());
         assert_eq!((marks.written(), marks.durable()), (2, 2));
     }
 }

@@ -70,11 +70,11 @@ pub fn contents(streams: &Streams) -> Model {
     model
 }
 
-/// Reads the contents of those streams that exist, in two ways.
+/// Reads the contents of those streams that exist, in two ways. It causes no write or sync.
 pub fn contents_of(streams: &Streams, ids: &[StreamId]) -> Model {
     let of = |id: &StreamId| {
         let stream = match streams.find(id) {
-            Ok(stream) => stream,
+            Ok(stream) => stream.with_queued_reads(),
             Err(Error::NoStream { .. }) => return None,
             Err(error) => panic!("{id}: {error}"),
         };

@@ -9,6 +9,8 @@ pub(crate) enum Control {
     /// Sync the records up to this sequence number, if it has been appended. The waiters on the
     /// watermark take care of later ones.
     WantDurable(u64),
+    /// Write the records up to this sequence number without a delay.
+    WantWritten(u64),
     /// Make all records durable, seal the active segment, and reply. The sender has frozen the
     /// queue.
     Quiesce(Sender<Result<()>>),

@@ -157,7 +157,7 @@ fn a_watermark_waiter_is_woken_and_sees_the_new_value() {
         let waiters = [1, 2].map(|seq| {
             let marks = Arc::clone(&marks);
             thread::spawn(move || {
-                assert!(marks.latch_for(seq).wait(Stage::Synced, None).unwrap());
+                assert!(marks.latch_for(seq, Stage::Synced).wait(Stage::Synced, None).unwrap());
                 assert!(marks.durable() >= seq && marks.written() >= seq);
             })
         });

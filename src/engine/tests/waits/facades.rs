@@ -95,6 +95,16 @@ impl Subject for Streams {
                 Subject::submit(streams, service);
                 Ok(())
             }),
+            ("a read of a queued record", |streams, service| {
+                let (id, record) = service.record();
+                let (index, _) = streams.at(service.level()).stream(1)?.submit(record)?;
+                let stream = streams.at(service.level()).stream(1)?;
+                match service.below(2) {
+                    0 => stream.read(index)?,
+                    _ => stream.entries(index..=index)?.next().unwrap()?,
+                };
+                service.acknowledge(id, KEPT)
+            }),
             ("garbage", |streams, service| {
                 let stream = streams.at(service.level()).stream(2)?;
                 block_on(stream.truncate_before_async(stream.append([7; 20_000])? + 1))
