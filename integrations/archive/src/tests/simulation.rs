@@ -29,6 +29,8 @@
 //!     does one of a replica. A damaged cursor stays so until it is reset, and the reset is kept.
 //! 14. A sink that stores a bookmark has the effect of each record of the surviving path exactly
 //!     once, unless an error says that the record is missed, or that its fate is unknown.
+//! 15. Of a store or streams, a sink that skips copies counts exactly the writes, and one that
+//!     applies them has the log's content, whenever it started.
 //!
 //! `RINGWAL_SIM_SEEDS=n` runs `n` histories, starting at seed `RINGWAL_SIM_FROM`. A single history
 //! prints its steps.
@@ -37,11 +39,13 @@
 // machine    a disk and its role; reboots, and compares the disk with the model
 // writing    what a writer does, and what happens to its files
 // snapshots  a state machine, and the state of its copies
+// streaming  streams, and the changes to them
 // clocks     time, wrong wall clocks and the age limit
 // following  followers, confirmations, promotion and demotion
 // consuming  consumers, and a tail that stores its own position
 // cursors    damaged cursors, and those that must survive a restore
 // sinking    a sink that stores a bookmark
+// mirroring  the sinks of a log that compacts
 // archiving  archivers, with a concurrent pruner and packer
 // standby    the replica that follows the archive
 // restoring  restores, and what the archive promises about them
@@ -64,12 +68,14 @@ mod consuming;
 mod cursors;
 mod following;
 mod machine;
+mod mirroring;
 mod replacing;
 mod restoring;
 mod salvaging;
 mod sinking;
 mod snapshots;
 mod standby;
+mod streaming;
 mod switching;
 mod tree;
 mod writing;
@@ -86,6 +92,7 @@ use archiving::Archiving;
 use clocks::Time;
 use consuming::Applications;
 use machine::Machine;
+use mirroring::Mirror;
 use sinking::Sink;
 use tree::Tree;
 use writing::Image;
@@ -155,6 +162,8 @@ enum Event {
     ClockSet,
     /// An age limit above zero freed records, and their ages were checked.
     Expired,
+    /// A mirror had data that it had received only as a copy.
+    MirroredCopy,
     /// A copy of a state machine that lacks the first records opened with the right state.
     SnapshotLoaded,
     /// A replica of a state machine refused promotion.
@@ -262,13 +271,15 @@ struct World {
     images: Vec<Image>,
     applications: Applications,
     sink: Sink,
+    mirror: Mirror,
     archiving: Archiving,
     time: Time,
     counts: Counts,
 }
 
 impl World {
-    fn new(seed: u64, is_verbose: bool) -> World {
+    /// `mirrored` is a kind of log that compacts, which then has the sinks of `mirroring`.
+    fn new(seed: u64, is_verbose: bool, mirrored: Option<Kind>) -> World {
         let mut rng = Rng::new(seed);
         let faults = Faults {
             power: rng.pick(&[0, 3, 10]),
@@ -299,11 +310,13 @@ impl World {
             images: Vec::new(),
             applications: Applications::default(),
             sink: Sink::default(),
+            mirror: Mirror::new(mirrored.is_some()),
             archiving: Archiving::random(&mut rng),
             time: Time::default(),
             counts: Counts::new(),
             rng,
         };
+        world.kind = mirrored.unwrap_or(world.kind);
         note!(world, "{faults:?}, {}, retention: {}", world.kind, world.has_retention);
         world.create_log();
         (1..=STANDBY).for_each(|at| world.boot(at));
@@ -372,6 +385,7 @@ impl World {
         if self.rng.percent(12) {
             self.run_sink();
         }
+        self.run_mirror();
         if self.rng.percent(20) {
             self.compare_with_archive(other);
         }
@@ -389,6 +403,7 @@ impl World {
         self.assert_archive_is_honest();
         self.assert_consumers_catch_up();
         self.assert_sink_catches_up();
+        self.assert_mirror_catches_up();
         let follower = self.some_other();
         self.assert_follower_catches_up(follower);
         (0..=STANDBY).for_each(|at| self.assert_one_path(at));
@@ -404,15 +419,19 @@ impl World {
 // Checks promises 25, 27, 28, 29 and 30.
 #[test]
 fn random_histories_lose_mix_and_hide_nothing() {
+    run_histories(SEEDS_DEFAULT, None, &EXPECTED);
+}
+
+fn run_histories(seeds_default: u64, mirrored: Option<Kind>, expected: &[Event]) {
     let number = |name| std::env::var(name).ok().map(|it| it.parse::<u64>().unwrap());
     let from = number("RINGWAL_SIM_FROM").unwrap_or(0);
-    let count = number("RINGWAL_SIM_SEEDS").unwrap_or(SEEDS_DEFAULT);
+    let count = number("RINGWAL_SIM_SEEDS").unwrap_or(seeds_default);
     let mut counts = Counts::new();
     let fails = |&seed: &u64| {
         let mut runtime = tokio::runtime::Builder::new_current_thread();
         let runtime = runtime.enable_time().start_paused(true).build().unwrap();
         let history = tokio::task::unconstrained(async {
-            let mut world = World::new(seed, count == 1);
+            let mut world = World::new(seed, count == 1, mirrored);
             for _ in 0..STEPS {
                 world.step().await;
             }
@@ -432,5 +451,5 @@ fn random_histories_lose_mix_and_hide_nothing() {
     let failures = failed.count();
     println!("{counts:?}");
     assert_eq!(failures, 0);
-    assert!(count < SEEDS_DEFAULT || EXPECTED.iter().all(|event| counts.contains_key(event)));
+    assert!(count < seeds_default || expected.iter().all(|event| counts.contains_key(event)));
 }

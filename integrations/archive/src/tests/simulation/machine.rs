@@ -6,10 +6,12 @@ use std::time::Duration;
 use ringwal::kv::DataWal;
 use ringwal::machine::Durable;
 use ringwal::replication::{Replica, SimSession, WalShipper};
+use ringwal::streams::Streams;
 use ringwal::{
     Builder, ConsumerOptions, Consumers, Durability, Error, Kind, Log, RecoveryPolicy,
     ReplicationError, Result, Retention, Seq, SimDisk, SimFault, TailFrom,
 };
+use support::stream_model::contents;
 
 use super::archiving::Archiver;
 use super::clocks::{AGE, Clock, Moment};
@@ -72,6 +74,7 @@ pub(super) struct Service {
 pub(super) enum Open {
     Raw(Log),
     Kv(Rc<DataWal>),
+    Streams(Streams),
     Machine(Durable<Table>),
 }
 
@@ -80,6 +83,7 @@ impl Open {
         match self {
             Open::Raw(log) => log.consumers(),
             Open::Kv(store) => store.consumers(),
+            Open::Streams(streams) => streams.consumers(),
             Open::Machine(table) => table.consumers(),
         }
     }
@@ -88,6 +92,7 @@ impl Open {
         match self {
             Open::Raw(log) => log.close().unwrap(),
             Open::Kv(store) => store.close().unwrap(),
+            Open::Streams(streams) => streams.close().unwrap(),
             Open::Machine(table) => table.close().unwrap(),
         }
     }
@@ -97,6 +102,7 @@ impl Open {
         match self {
             Open::Raw(log) => log.recovery().last_seq.get(),
             Open::Kv(store) => store.recovery().last_seq.get(),
+            Open::Streams(streams) => streams.recovery().last_seq.get(),
             Open::Machine(table) => table.recovery().last_seq.get(),
         }
     }
@@ -106,6 +112,7 @@ impl Open {
         match self {
             Open::Raw(_) => None,
             Open::Kv(store) => Some(content_of(store)),
+            Open::Streams(streams) => Some(super::streaming::content_of(&contents(streams))),
             Open::Machine(table) => Some(table.read(|table| table.0).unwrap()),
         }
     }
@@ -222,6 +229,8 @@ impl World {
                 .recovery(policy);
             let builder = builder.segment_bytes(2 * SEGMENT_BYTES).reserve_segments(0);
             return builder.open_sim(disk).map(Rc::new).map(Open::Kv);
+        } else if self.kind == Kind::Streams {
+            return self.open_streams(disk, policy).map(Open::Streams);
         } else if self.kind == Kind::Machine {
             let builder = Durable::builder("sim").shard(self.shard).recovery(policy);
             // Room for a chunk and a command.

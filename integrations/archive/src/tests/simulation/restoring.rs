@@ -50,7 +50,7 @@ impl World {
         let plan = now(restore.plan()).unwrap_or_else(|it| panic!("1: a restore fails: {it}"));
         let last = self.assert_whole(&plan);
         // A store that begins at record 1 has every key.
-        if self.kind == Kind::Kv && plan.first_seq > Seq::FIRST {
+        if matches!(self.kind, Kind::Kv | Kind::Streams) && plan.first_seq > Seq::FIRST {
             let disk = self.restored(&plan);
             let store = self.open(&disk, RecoveryPolicy::Strict).unwrap();
             let content = last.map(|last| self.tree[last].content).unwrap_or_default();

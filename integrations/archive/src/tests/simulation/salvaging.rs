@@ -203,6 +203,8 @@ impl World {
         let open = match self.open(&new, RecoveryPolicy::Strict) {
             // The command would go back to an earlier state.
             Err(ringwal::Error::Machine(MachineError::Missing { .. })) => return,
+            // The command would mend the streams that have a gap.
+            Err(ringwal::Error::NotALog { .. }) if self.kind == Kind::Streams => return,
             opened => opened.unwrap(),
         };
         if let Open::Raw(log) = &open {
@@ -227,6 +229,7 @@ impl World {
         self.applications = self.applications_in(&tree, tip, old_tip);
         self.sink.note_salvage();
         self.salvaged_seq = tree[tip].seq;
+        self.mirror.note_salvage(tip);
         self.tree = tree;
         self.images.clear();
         self.archiving = Archiving::random(&mut self.rng);

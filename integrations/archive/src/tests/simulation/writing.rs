@@ -35,6 +35,10 @@ impl World {
                     _ => world.put(at, &store),
                 })
             }
+            Open::Streams(streams) => {
+                let streams = streams.clone();
+                self.write_streams(at, &streams)
+            }
             Open::Machine(table) => {
                 let table = table.clone();
                 self.run(at, |world| match choice {
@@ -106,6 +110,7 @@ impl World {
         match &self.service(at).open {
             Open::Raw(log) => log.flush().map(drop).unwrap(),
             Open::Kv(store) => store.fsync().unwrap(),
+            Open::Streams(streams) => streams.flush().unwrap(),
             // Each of its calls has waited for its records.
             Open::Machine(_) => {}
         }
@@ -239,7 +244,7 @@ impl World {
             opened => opened.unwrap(),
         };
         let content = self.tree[self.tree.at(tip, open.recovered_seq())].content;
-        if self.kind != Kind::Kv || open.content() == Some(content) {
+        if !matches!(self.kind, Kind::Kv | Kind::Streams) || open.content() == Some(content) {
             self.replace(at, Machine::on(disk.kill(), tip, knows));
             note!(self, "damage leaves {}", self.show(at));
         }
