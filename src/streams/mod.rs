@@ -75,7 +75,7 @@
 //! | append entries | [`StreamBatch::append`] each, `submit_async`, and `Commit::on_done` |
 //! | remove entries that conflict | [`StreamBatch::truncate_after`], and await the `Commit` |
 //! | purge | [`StreamBatch::truncate_before`], with the purged log id in the metadata |
-//! | read entries | [`Stream::entries`], of a handle [`with_queued_reads`](Stream::with_queued_reads) |
+//! | read entries | [`Stream::with_queued_reads`], and [`Stream::entries`] of that handle |
 //!
 //! That handle reads entries when `submit_async` returns; they are durable when the `on_done`
 //! callback runs. A purge may go beyond the last entry, as it does after a snapshot is installed.

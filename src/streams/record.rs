@@ -19,8 +19,8 @@
 //! 3. This is version 2. Version 1 has no `r` or `b`, and stores a copy like its original. No byte
 //!    holds the version: a reader of version 1 refuses a log at its first copy, by rule 2, and
 //!    programs that only move records need not know it.
-//! 4. No kind is the `C` of a key-value log. If `state` is lost, the records must tell which kind of
-//!    log they belong to, even if all are copies.
+//! 4. No kind is the `C` of a key-value log. If `state` is lost, the records must tell which kind
+//!    of log they belong to, even if all are copies.
 
 use crate::streams::id::{IdRef, NAME_BYTES_MAX, StreamId};
 

@@ -102,8 +102,8 @@ impl Stream {
     }
 
     /// Returns a handle whose reads never wait for a write or a sync. They return a record as soon
-    /// as it is queued, so **a crash can undo it, and give its index to another record**. This is for
-    /// Raft, whose leader sends entries while it syncs them. Changes keep their durability.
+    /// as it is queued, so **a crash can undo it, and give its index to another record**. This is
+    /// for Raft, whose leader sends entries while it syncs them. Changes keep their durability.
     ///
     /// ```
     /// let dir = tempfile::tempdir()?;
