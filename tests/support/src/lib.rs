@@ -8,6 +8,8 @@ pub mod executor;
 pub mod fscrypt;
 pub mod harmless;
 pub mod releases;
+#[cfg(target_os = "linux")]
+pub mod rights;
 pub mod rng;
 pub mod stream_model;
 pub mod subprocess;

@@ -16,14 +16,12 @@ use crate::engine::consumer::replaced::DisplacedCursor;
 use crate::engine::copy::replace::locks::{Locks, consumers};
 use crate::engine::copy::replace::request::{NewLog, Replaced};
 use crate::engine::copy::replace::swap::{NEW, Swap};
-#[cfg(unix)]
-use crate::engine::copy::replica::access::keep_private;
 use crate::engine::dir::log_dir::{create_all, find_log_dir};
 use crate::engine::dir::look::exists;
 use crate::engine::dir::partial_dir::PartialDir;
 use crate::engine::dir::shard_files::ShardFiles;
 #[cfg(unix)]
-use crate::engine::dir::target_dir::moved::{MovedPermissions, prepare_like};
+use crate::engine::dir::target_dir::moved::{Move, prepare_like};
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::recovery;
@@ -64,13 +62,11 @@ impl<'a> Draft<'a> {
         new.identities.iter().try_for_each(|identity| require_fit(&dir, *identity))?;
         #[cfg(unix)]
         if locks.is_dir_created {
-            prepare_like(given, &dir).map_err(permissions_of(&dir))?;
+            prepare_like(given, &dir)?;
         }
         let partial = PartialDir::beside(&dir, dir.join(REPLACEMENT))?;
         let draft = Draft { given, new, partial, locks, displaced: Vec::new() };
         create_all(&draft.dir())?;
-        #[cfg(unix)]
-        prepare_like(&dir, &draft.dir()).map_err(permissions_of(&draft.dir()))?;
         Ok(draft)
     }
 
@@ -116,7 +112,7 @@ impl<'a> Draft<'a> {
         let aside = create_aside(dir)?;
         let swap = Swap::new(dir, aside.clone(), names, command);
         assert_eq!(swap.shards(), self.new.shards, "the new log has exactly the locked shards");
-        self.set_permissions(&made, &aside)
+        self.set_permissions(&made, &aside, command)
             .and_then(|()| self.partial.move_out(&made, &aside.join(NEW)))
             .inspect_err(|_| drop(fs::remove_dir(&aside)))?;
         Ok(swap)
@@ -134,30 +130,26 @@ impl<'a> Draft<'a> {
             let new = consumers(&new_files, shard);
             require_fit(dir, new.identity()?)?;
             displaced.extend(new.keep_those_of(&consumers(&old_files, shard))?);
-            #[cfg(unix)]
-            if new.is_replica()? {
-                keep_private(&self.dir(), self.given)?;
-            }
         }
         Ok(displaced)
     }
 
     #[cfg(unix)]
-    fn set_permissions(&self, made: &Path, aside: &Path) -> Result<()> {
-        MovedPermissions::new(&self.dir(), made, &self.locks.dir, self.new.has_rights)
-            .and_then(|permissions| permissions.apply(made, aside, &self.locks.created_files))
-            .map_err(permissions_of(made))
+    fn set_permissions(&self, made: &Path, aside: &Path, command: &str) -> Result<()> {
+        let moved = Move {
+            given: self.given,
+            dir: &self.locks.dir,
+            draft: &self.dir(),
+            source: self.new.source.as_deref(),
+            command,
+        };
+        moved.set_rights(made, aside, &self.locks.created_files)
     }
 
     #[cfg(not(unix))]
-    fn set_permissions(&self, _made: &Path, _aside: &Path) -> Result<()> {
+    fn set_permissions(&self, _made: &Path, _aside: &Path, _command: &str) -> Result<()> {
         Ok(())
     }
-}
-
-#[cfg(unix)]
-fn permissions_of(path: &Path) -> impl FnOnce(io::Error) -> Error + '_ {
-    move |error| Error::io("set the permissions of", path, error)
 }
 
 /// Fails if the log in `dir` is known to have another kind or label. That shows a wrong path.

@@ -63,9 +63,9 @@ pub struct NewLog {
     pub(crate) shards: BTreeSet<ShardId>,
     pub(crate) kind: Option<Kind>,
     pub(crate) identities: Vec<LogIdentity>,
-    /// Whether its files get the rights of a source other than the replaced log.
+    /// The backup that it is a copy of, and whose rights limit its own.
     #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix has modes"))]
-    pub(crate) has_rights: bool,
+    pub(crate) source: Option<PathBuf>,
 }
 
 #[doc(hidden)]

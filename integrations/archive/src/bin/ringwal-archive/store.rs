@@ -1,5 +1,7 @@
 //! Turns the command's arguments into an archive and a log.
 
+mod directory;
+
 use std::error::Error as _;
 use std::fs;
 use std::io::ErrorKind;
@@ -7,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ringwal::cli_support::left_out::require_one_shard;
-use ringwal::cli_support::private::{ModeBefore, close_for_copy_of};
+use ringwal::cli_support::private::{ArchiveDir, ModeBefore, close_for_copy_of};
 use ringwal::replication::ShardId;
 use ringwal::{Consumers, Log};
 use ringwal_archive::Archive;
@@ -20,6 +22,7 @@ use crate::cli::Args;
 use crate::credentials::{self, Cloud, Settings};
 use crate::exit::Failure;
 use crate::output;
+use crate::store::directory::Directory;
 
 /// S3 allows keys of 1,024 bytes, and the names of entries need some of them.
 const PREFIX_BYTES_MAX: usize = 900;
@@ -116,11 +119,17 @@ impl Location {
     }
 
     pub(crate) fn open(&self, args: &Args) -> Result<Archive, Failure> {
+        self.open_for(args, None)
+    }
+
+    /// Opens the archive, which is to get the records of `log`, if that is given.
+    pub(crate) fn open_for(&self, args: &Args, log: Option<&Path>) -> Result<Archive, Failure> {
         let archive = match self {
             Location::Directory(dir) => {
                 fs::read_dir(dir).map_err(|it| Failure::of_path("open the archive", dir, &it))?;
                 let store = LocalFileSystem::new_with_prefix(dir).map_err(unusable)?;
                 let store = store.with_fsync(true).with_automatic_cleanup(true);
+                let store = Directory::new(store, ArchiveDir::new(dir, log));
                 Archive::new(Arc::new(store), Prefix::default())
             }
             Location::Bucket { cloud, bucket, prefix } => {
