@@ -1,45 +1,123 @@
 //! Keeps the copy of a private log private in a directory that already exists, and says so. Outside
 //! Unix, nothing here has an effect.
 
+#![cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]
+
+use std::io;
 use std::path::Path;
 
-use crate::engine::copy::shard_set::ShardSet;
-use crate::engine::dir::log_dir::log_dir;
 #[cfg(unix)]
-use crate::engine::dir::{private::make_private, target_dir::permissions::CopyPermissions};
-use crate::error::{Error, Result};
+use crate::engine::dir::private::{close, file_limit};
+#[cfg(unix)]
+use crate::engine::dir::target_dir::permissions::CopyPermissions;
+use crate::error::Result;
+#[cfg(unix)]
+use crate::io::{Grant, WRITE, adopt, open_unfollowed};
+
+/// The first object of an archive, which says who may open it, as `state` does for a log.
+#[cfg(unix)]
+const MODEL: &str = "format";
+/// The folder of an archive's entries.
+#[cfg(unix)]
+const ENTRIES: &str = "log";
 
 /// Closes `dir` to other users as a new replica does, if some of them cannot read the log in `log`.
 ///
 /// # Errors
 ///
-/// [`Error::Io`].
-#[cfg_attr(not(unix), allow(unused_variables, reason = "only Unix has modes"))]
+/// [`Error::Io`](crate::Error::Io).
 pub fn close_for_copy_of(log: &Path, dir: &Path) -> Result<()> {
     #[cfg(unix)]
     if CopyPermissions::is_private(log) {
-        make_private(dir, false)?;
+        close(dir)?;
     }
     Ok(())
 }
 
-/// Closes `dir` to other users as a new replica does, if it exists and has no log. One that is in
-/// use keeps its mode, because its readers would be locked out.
+/// Gives the objects of an archive in a directory the rights of its first one.
 ///
-/// # Errors
-///
-/// [`Error::Io`].
-pub fn close_unless_in_use(dir: &Path) -> Result<()> {
-    let is_unused = match ShardSet::of(&log_dir(dir)) {
-        Ok(shards) => shards.logs().is_empty(),
-        Err(Error::NotALog { .. }) => false,
-        Err(error) => return Err(error),
-    };
-    if is_unused {
-        #[cfg(unix)]
-        make_private(dir, false)?;
+/// The store creates a file under the umask, so the file's folder keeps other users out until the
+/// file has its own rights. Rights that cannot be set stop no archiver.
+#[derive(Debug)]
+pub struct ArchiveDir {
+    #[cfg(unix)]
+    dir: std::path::PathBuf,
+    /// Whether it gets the records of a log that some users cannot read.
+    #[cfg(unix)]
+    is_private: bool,
+}
+
+impl ArchiveDir {
+    /// The archive in `dir`, which is to get the records of `log`, if that is given.
+    pub fn new(dir: &Path, log: Option<&Path>) -> ArchiveDir {
+        ArchiveDir {
+            #[cfg(unix)]
+            dir: dir.to_path_buf(),
+            #[cfg(unix)]
+            is_private: log.is_some_and(CopyPermissions::is_private),
+        }
     }
-    Ok(())
+
+    /// Durably creates the folders for `object`, which is a path inside the archive.
+    ///
+    /// # Errors
+    ///
+    /// If the name of a new folder cannot be synced.
+    pub fn prepare(&self, object: &Path) -> io::Result<()> {
+        #[cfg(unix)]
+        if let (Some(folders), Ok(files)) = (object.parent(), self.grant(false)) {
+            let mut path = self.dir.clone();
+            for name in folders {
+                let parent = crate::open_file(std::fs::File::options().read(true), &path)?;
+                path.push(name);
+                let grant = Grant { rights: files.rights.entering(), ..files };
+                // The store reports why a folder cannot be created.
+                let is_new = grant.create_dir(&path).is_ok();
+                if let Ok(found) = Grant::like_dir(&path)
+                    && (is_new || found.rights.admits_others() && !grant.rights.admits_others())
+                {
+                    let _given = Grant { mode: found.mode, ..grant }.give_to_dir(&path);
+                }
+                if is_new {
+                    // The store syncs the name only of a folder that it has created itself.
+                    parent.sync_all().inspect_err(|_| drop(std::fs::remove_dir(&path)))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Gives `object` its rights.
+    ///
+    /// # Errors
+    ///
+    /// If it is unknown whether the archive is new.
+    pub fn complete(&self, object: &Path) -> io::Result<()> {
+        #[cfg(unix)]
+        {
+            let path = self.dir.join(object);
+            let is_first = object == Path::new(MODEL) && !self.dir.join(ENTRIES).try_exists()?;
+            if is_first && let Ok(file) = open_unfollowed(&path) {
+                let _adopted = self.dir.metadata().and_then(|dir| adopt(&file, &dir));
+            }
+            let _given = self.grant(is_first).and_then(|grant| grant.give_durably(&path));
+        }
+        Ok(())
+    }
+
+    #[cfg(unix)]
+    fn grant(&self, is_first: bool) -> io::Result<Grant> {
+        let mut grant = Grant::like_file(&self.dir.join(MODEL))?;
+        if self.is_private {
+            let dir = Grant::like_dir(&self.dir)?.rights;
+            // Any other directory that is open once it has entries was opened on purpose.
+            let was_left_open = is_first || dir.mode() & WRITE != 0;
+            if was_left_open && let Some(limit) = file_limit(&dir) {
+                grant.rights = grant.rights.within(&limit);
+            }
+        }
+        Ok(grant)
+    }
 }
 
 /// The mode that a directory had before a command wrote to it.

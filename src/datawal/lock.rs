@@ -43,7 +43,7 @@ impl DirLock {
             .map_err(to_anyhow)
             .with_context(|| format!("datawal: create the directory {}", dir.display()))?;
         let path = dir.join(LOCK_FILENAME);
-        let (file, _) = FileLock::open(&path)
+        let (file, _) = FileLock::open(dir, LOCK_FILENAME)
             .with_context(|| format!("datawal: open the lock file {}", path.display()))?;
         match FileLock::try_lock(&file) {
             Ok(()) => {}

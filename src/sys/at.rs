@@ -18,8 +18,18 @@ use crate::sys::streams::above_standard_streams;
 
 /// Opens `path` relative to `dir` with these flags of `open(2)`, on a descriptor above 2.
 pub(crate) fn open(dir: &File, path: impl AsRef<Path>, flags: c_int) -> io::Result<File> {
+    open_creating(dir, path, flags, 0o666)
+}
+
+/// Like [`open`], with the mode for a file that it creates.
+pub(crate) fn open_creating(
+    dir: &File,
+    path: impl AsRef<Path>,
+    flags: c_int,
+    mode: u32,
+) -> io::Result<File> {
     let flags = OFlag::from_bits_retain(flags) | OFlag::O_CLOEXEC | OFlag::O_LARGEFILE;
-    let mode = Mode::from_bits_retain(0o666);
+    let mode = Mode::from_bits_retain(mode);
     above_standard_streams(|| retry(|| openat(dir, path.as_ref(), flags, mode)).map(File::from))
 }
 

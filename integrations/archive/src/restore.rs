@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use ringwal::cli_support::private::close_unless_in_use;
 use ringwal::cli_support::{
     Contents, Lineage, MakeError, Maker, NewLog, Replacement, absolute_word, is_directory,
 };
@@ -288,7 +287,7 @@ impl Plan {
             Err(error) if !is_directory(dir)? => Err(error.into()),
             Err(_) => {
                 Replacement::require_vacant(dir)?;
-                Ok(self.put_in_place(dir, &self.replacement(dir)?, progress).await?.0)
+                Ok(self.put_in_place(&self.replacement(dir)?, progress).await?.0)
             }
         }
     }
@@ -316,7 +315,7 @@ impl Plan {
         let replacement = self.replacement(dir)?;
         match self.done_by(&replacement)? {
             Some(done) => Ok(done),
-            None => Ok(self.put_in_place(dir, &replacement, progress).await?.1),
+            None => Ok(self.put_in_place(&replacement, progress).await?.1),
         }
     }
 
@@ -326,12 +325,12 @@ impl Plan {
     pub fn done_by(&self, replacement: &Replacement) -> Result<Option<Replaced>> {
         let Plan { identity, first_seq, last_seq, last_time_nanos, .. } = *self;
         let checkpoint = self.point.checkpoint.clone();
-        let wanted = Contents::new(identity, first_seq, last_seq, last_time_nanos, checkpoint);
+        let wanted = Contents::new(identity, &self.log_history, first_seq, last_seq, last_time_nanos, checkpoint);
         let archived = Lineage::new(identity.id, self.log_history.origin());
         Ok(replacement.done(&identity.into(), |_, log| {
             // An excerpt can have the same contents as a plain restore.
             let is_excerpt = log.clone().consumers().lineage()?.excludes(archived);
-            Ok(is_excerpt == self.is_excerpt && Contents::of(log)? == wanted)
+            Ok(is_excerpt == self.is_excerpt && wanted.is_restored_in(log)?)
         })?)
     }
 
@@ -353,15 +352,12 @@ impl Plan {
 
     async fn put_in_place(
         &self,
-        dir: &Path,
         replacement: &Replacement,
         progress: impl FnMut(u64, u64),
     ) -> Result<(BackupReport, Replaced)> {
         let mut report = None;
         let written = &mut report;
         let make = |target: PathBuf| async move {
-            // Only now, because a directory that is refused may be anybody's.
-            close_unless_in_use(dir)?;
             *written = Some(self.write(self.rebuild(&target)?, progress).await?);
             Ok::<_, Error>(true)
         };

@@ -21,8 +21,6 @@
 //!
 //! Threading: one owner.
 
-#[cfg(unix)]
-pub(super) mod access;
 mod following;
 mod full_disk;
 mod marker;
@@ -40,6 +38,8 @@ use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::replica::writer::SegmentWriter;
 use crate::engine::dir::log_dir::make_dir;
 use crate::engine::dir::look::{exists, is_directory};
+#[cfg(unix)]
+use crate::engine::dir::private;
 use crate::engine::housekeeping::watermark_writer::STORE_INTERVAL;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file::{StateFile, unless_replacing};
@@ -304,7 +304,8 @@ impl Replica {
     }
 
     /// Like [`create`](Self::create), for a log that not everybody may read. On Unix, a new
-    /// directory gets mode 0700, and an existing one that admits every user is closed to them.
+    /// directory gets mode 0700. If an existing one admits every user, it is closed to them, or
+    /// else each file is.
     ///
     /// # Errors
     ///
@@ -313,7 +314,7 @@ impl Replica {
         self.create_as(identity, first_seq, true)
     }
 
-    /// Like [`create`](Self::create). With `is_private`, other users cannot enter the directory.
+    /// Like [`create`](Self::create). With `is_private`, other users cannot read the replica.
     pub(crate) fn create_as(
         &mut self,
         identity: LogIdentity,
@@ -329,6 +330,8 @@ impl Replica {
         } else if identity.shard != shard {
             return Err(ReplicationError::OtherLog.into());
         }
+        #[cfg(unix)]
+        let given = self.options.dir.clone();
         if self.is_on_disk && self.lock.is_none() {
             self.make_dirs(identity.kind, is_private)?;
         }
@@ -343,7 +346,15 @@ impl Replica {
             for leftover in storage.list()?.iter().filter(|name| markers.contains(name)) {
                 storage.remove(leftover)?;
             }
-            storage.open(&markers[usize::from(first_seq > min)], Access::Create)?.sync()?;
+            let marker = &markers[usize::from(first_seq > min)];
+            storage.open(marker, Access::Create)?.sync()?;
+            // `state` gets the rights of the marker, and every later file gets those of `state`.
+            #[cfg(unix)]
+            if is_private && replica.is_on_disk {
+                for name in [marker, &lock_name(shard)] {
+                    private::close_file(&given, &storage.real_path(name))?;
+                }
+            }
             crate::changes::note_change();
             storage.sync_dir()?;
             let state = State::new(identity.id, shard.get(), first_seq.get());
@@ -360,7 +371,10 @@ impl Replica {
     fn make_dirs(&mut self, kind: Option<Kind>, is_private: bool) -> Result<()> {
         let given = self.options.dir.clone();
         let mut options = self.options.clone();
-        let is_new = !exists(&given)?;
+        #[cfg(unix)]
+        if is_private && !is_directory(&given)? {
+            private::create_closed(&given)?;
+        }
         if kind == Some(Kind::Events) && !given.ends_with(EVENTS_DIR) {
             options.dir.push(EVENTS_DIR);
         }
@@ -368,10 +382,10 @@ impl Replica {
         #[cfg(unix)]
         {
             if is_private {
-                access::make_private(&given, is_new)?;
+                private::close(&given)?;
             }
             if kind == Some(Kind::Events) {
-                access::inherit_owner(&options.dir)?;
+                private::adopt_dir(&options.dir)?;
             }
         }
         self.storage = Arc::new(StdStorage::new(&options.dir));

@@ -2,7 +2,7 @@
 //!
 //! Threading: one thread.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -98,20 +98,31 @@ fn restore(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<Replaced
         }
         error
     })?;
-    let is_copy =
-        |shard, log| Ok(Contents::of(log)? == Contents::of(Log::builder(&source).shard(shard))?);
+    let is_copy = |shard, log: Builder| {
+        let backup = Log::builder(&source).shard(shard);
+        Ok(Contents::of(backup.clone())?.is_restored_in(log.clone())? && has_cursors(log, backup))
+    };
     if let Some(done) = replacement.done(&new, is_copy)? {
         return Ok(done);
     }
     let is_below = new.kind == Some(Kind::Events) && !dir.ends_with(EVENTS_DIR);
     let replaced = replacement.run_blocking(&new, |target| {
         let inner = is_below.then_some(EVENTS_DIR);
-        let mut copy = ShardsBackup::begin(&source, &new.shards, target, inner)?;
-        copy.ignore_umask();
+        let copy = ShardsBackup::begin(&source, &new.shards, target, inner)?;
         new.shards.iter().try_for_each(|&shard| copy.add(shard).map(drop))?;
         copy.finish().map(|()| true)
     })?;
     Ok(replaced.expect("the copy was made"))
+}
+
+/// Whether `log` is known to have each consumer of `backup`, with the same commit or a later one.
+/// Two snapshots of an idle log differ in nothing else.
+fn has_cursors(log: Builder, backup: Builder) -> bool {
+    let (Ok(own), Ok(wanted)) = (log.consumers().list(), backup.consumers().list()) else {
+        return false;
+    };
+    let own = BTreeMap::from_iter(own.iter().map(|it| (&it.name, it.committed_nanos)));
+    wanted.iter().all(|it| own.get(&it.name).is_some_and(|nanos| *nanos >= it.committed_nanos))
 }
 
 /// The directory that has the files of `backup`, and what a restore makes of them.
@@ -140,7 +151,7 @@ fn examine(backup: &Path, dir: &Path, shard: Option<ShardId>) -> Result<(PathBuf
     // An event log of format 1 shows its kind only by its subdirectory.
     let is_events = source != backup || identities[0].kind == Some(Kind::Events);
     let kind = is_events.then_some(Kind::Events);
-    Ok((source, NewLog { shards, kind, identities, has_rights: true }))
+    Ok((source.clone(), NewLog { shards, kind, identities, source: Some(source) }))
 }
 
 /// Fails if `backup` has other shards but not this one.

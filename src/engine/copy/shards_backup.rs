@@ -44,11 +44,6 @@ impl ShardsBackup {
         Ok(ShardsBackup { source, copy: dir.storage(inner)?.dir().to_path_buf(), dir })
     }
 
-    /// Gives the copy the rights of its source, whatever the umask.
-    pub(crate) fn ignore_umask(&mut self) {
-        self.dir.partial.ignores_umask = true;
-    }
-
     /// Copies, syncs and verifies one more shard.
     pub fn add(&self, shard: ShardId) -> Result<BackupReport> {
         let start = Instant::now();

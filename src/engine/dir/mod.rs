@@ -5,7 +5,7 @@
 //! | `log_dir` | creates a log's directory, or checks that it may hold a log |
 //! | `look` | asks whether a path exists, and fails if that is unknown |
 //! | `partial_dir` | a new directory that gets its final name once it is complete |
-//! | `private` | closes the directory of a private log's copy to other users |
+//! | `private` | closes a private log's replica or archive to other users |
 //! | `shard_files` | one listing of a directory for all its shards |
 //! | `target_dir` | which existing directory a copy may replace |
 

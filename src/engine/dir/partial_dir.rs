@@ -14,10 +14,12 @@
 //!    another.
 //! 4. [`target_dir`](super::target_dir) decides which directory may be replaced, and the
 //!    permissions.
-//! 5. An encrypted NAME is replaced only with a directory that has the same encryption.
+//! 5. An encrypted NAME is replaced only with a directory that has the same encryption. One with
+//!    the setgid bit passes its group on.
 //!
 //! Threading: any thread. No other lock is taken while the list of directories is locked.
 
+use std::cell::Cell;
 use std::fs::{self, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
@@ -26,6 +28,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use crate::engine::dir::log_dir::create_all;
 use crate::engine::dir::target_dir;
 use crate::engine::dir::target_dir::{found, parent_of, require_empty};
+#[cfg(unix)]
+use crate::engine::dir::{private, target_dir::permissions::CopyPermissions};
 use crate::error::{Error, Result};
 use crate::io::{Access, OpenMode, StdStorage, Storage};
 use crate::segment::name::is_replacement;
@@ -60,9 +64,6 @@ pub(crate) struct PartialDir {
     /// The marker file, locked, until the directory is removed.
     marker: Option<ProcessFile>,
     process: Process,
-    /// Whether the copy gets all the rights that its source grants.
-    #[cfg_attr(not(unix), allow(dead_code, reason = "only Unix has modes"))]
-    pub(crate) ignores_umask: bool,
 }
 
 impl PartialDir {
@@ -84,12 +85,27 @@ impl PartialDir {
         remove_leftovers(&target);
         // Hold the lock, so that a signal handler sees either the whole directory or none.
         let mut unfinished = UNFINISHED.get().lock();
+        let is_parent_closed = Cell::new(false);
         let made = with_temporary_name(&target, |partial| {
-            create_private(partial)?;
-            let marker = inherit_encryption(partial, &target).and_then(|()| marked(partial));
+            create_private(partial).inspect_err(|error| {
+                use ErrorKind::{PermissionDenied, ReadOnlyFilesystem};
+                is_parent_closed.set(matches!(error.kind(), PermissionDenied | ReadOnlyFilesystem));
+            })?;
+            let marker = inherit(partial, &target).and_then(|()| marked(partial));
             marker.inspect_err(|_| drop(remove(partial, None)))
         });
-        let (partial, marker) = made.map_err(failed("create the new directory"))?;
+        let (partial, marker) = match made {
+            Err(error) if is_parent_closed.get() && matches!(found(&target), Ok(Some(_))) => {
+                let given = given.display();
+                let reason = format!(
+                    "{error}; the copy is made there and then takes the place of {given}, so allow \
+                     that, or name a new directory inside {given}"
+                );
+                let source = io::Error::new(error.kind(), reason);
+                return Err(Error::io("create a directory in", parent_of(&target), source));
+            }
+            made => made.map_err(failed("create the new directory"))?,
+        };
         unfinished.push(partial.clone());
         Ok(PartialDir {
             given: given.to_path_buf(),
@@ -97,7 +113,6 @@ impl PartialDir {
             partial,
             marker: Some(marker),
             process: Process::current(),
-            ignores_umask: false,
         })
     }
 
@@ -128,10 +143,17 @@ impl PartialDir {
             return Err(failed("replace")(io::Error::other(reason)));
         }
         #[cfg(unix)]
-        target_dir::permissions::CopyPermissions::new(source, &self.target, replaced.as_ref())
-            .ignoring_umask(self.ignores_umask)
-            .apply_to_dir(&content)
-            .map_err(failed("set the permissions of"))?;
+        let content = if !target_dir::is_draft(&self.target) {
+            CopyPermissions::new(source, &self.target, replaced.as_ref())
+                .apply_to_dir(&content)
+                .map_err(failed("set the permissions of"))?
+        } else {
+            // The replacement gives the files their rights, and must know of a private source.
+            if source == Some(Path::new("")) {
+                private::close(&self.target)?;
+            }
+            content
+        };
         self.move_out(&content, &self.target)?;
         StdStorage::new(&self.target).sync_parent()
     }
@@ -188,17 +210,28 @@ fn create_private(dir: &Path) -> io::Result<()> {
     builder.create(dir)
 }
 
-/// Gives the empty directory `partial` the encryption of `target`, if it lacks that. Otherwise the
-/// copy would replace an encrypted directory with a plain one, and be readable without the key.
-///
-/// Setting the policy fails unless this user has added the key. But a new directory inherits the
-/// policy of its parent, and keeps it when it is moved. It is moved at once, because a target with
-/// the leftover of a killed attempt would be refused as not empty.
-fn inherit_encryption(partial: &Path, target: &Path) -> io::Result<()> {
+/// Gives the empty directory `partial` the encryption and the group that files in `target` would
+/// get. Otherwise the copy would replace an encrypted directory with a plain one, and be readable
+/// without the key.
+fn inherit(partial: &Path, target: &Path) -> io::Result<()> {
     // The kernel allows no other policy in an encrypted parent than the parent's own.
-    if is_encrypted(target) != Some(true) || is_encrypted(parent_of(target)) == Some(true) {
-        return Ok(());
+    if is_encrypted(target) == Some(true) && is_encrypted(parent_of(target)) != Some(true) {
+        return recreate_in(partial, target);
     }
+    #[cfg(unix)]
+    if fs::metadata(target).is_ok_and(|found| crate::io::loses_setgid(&found)) {
+        // This user could not give the target's group to a file in it either, if this fails.
+        let _inherited = recreate_in(partial, target);
+    }
+    Ok(())
+}
+
+/// Replaces `partial` with a directory that was created in `target`.
+///
+/// Only a user who has added the key can set a policy, and only a member can set a group. But a new
+/// directory inherits both, and keeps them when it is moved. It is moved at once, because a target
+/// with the leftover of a killed attempt would be refused as not empty.
+fn recreate_in(partial: &Path, target: &Path) -> io::Result<()> {
     let inner = target.join(partial.file_name().expect("a temporary name ends the path"));
     create_private(&inner)?;
     fs::rename(&inner, partial).inspect_err(|_| drop(fs::remove_dir(&inner)))
@@ -319,7 +352,7 @@ mod tests {
     fn an_attempt_whose_directory_is_taken_for_a_leftover_makes_another_one() {
         let parent = tempfile::tempdir().unwrap();
         let target = parent.path().join("new");
-        let tries = std::cell::Cell::new(0);
+        let tries = Cell::new(0);
         let (partial, _marker) = with_temporary_name(&target, |partial| {
             create_private(partial)?;
             tries.set(tries.get() + 1);

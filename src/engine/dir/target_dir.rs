@@ -4,6 +4,8 @@
 pub(crate) mod moved;
 #[cfg(unix)]
 pub(crate) mod permissions;
+#[cfg(unix)]
+mod source;
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -92,6 +94,11 @@ pub(crate) fn parent_of(path: &Path) -> &Path {
         Some(parent) if parent != Path::new("") => parent,
         _ => Path::new("."),
     }
+}
+
+/// Whether `dir` is the directory in which the new log of a replacement is made.
+pub(crate) fn is_draft(dir: &Path) -> bool {
+    dir.iter().nth_back(2).and_then(|name| name.to_str()).is_some_and(is_replacement)
 }
 
 /// Fails if the target is inside the log's directory, unless it is to replace the log.

@@ -28,16 +28,21 @@ pub(crate) enum OpenMode {
 impl OpenMode {
     /// Opens `path`; returns the file and its length.
     pub(crate) fn open(self, path: &Path) -> io::Result<(File, u64)> {
+        self.open_creating(path, 0o666)
+    }
+
+    /// Like [`open`](Self::open), with the permission bits for a file that it creates.
+    pub(super) fn open_creating(self, path: &Path, bits: u32) -> io::Result<(File, u64)> {
         #[cfg(unix)]
-        return self.open_lockable(|mode| mode.open_once(path));
+        return self.open_lockable(|mode| mode.open_once(path, bits));
         #[cfg(not(unix))]
-        self.open_once(path)
+        self.open_once(path, bits)
     }
 
     /// Opens `name` in `dir`; returns the file and its length.
     #[cfg(target_os = "linux")]
-    pub(crate) fn open_at(self, dir: &File, name: &str) -> io::Result<(File, u64)> {
-        self.open_lockable(|mode| mode.open_once_at(dir, name))
+    pub(crate) fn open_at(self, dir: &File, name: &str, bits: u32) -> io::Result<(File, u64)> {
+        self.open_lockable(|mode| mode.open_once_at(dir, name, bits))
     }
 
     /// Opens a file that may be new a second time. On a bind mount of Docker Desktop, a lock
@@ -69,8 +74,12 @@ impl OpenMode {
         Ok(first)
     }
 
-    fn open_once(self, path: &Path) -> io::Result<(File, u64)> {
+    fn open_once(self, path: &Path, bits: u32) -> io::Result<(File, u64)> {
         let mut options = OpenOptions::new();
+        #[cfg(unix)]
+        std::os::unix::fs::OpenOptionsExt::mode(&mut options, bits);
+        #[cfg(not(unix))]
+        let _only_unix_has_modes = bits;
         options.read(true).write(self.access() != Access::Read);
         options.create(self == OpenMode::Lock).create_new(self.access() == Access::Create);
         #[cfg(windows)]
@@ -90,14 +99,15 @@ impl OpenMode {
     }
 
     #[cfg(target_os = "linux")]
-    fn open_once_at(self, dir: &File, name: &str) -> io::Result<(File, u64)> {
+    fn open_once_at(self, dir: &File, name: &str, bits: u32) -> io::Result<(File, u64)> {
         let access = match self.access() {
             Access::Read => libc::O_RDONLY,
             Access::Write if self == OpenMode::Lock => libc::O_RDWR | libc::O_CREAT,
             Access::Write => libc::O_RDWR,
             Access::Create => libc::O_RDWR | libc::O_CREAT | libc::O_EXCL,
         };
-        require_regular(self.with_flags(|flags| sys::at::open(dir, name, access | flags))?)
+        let open = |flags| sys::at::open_creating(dir, name, access | flags, bits);
+        require_regular(self.with_flags(open)?)
     }
 
     fn access(self) -> Access {
@@ -265,12 +275,6 @@ pub(crate) struct FileLock {
 }
 
 impl FileLock {
-    /// Opens or creates a lock file, without locking it. Returns it with its length.
-    #[cfg(feature = "datawal")]
-    pub(crate) fn open(path: &Path) -> io::Result<(File, u64)> {
-        OpenMode::Lock.open(path)
-    }
-
     /// [`File::try_lock`], with the same result for a lock that is taken on every file system.
     pub(crate) fn try_lock(file: &File) -> Result<(), TryLockError> {
         file.try_lock().map_err(|error| lock_error(error, has_mandatory_locks(file)))
@@ -325,9 +329,9 @@ mod tests {
                 let open = |mode: OpenMode| {
                     if mode != creating {
                         accident(&path)?;
-                        return mode.open_once(&path);
+                        return mode.open_once(&path, 0o666);
                     }
-                    let opened = mode.open_once(&path)?;
+                    let opened = mode.open_once(&path, 0o666)?;
                     write_all_at(&opened.0, b"first", 0)?;
                     Ok(opened)
                 };

@@ -112,11 +112,21 @@ impl Dir {
 
     /// Opens a regular file; returns it with its length.
     pub(crate) fn open(&self, name: &str, mode: OpenMode) -> io::Result<(File, u64)> {
+        self.open_creating(name, mode, 0o666)
+    }
+
+    /// Like [`open`](Self::open), with the permission bits for a file that it creates.
+    pub(super) fn open_creating(
+        &self,
+        name: &str,
+        mode: OpenMode,
+        bits: u32,
+    ) -> io::Result<(File, u64)> {
         #[cfg(target_os = "linux")]
         if let Some(open) = self.descriptor()? {
-            return mode.open_at(open, name);
+            return mode.open_at(open, name, bits);
         }
-        mode.open(&self.path.join(name))
+        mode.open_creating(&self.path.join(name), bits)
     }
 
     /// Describes the entry `name`, without following a symbolic link.

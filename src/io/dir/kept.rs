@@ -108,11 +108,6 @@ impl Kept {
         Ok(())
     }
 
-    /// Whether the storage is that of a log's writer or follower, which keeps at least `state`.
-    pub(crate) fn is_of_writer(&self) -> bool {
-        !self.written.is_empty()
-    }
-
     /// Call this before the log itself removes or renames a file.
     pub(crate) fn forget(&mut self, name: &str) {
         self.sealed.remove(name);

@@ -8,7 +8,9 @@
 //! | `kept` | checks that files keep their names and their lengths | Unix |
 //! | `spares` | checks that the spare that is installed is the one that is written | Unix |
 //! | `writable` | replaces a file that has another hard link | Unix |
-//! | `owner` | gives the files that root creates to the log's owner | Unix |
+//! | `grant` | the rule for the owner and the rights of every new file | Unix |
+//! | `joining` | gives the new files of a log the rights of its `state` | Unix |
+//! | `process` | the umask and the groups of this process | Unix |
 //! | `rights` | reads, combines and sets modes and access control lists | Unix |
 //! | `listing` | one recent listing for all shards | Unix |
 //! | `inotify` | reports the changes of another process | Linux |
@@ -16,15 +18,19 @@
 
 pub(super) mod followers;
 pub(super) mod fs;
+#[cfg(unix)]
+pub(super) mod grant;
 mod handle;
 #[cfg(target_os = "linux")]
 pub(super) mod inotify;
+#[cfg(unix)]
+pub(super) mod joining;
 #[cfg(unix)]
 pub(super) mod kept;
 #[cfg(unix)]
 pub(super) mod listing;
 #[cfg(unix)]
-pub(super) mod owner;
+pub(super) mod process;
 #[cfg(unix)]
 pub(super) mod rights;
 #[cfg(unix)]

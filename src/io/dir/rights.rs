@@ -9,9 +9,6 @@
 //! The kernel gives a user the entry with their id, or else those of their groups, or else the one
 //! for others. So an entry can deny access as well as grant it. Nothing here knows who is in which
 //! group, so every result holds for any membership.
-//!
-//! A file without a list is read with `getxattr` and changed with `fchmod` alone, because a
-//! service's system call filter may kill the process for a call that it has never needed.
 
 #[cfg(test)]
 mod tests;
@@ -55,6 +52,14 @@ pub(crate) struct Rights {
     mask: Option<u32>,
 }
 
+/// What [`Rights::apply`] has done.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Applied {
+    pub(super) is_changed: bool,
+    /// False if the file has got narrower rights.
+    pub(super) is_exact: bool,
+}
+
 impl Rights {
     /// The rights of a file of the group `gid` that has this mode and no list.
     pub(crate) fn of_mode(mode: u32, gid: u32) -> Rights {
@@ -66,12 +71,19 @@ impl Rights {
     /// read, only its owner has any, because the list may deny what the mode grants. Fails only if
     /// the file is gone.
     pub(crate) fn of(path: &Path, found: &Metadata) -> io::Result<Rights> {
-        let mut rights = Rights::of_mode(found.mode(), found.gid());
-        let list = match read_acl(path, ACCESS) {
-            Ok(list) => list.unwrap_or_default(),
-            Err(error) if error.kind() == ErrorKind::NotFound => return Err(error),
-            Err(_) => return Ok(Rights::of_mode(0, found.gid())),
-        };
+        match Rights::read(path, found.mode(), found.gid()) {
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Ok(Rights::of_mode(0, found.gid()))
+            }
+            read => read,
+        }
+    }
+
+    /// The rights of the file at `path`, which has this mode and this group.
+    pub(super) fn read(path: &Path, mode: u32, gid: u32) -> io::Result<Rights> {
+        let mut rights = Rights::of_mode(mode, gid);
+        // One failure of a disk must not narrow a file for good.
+        let list = read_acl(path, ACCESS).or_else(|_| read_acl(path, ACCESS))?.unwrap_or_default();
         for entry in list.strip_prefix(&VERSION).unwrap_or_default().as_chunks::<ENTRY_BYTES>().0 {
             let granted = u32::from(entry[2]) & ALL;
             let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
@@ -90,6 +102,40 @@ impl Rights {
         self.mask.is_some()
     }
 
+    pub(crate) fn gid(&self) -> u32 {
+        self.gid
+    }
+
+    /// The low six bits of the file's mode.
+    pub(crate) fn mode(&self) -> u32 {
+        self.mask.unwrap_or(self.group) << 3 | self.others
+    }
+
+    pub(crate) fn admits_others(&self) -> bool {
+        self.others != 0
+    }
+
+    /// Whether `user` can write, at least as a member of the right group.
+    pub(crate) fn may_write(&self, user: u32) -> bool {
+        let own = self.map(|granted| granted);
+        own.users.get(&user).unwrap_or(&own.most_of_unnamed()) & WRITE != 0
+    }
+
+    /// The users whose own entry lets them write.
+    pub(crate) fn named_writers(&self) -> Vec<u32> {
+        self.users.keys().copied().filter(|user| self.may_write(*user)).collect()
+    }
+
+    /// Whether each user and each group but root's that can write to `old` can write to this, which
+    /// has the same owning group.
+    pub(crate) fn has_writers_of(&self, old: &Rights) -> bool {
+        let (own, old) = (self.map(|granted| granted & WRITE), old.map(|granted| granted & WRITE));
+        let keeps_group = |(id, granted)| own.groups.get(id).unwrap_or(&own.others) >= granted;
+        (old.gid == 0 || own.group >= old.group)
+            && old.groups.iter().all(keeps_group)
+            && old.named_writers().into_iter().all(|user| own.may_write(user))
+    }
+
     /// What every user may do.
     pub(crate) fn of_everybody(&self) -> u32 {
         let own = self.map(|granted| granted);
@@ -97,7 +143,7 @@ impl Rights {
     }
 
     /// Replaces the permissions that each entry really has, after the mask.
-    pub(crate) fn map(&self, change: impl Fn(u32) -> u32) -> Rights {
+    fn map(&self, change: impl Fn(u32) -> u32) -> Rights {
         let mask = self.mask.unwrap_or(ALL);
         let named = |entries: &BTreeMap<u32, u32>| {
             entries.iter().map(|(&id, granted)| (id, change(granted & mask))).collect()
@@ -117,22 +163,77 @@ impl Rights {
         self.map(|granted| if granted & permission == 0 { 0 } else { ALL })
     }
 
+    /// What `mode` leaves of these. As in the kernel, its group bits limit every entry of a list.
+    pub(crate) fn limited(&self, mode: u32) -> Rights {
+        let others = self.others & mode;
+        Rights { others, ..self.map(|granted| granted & mode >> 3) }.with_fitting_mask()
+    }
+
+    /// For a directory whose files have these rights.
+    pub(crate) fn entering(&self) -> Rights {
+        self.map(|granted| if granted == 0 { 0 } else { granted | ENTER })
+    }
+
+    /// Without the access that nobody has chosen. If others have none, the owner has chosen all of
+    /// it. An entry is a choice too, and so is a group that may write although others may not: the
+    /// service may have its access only through that.
+    pub(crate) fn closed(&self) -> Rights {
+        if !self.admits_others() {
+            return self.clone();
+        }
+        let own = self.map(|granted| granted);
+        let group = if own.group & !own.others & WRITE == 0 { 0 } else { own.group };
+        Rights { group, others: 0, ..own }.with_fitting_mask()
+    }
+
+    /// The same entries for a file that is given to the group `gid`.
+    pub(crate) fn owned_by(self, gid: u32) -> Rights {
+        Rights { gid, ..self }
+    }
+
+    /// These rights for a file of the group `gid`, in which an entry keeps those of the old group.
+    pub(super) fn naming_group(&self, gid: u32) -> Rights {
+        if gid == self.gid {
+            return self.clone();
+        }
+        let mut new = self.map(|granted| granted);
+        let least = new.least_of_unnamed();
+        let old = new.group | new.groups.remove(&self.gid).unwrap_or(0);
+        new.group = new.groups.remove(&gid).unwrap_or(least);
+        // Without the entry, a member would be among the others, or in another group.
+        if old != new.others || old & !new.least_of_unnamed() != 0 {
+            new.groups.insert(self.gid, old);
+        }
+        new.owned_by(gid).with_fitting_mask()
+    }
+
     /// These rights for a file of the group `gid`. With another group, a user may move between the
     /// classes "group" and "others", so both get only what both had.
     pub(crate) fn for_group(&self, gid: u32) -> Rights {
-        if gid == self.gid {
-            return self.clone();
+        if gid == self.gid || self.groups.contains_key(&gid) {
+            return self.naming_group(gid);
         }
         let own = self.map(|granted| granted);
         let (group, others) = (own.least_of_unnamed(), own.group & own.others);
         Rights { gid, group, others, ..own }.with_fitting_mask()
     }
 
-    /// These rights, and an entry with which `user` can read, and do what the group can.
-    pub(crate) fn with_reader(&self, user: u32) -> Rights {
+    /// These rights, and an entry that grants `user` at least `granted`, unless everybody has that.
+    pub(crate) fn with_user(&self, user: u32, granted: u32) -> Rights {
+        if granted & !self.of_everybody() == 0 {
+            return self.clone();
+        }
         let mut new = self.map(|granted| granted);
-        new.users.insert(user, new.most_of_unnamed() | READ);
+        *new.users.entry(user).or_default() |= granted;
         new.with_fitting_mask()
+    }
+
+    /// The most that a mode alone can grant without granting more than these.
+    pub(super) fn without_list(&self) -> Rights {
+        let own = self.map(|granted| granted);
+        let group = own.users.values().fold(own.group, |all, it| all & it);
+        let others = own.users.values().chain(own.groups.values()).fold(own.others, |a, it| a & it);
+        Rights::of_mode(group << 3 | others, self.gid)
     }
 
     /// What both grant. If `limit` takes nothing away, the result is exactly `self`.
@@ -165,6 +266,13 @@ impl Rights {
                 new.users.entry(id).or_insert(own_least & allowed);
             }
         }
+        // An entry that the limit lacks must not deny its user what a group of theirs still has.
+        let (new_least, new_most) = (new.least_of_unnamed(), new.most_of_unnamed());
+        new.users.retain(|id, granted| {
+            let Some(had) = own.users.get(id) else { return true };
+            let is_needless = new_most & !had == 0 && *granted & !new_least == 0;
+            limit.users.contains_key(id) || granted == had || !is_needless
+        });
         let new = new.with_fitting_mask();
         if new == own { self.clone() } else { new }
     }
@@ -188,24 +296,38 @@ impl Rights {
     }
 
     /// Gives these rights to `file`, which is at `path`, in place of any list that it has. The
-    /// owner's bits and the special ones come from `mode`. If the file cannot hold the list, only
-    /// its owner has access. Returns whether anything has changed.
-    pub(crate) fn apply(&self, file: &File, path: &Path, mode: u32) -> io::Result<bool> {
+    /// owner's bits and the special ones come from `mode`. If the file cannot hold the list, it
+    /// gets what a mode can safely grant.
+    pub(super) fn apply(&self, file: &File, path: &Path, mode: u32) -> io::Result<Applied> {
         let found = file.metadata()?;
-        let old = Rights::of(path, &found)?;
+        let old = Rights::read(path, found.mode(), self.gid).ok();
+        // A file may have inherited a list from its directory.
+        let may_have_list = old.as_ref().is_none_or(Rights::has_list);
         let private = mode & 0o7700;
-        let mut mode = private | self.mask.unwrap_or(self.group) << 3 | self.others;
-        let has_new_list =
-            (self.has_list() || old.has_list()) && (Rights { gid: self.gid, ..old }) != *self;
-        // A list that a mode can express removes the old one, and sets the mode in the same step.
-        if has_new_list && write_acl(file, ACCESS, &self.encode(mode)).is_err() {
-            mode = private;
+        let mut mode = private | self.mode();
+        let mut applied = Applied { is_changed: false, is_exact: true };
+        if (self.has_list() || may_have_list) && old.as_ref() != Some(self) {
+            // A list that a mode can express removes the old one, and sets the mode in one step.
+            match write_acl(file, ACCESS, &self.encode(mode)) {
+                Ok(()) => applied.is_changed = true,
+                // The group bits would become the mask of the list that stays.
+                Err(error) if may_have_list && error.kind() != ErrorKind::Unsupported => {
+                    mode = private;
+                    applied.is_exact = false;
+                }
+                Err(_) => {
+                    mode = private | self.without_list().mode();
+                    applied.is_exact = !self.has_list();
+                }
+            }
         }
-        let has_new_mode = mode != found.mode() & 0o7777;
-        if has_new_mode {
+        // A file system without modes, such as FAT, shows every file as a program.
+        let compared = if found.is_dir() { 0o7777 } else { 0o7666 };
+        if (mode ^ found.mode()) & compared != 0 {
             file.set_permissions(Permissions::from_mode(mode))?;
+            applied.is_changed = true;
         }
-        Ok(has_new_list || has_new_mode)
+        Ok(applied)
     }
 
     fn encode(&self, mode: u32) -> Vec<u8> {

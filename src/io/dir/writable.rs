@@ -9,9 +9,9 @@ use std::sync::Arc;
 use crate::error::{Error, Result, calls};
 use crate::filesystem::{Filesystem, is_linked_on_server};
 use crate::io::dir::Dir;
-use crate::io::dir::fs::{OpenMode, identity};
+use crate::io::dir::fs::{Entry, OpenMode, identity};
+use crate::io::dir::joining::{Joining, create_with};
 use crate::io::dir::kept::{self, Kept};
-use crate::io::dir::owner::{copy_rights, try_set_owner};
 use crate::io::portable::file::StdFile;
 use crate::io::writable::LinkedDir;
 use crate::io::{Access, UNSHARE_SUFFIX, copy_name};
@@ -22,6 +22,7 @@ use crate::sync::plain::Mutex;
 pub(crate) struct WritableDir {
     pub(crate) dir: Arc<Dir>,
     pub(crate) kept: Arc<Mutex<Kept>>,
+    pub(crate) joining: Arc<Joining>,
 }
 
 impl LinkedDir for WritableDir {
@@ -54,7 +55,7 @@ impl LinkedDir for WritableDir {
     }
 
     fn create_like(&self, temp: &str, old: &StdFile) -> Result<StdFile> {
-        let created = create_like(&self.dir, temp, &old.metadata()?);
+        let created = create_like(&self.dir, &self.joining, temp, &old.metadata()?);
         let file = created.map_err(|source| Error::io("create", self.path().join(temp), source))?;
         Ok(StdFile::new(file, Arc::clone(&self.dir), temp, 0, true))
     }
@@ -96,11 +97,11 @@ impl LinkedDir for WritableDir {
 
 /// Replaces the lock file `name`, which the caller holds, with an empty one that is locked too.
 /// Nothing is synced, because no lock outlasts a crash.
-pub(crate) fn replace_lock_file(dir: &Dir, name: &str, old: &Metadata) -> io::Result<File> {
+pub(crate) fn replace_lock_file(dir: &Dir, joining: &Joining, name: &str, old: &Metadata) -> io::Result<File> {
     let temp = copy_name(name);
     // If a leftover cannot be removed, the creation fails.
     let _removed = dir.remove(&temp);
-    let file = create_like(dir, &temp, old)?;
+    let file = create_like(dir, joining, &temp, old)?;
     let locked = file.try_lock().map_err(io::Error::from);
     if let Err(error) = locked.and_then(|()| dir.rename(&temp, name)) {
         // Best effort: the next attempt removes it otherwise.
@@ -111,10 +112,7 @@ pub(crate) fn replace_lock_file(dir: &Dir, name: &str, old: &Metadata) -> io::Re
 }
 
 /// Creates the empty file `temp` with the owner and the rights of `old`.
-fn create_like(dir: &Dir, temp: &str, old: &Metadata) -> io::Result<File> {
-    let (file, _) = dir.open(temp, OpenMode::Buffered(Access::Create))?;
-    // Best effort: not every file system has modes, and only root can give a file away.
-    let _rights = copy_rights(temp.trim_end_matches(UNSHARE_SUFFIX), &file, temp, dir);
-    try_set_owner(&file, old.uid(), old.gid());
-    Ok(file)
+fn create_like(dir: &Dir, joining: &Joining, temp: &str, old: &Metadata) -> io::Result<File> {
+    let grant = joining.grant_of(dir, temp.trim_end_matches(UNSHARE_SUFFIX), Entry::of(old));
+    Ok(create_with(dir, temp, OpenMode::Buffered(Access::Create), &grant)?.0)
 }

@@ -29,11 +29,11 @@ use crate::io::dir::fs::{FileLock, OpenMode, read_at, write_all_at};
 #[cfg(target_os = "linux")]
 use crate::io::dir::inotify::Inotify;
 #[cfg(unix)]
+use crate::io::dir::joining::Joining;
+#[cfg(unix)]
 use crate::io::dir::kept::{self, Kept};
 #[cfg(unix)]
 use crate::io::dir::listing::SharedListing;
-#[cfg(unix)]
-use crate::io::dir::owner::inherit_owner;
 #[cfg(unix)]
 use crate::io::dir::spares::Spares;
 #[cfg(unix)]
@@ -55,6 +55,8 @@ pub struct StdStorage {
     /// The files that must keep their names; see [`Storage::must_keep`].
     #[cfg(unix)]
     kept: Arc<Mutex<Kept>>,
+    #[cfg(unix)]
+    joining: Arc<Joining>,
     #[cfg(unix)]
     spares: Spares,
     #[cfg(unix)]
@@ -79,6 +81,8 @@ impl StdStorage {
             dir,
             #[cfg(unix)]
             kept: Arc::default(),
+            #[cfg(unix)]
+            joining: Arc::default(),
             #[cfg(unix)]
             spares: Spares::default(),
             #[cfg(unix)]
@@ -140,16 +144,23 @@ impl StdStorage {
         Ok(Box::new(file))
     }
 
+    /// Opens a file in a mode that may create it. Returns it with its length.
+    fn create(&self, name: &str, mode: OpenMode) -> io::Result<(File, u64)> {
+        #[cfg(unix)]
+        return self.joining.create(&self.dir, name, mode);
+        #[cfg(not(unix))]
+        self.dir.open(name, mode)
+    }
+
     fn open_file(&self, name: &str, access: Access) -> Result<StdFile> {
         self.dir.require_own_process()?;
         let is_new = access == Access::Create;
         let op = if is_new { "create" } else { calls::OPEN };
-        let opened = self.dir.open(name, OpenMode::Buffered(access));
+        let mode = OpenMode::Buffered(access);
+        let opened = if is_new { self.create(name, mode) } else { self.dir.open(name, mode) };
         let (file, bytes) = opened.map_err(|source| Error::io(op, self.path(name), source))?;
         if is_new {
             self.note_created(name);
-            #[cfg(unix)]
-            inherit_owner(&file, name, &self.dir, || self.kept.lock().is_of_writer());
         }
         Ok(StdFile::new(file, self.dir.clone(), name, bytes, is_new))
     }
@@ -169,7 +180,7 @@ impl StdStorage {
         }
         // On a full disk the shared file has to do. It is then not written.
         if named.is_shared
-            && let Ok(file) = replace_lock_file(&self.dir, name, &own)
+            && let Ok(file) = replace_lock_file(&self.dir, &self.joining, name, &own)
         {
             return Ok(FileLock::held(file));
         }
@@ -249,7 +260,7 @@ impl Storage for StdStorage {
         let file = self.open_file(name, access)?;
         #[cfg(unix)]
         if access != Access::Read {
-            let dir = WritableDir { dir: Arc::clone(&self.dir), kept: Arc::clone(&self.kept) };
+            let dir = WritableDir { dir: Arc::clone(&self.dir), kept: Arc::clone(&self.kept), joining: Arc::clone(&self.joining) };
             return Ok(Box::new(WritableFile::new(dir, file, name)));
         }
         Ok(Box::new(file))
@@ -270,6 +281,7 @@ impl Storage for StdStorage {
         if crate::filesystem::is_nfs(file) {
             let _best_effort = file.try_lock_shared();
         }
+        self.joining.renew(&self.dir, name, file);
         self.spares.register(name, file).map_err(|it| Error::io("stat", self.path(name), it))
     }
 
@@ -390,12 +402,9 @@ impl Storage for StdStorage {
         self.dir.require_own_process()?;
         let path = self.path(name);
         let (file, bytes) = self
-            .dir
-            .open(name, OpenMode::Lock)
+            .create(name, OpenMode::Lock)
             .map_err(|source| Error::io(calls::OPEN, &path, source))?;
         self.note_created(name);
-        #[cfg(unix)]
-        inherit_owner(&file, name, &self.dir, || self.kept.lock().is_of_writer());
         match FileLock::try_lock(&file) {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
@@ -416,6 +425,15 @@ impl Storage for StdStorage {
             *first = Arc::downgrade(&lock.lock);
         }
         Ok(Box::new(lock))
+    }
+}
+
+#[cfg(feature = "datawal")]
+impl FileLock {
+    /// Opens or creates the lock file `name` in `dir`, without locking it. Returns it with its
+    /// length.
+    pub(crate) fn open(dir: &Path, name: &str) -> io::Result<(File, u64)> {
+        StdStorage::new(dir).create(name, OpenMode::Lock)
     }
 }
 

@@ -1,5 +1,8 @@
 //! Copies are no more accessible than their source, and root never locks the owner out.
 
+#[cfg(target_os = "linux")]
+mod users;
+
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::path::{Path, PathBuf};

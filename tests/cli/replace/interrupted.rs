@@ -4,6 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use ringwal::streams::Streams;
 use ringwal::{Error, Log};
 use support::short_or_full;
 
@@ -129,6 +130,67 @@ fn a_restore_is_finished_without_its_backup_and_another_backup_is_still_restored
         assert!(code == 0 || stderr(&finished).contains("interrupted restore is finished"));
         assert_eq!(records(&dir), left);
     }
+}
+
+#[test]
+fn a_command_that_finishes_the_replacement_with_a_twin_of_its_source_installs_its_own() {
+    let edit = "ringwal export a | sed 's/c2VjcmV0/ZXJhc2Vk/; s/secret/erased/' | \
+                ringwal import --from jsonl - ";
+    let other_edit = edit.replace("ZXJhc2Vk", "aGlkZGVu").replace("erased", "hidden");
+    let follow = "ringwal follow new --name db2 --once -- ringwal ship a";
+    for (twins, interrupted, command) in [
+        (format!("{edit} b"), "ringwal backup a new", "ringwal restore b log"),
+        // Both are marked as edited.
+        (format!("{edit} b; {other_edit} c"), "ringwal backup c new", "ringwal restore b log"),
+        (format!("{edit} b"), follow, &ANEW.replace("backup", "b")),
+        (format!("{edit} b"), follow, "ringwal restore b log"),
+        (format!("{edit} b"), "ringwal salvage a --to new", "ringwal restore b log"),
+    ] {
+        let root = memory_dir();
+        let (root, dir) = (root.path(), root.path().join("log"));
+        let logs = "printf 'one\\nsecret\\nthree\\n' | ringwal append log; ringwal backup log a";
+        assert_eq!(paste(&format!("set -e; {logs}; {twins}; {interrupted}"), root), 0);
+        super::interrupt(&dir, &root.join("new"), command);
+        assert_exit(&output("", command, root), 0);
+        assert_eq!(run(&["tail"], &dir).stdout, b"one\nerased\nthree\n", "{command}");
+    }
+}
+
+#[test]
+fn a_restore_that_finishes_one_of_another_snapshot_has_the_consumers_of_its_own() {
+    let root = memory_dir();
+    let (root, dir) = (root.path(), root.path().join("log"));
+    damaged_log_and_backup(root);
+    assert_eq!(paste("ringwal backup backup new && ringwal consumers backup --set audit", root), 0);
+    super::interrupt(&dir, &root.join("new"), RESTORE);
+    assert_exit(&output("", RESTORE, root), 0);
+    assert_eq!(Log::builder(&dir).consumers().list().unwrap()[0].name, "audit");
+}
+
+#[test]
+fn a_salvage_that_finishes_one_with_as_many_records_does_not_report_its_own_result() {
+    let root = memory_dir();
+    let (root, dir) = (root.path(), root.path().join("log"));
+    let streams = Streams::open(&dir).unwrap();
+    let stream = streams.stream(7).unwrap();
+    (0..4).for_each(|_| _ = stream.append("data").unwrap());
+    stream.append_batch(["in the", "middle"]).unwrap();
+    (0..4).for_each(|_| _ = stream.append("data").unwrap());
+    drop(stream);
+    streams.close().unwrap();
+    let segment = &support::segments(&dir)[0];
+    let mut bytes = fs::read(segment).unwrap();
+    for word in [b"in the", b"middle"] {
+        let at = bytes.windows(6).position(|it| it == word).unwrap();
+        bytes[at] ^= 1;
+    }
+    fs::write(segment, bytes).unwrap();
+    assert_eq!(paste("ringwal salvage log --to new", root), 1);
+    super::interrupt(&dir, &root.join("new"), "ringwal salvage /log --replace");
+    // Two empty records take as many numbers as the end of a stream does.
+    let finished = output("", "ringwal salvage log --replace --fill-gaps --max-loss 9", root);
+    assert_exit(&finished, 1);
+    assert!(stderr(&finished).contains("do not give its result"), "{finished:?}");
 }
 
 #[test]

@@ -1,5 +1,8 @@
 //! Each command on a `file://` archive.
 
+#[cfg(target_os = "linux")]
+mod users;
+
 use std::fs;
 use std::time::Duration;
 

@@ -168,6 +168,27 @@ fn an_interrupted_restore_is_finished_under_another_path_and_only_the_same_one_i
     }
 }
 
+#[test]
+fn a_restore_that_finishes_one_of_a_twin_archive_installs_its_own_records() {
+    let it = Fixture::local();
+    for (name, record) in [("a", "secret"), ("b", "erased")] {
+        let mut log = Log::builder(it.path(name)).rebuild(Seq::FIRST).unwrap();
+        log.push(Seq::FIRST, 1_000_000, record.as_bytes()).unwrap();
+        log.finish().unwrap();
+        it.json(&format!("run {name} URL-{name} --once"));
+    }
+    it.json("restore URL-a new");
+    it.append("log", 21..=22);
+    let aside = it.path("log/replaced-17");
+    fs::create_dir(&aside).unwrap();
+    fs::rename(it.path("new"), aside.join("new")).unwrap();
+    fs::rename(it.path("log/state"), aside.join("state")).unwrap();
+    let command = "replaced-17/ringwal-archive restore URL /srv/log --replace";
+    fs::write(it.path("log/state"), guard(command)).unwrap();
+    it.json("restore URL-b log --replace");
+    assert_eq!(it.contents("log"), [b"erased"]);
+}
+
 #[cfg(unix)]
 #[test]
 fn a_refused_restore_does_not_close_the_directory() {

@@ -11,7 +11,7 @@ use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::options::Builder;
 use crate::engine::recovery::live::{current_state, replaced};
 use crate::error::Result;
-use crate::format::EpochReason;
+use crate::format::{EpochReason, History};
 use crate::io::StdStorage;
 use crate::kind::{Kind, LABEL_BYTES};
 use crate::segment::name::{history_name, incomplete_name, replica_name, state_name};
@@ -55,9 +55,14 @@ impl Maker {
     }
 }
 
-/// What a restored log shares with its source, and with no other log but by intent.
+/// What identifies the source of a restored log.
+///
+/// Numbers and times do not: an edited import keeps them. But each backup, import, salvage and open
+/// begins an epoch with a random id, and a restore records its source's newest epoch just before its
+/// own. The other fields show how far the source had come in that epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
+    epoch: Option<u64>,
     kind: Option<Kind>,
     label: [u8; LABEL_BYTES],
     first_seq: Seq,
@@ -71,6 +76,7 @@ impl Contents {
     /// Those of a log without a vote, which ends at `last_seq` with a batch of this time.
     pub fn new(
         identity: LogIdentity,
+        history: &History,
         first_seq: Seq,
         last_seq: Seq,
         last_time_nanos: u64,
@@ -78,18 +84,31 @@ impl Contents {
     ) -> Contents {
         let LogIdentity { kind, label, .. } = identity;
         let last = (first_seq <= last_seq).then_some((last_seq, last_time_nanos));
-        Contents { kind, label, first_seq, last, checkpoint, vote: Vec::new() }
+        let epoch = history.epochs().last().map(|epoch| epoch.id);
+        Contents { epoch, kind, label, first_seq, last, checkpoint, vote: Vec::new() }
     }
 
-    /// Reads the end of a log.
+    /// Those of a backup.
+    pub(crate) fn of(backup: Builder) -> Result<Contents> {
+        Contents::read(backup, 0)
+    }
+
+    /// Whether `log` is known to be a restore of this source. One without a history never is.
     ///
     /// # Errors
     ///
     /// As [`Builder::read_only`].
-    pub fn of(log: Builder) -> Result<Contents> {
-        let state = log.clone().consumers().state()?;
+    pub fn is_restored_in(&self, log: Builder) -> Result<bool> {
+        Ok(self.epoch.is_some() && *self == Contents::read(log, 1)?)
+    }
+
+    /// Reads the end of a log, and ignores its newest `own_epochs` epochs.
+    fn read(log: Builder, own_epochs: usize) -> Result<Contents> {
+        let consumers = log.clone().consumers();
+        let (state, history) = (consumers.state()?, consumers.history()?);
         let last = log.fast_open(true).read_only()?.next_back().transpose()?;
         Ok(Contents {
+            epoch: history.epochs().iter().nth_back(own_epochs).map(|epoch| epoch.id),
             kind: state.kind,
             label: state.label,
             first_seq: Seq::new(state.first_seq),

@@ -2,17 +2,17 @@
 //!
 //! An exchange is planned as a list of steps, so that a test can cut the power after each.
 
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use crate::error::{Error, Result};
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::{StdStorage, Storage};
 
 /// One change of the files.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
-    /// Creates and syncs a file that has the mode of `like`.
+    /// Creates and syncs a file that has the rights of `like`.
     Write {
         path: PathBuf,
         bytes: Vec<u8>,
@@ -43,13 +43,9 @@ impl Step {
     pub(super) fn take(&self) -> Result<()> {
         match self {
             Step::Write { path, bytes, like } => {
-                let (dir, name) = split(path);
-                let file = dir.open(&name, Access::Create)?;
-                // Best effort: with the umask's mode, some users get an error without the advice.
-                let _set = fs::metadata(like)
-                    .and_then(|found| fs::set_permissions(path, found.permissions()));
-                file.write_at(bytes, 0)?;
-                file.sync()
+                let mut file = create_like(path, like)?;
+                file.write_all(bytes).map_err(|error| Error::io("write", path, error))?;
+                file.sync_all().map_err(|error| Error::io("sync", path, error))
             }
             Step::Keep { from, to } => {
                 // A link keeps the owner and the mode, and needs no read of a failing disk.
@@ -58,9 +54,11 @@ impl Step {
                 }
                 // A link can exist although its call failed, and a copy onto it would empty `from`.
                 remove(to)?;
-                fs::copy(from, to).map_err(|error| Error::io("copy", from, error))?;
-                let (dir, name) = split(to);
-                dir.open(&name, Access::Write)?.sync()
+                // If the exchange is undone, this copy becomes the log's `state`.
+                let mut copy = create_like(to, from)?;
+                let copied = crate::open_file(File::options().read(true), from)
+                    .and_then(|mut old| io::copy(&mut old, &mut copy));
+                copied.and_then(|_| copy.sync_all()).map_err(|it| Error::io("copy", from, it))
             }
             Step::Move { from, to } => {
                 rename(from, to)?;
@@ -102,7 +100,19 @@ pub(super) fn unless_gone(path: &Path, removed: io::Result<()>) -> Result<()> {
     }
 }
 
-fn split(path: &Path) -> (StdStorage, String) {
-    let (dir, name) = path.parent().zip(path.file_name()).expect("a name was joined");
-    (StdStorage::new(dir), name.to_string_lossy().into_owned())
+/// Creates a file that the same users can open as `like`.
+fn create_like(path: &Path, like: &Path) -> Result<File> {
+    let mut options = File::options();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    let grant = crate::io::Grant::like_file(like).map_err(|it| Error::io("look at", like, it))?;
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, grant.first_mode());
+    let file = crate::open_file(&options, path).map_err(|it| Error::io("create", path, it))?;
+    // Best effort: the new log's files have shown that this works where the file system allows it.
+    #[cfg(unix)]
+    let _given = grant.give(&file, path);
+    #[cfg(not(unix))]
+    let _only_unix_has_modes = like;
+    Ok(file)
 }

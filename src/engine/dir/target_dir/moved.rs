@@ -1,117 +1,199 @@
-//! Chooses the owner and the rights of files that move from a copy into a log's directory, on Unix.
+//! Finds the [`Grant`] of the files that move from a draft into a log's directory, on Unix.
 //!
-//! The files of a private copy are often readable by all, and only the mode or the list of their
-//! directory keeps others out. They leave that directory, so unless the log's directory keeps the
-//! same users out, each file must do so by itself.
+//! They get that of the `state` which they replace, except that users who cannot read a backup lose
+//! their access by its restore. The service never does. In a directory without a log, they are a
+//! copy in a new place.
 
 use std::collections::btree_map::{BTreeMap, Entry};
-use std::fs::{self, Metadata};
-use std::io;
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::permissions::{Files, open_unfollowed};
-use crate::io::{ENTER, Rights, WRITE, try_set_owner};
-use crate::segment::name::{is_replaced_with_log, state_name};
+use crate::engine::dir::private::{close, is_draft_private};
+use crate::engine::dir::target_dir::parent_of;
+use crate::engine::dir::target_dir::permissions::CopyPermissions;
+use crate::engine::dir::target_dir::source::{ListedFile, Source, common_rights, files_in};
+use crate::error::{Error, Result};
+use crate::io::{Grant, READ, ROOT, Rights, WRITE, open_unfollowed};
+use crate::segment::name::{
+    incomplete_name, is_replaced_with_log, lock_name, parse_segment, replica_name, state_name,
+};
 use crate::shard::ShardId;
+use crate::shell::absolute_word;
 
+/// The move of a new log into a directory.
 #[derive(Debug)]
-pub(crate) struct MovedPermissions {
-    /// The log's directory.
-    dir: Metadata,
-    dir_rights: Rights,
-    user: u32,
-    group: u32,
-    /// The most that a file may grant.
-    limit: Rights,
-    /// Whether the files get all of `limit`. Their own rights then come only from the umask, which
-    /// would shut out a writer that relies on the group.
-    gets_limit: bool,
+pub(crate) struct Move<'a> {
+    /// The directory as the caller has named it, and the one that has the log's files.
+    pub(crate) given: &'a Path,
+    pub(crate) dir: &'a Path,
+    /// The directory in which the new log was made.
+    pub(crate) draft: &'a Path,
+    /// The backup that it is a copy of.
+    pub(crate) source: Option<&'a Path>,
+    /// The command that a refusal advises.
+    pub(crate) command: &'a str,
 }
 
-/// Gives the empty directory `copy` the group and the rights of the log's directory `dir`. A copy
-/// grants no more than the directory that it replaces, so the umask would otherwise decide who can
-/// read the new log.
-pub(crate) fn prepare_like(dir: &Path, copy: &Path) -> io::Result<()> {
-    let (found, file) = (fs::metadata(dir)?, open_unfollowed(copy)?);
-    try_set_owner(&file, file.metadata()?.uid(), found.gid());
-    let rights = Rights::of(dir, &found)?.for_group(file.metadata()?.gid());
-    rights.apply(&file, copy, found.mode() | 0o700).map(drop)
+/// Makes the new subdirectory `inner` admit the same users as `dir`.
+pub(crate) fn prepare_like(dir: &Path, inner: &Path) -> Result<()> {
+    Grant::like_dir(dir).and_then(|grant| grant.give_to_dir(inner)).map_err(failed(inner))
 }
 
-impl MovedPermissions {
-    /// For the files in `made`, which is the directory `copy` or lies in it, and which move to
-    /// `dir`. They belong to the owner of the log there, and grant no more than its files do.
-    /// `has_rights` says that they have those of a source, which limit them too.
-    pub(crate) fn new(
-        copy: &Path,
-        made: &Path,
-        dir: &Path,
-        has_rights: bool,
-    ) -> io::Result<MovedPermissions> {
-        let old = Files::of(dir, is_replaced_with_log, Rights::of)?;
-        let (found, new) = (fs::metadata(dir)?, fs::metadata(made)?);
-        let first = old.metadata().next();
-        // A service may own its files but not their directory, and root may have prepared that.
-        let others = if first.is_none() { vec![&found, &new] } else { vec![&found] };
-        let owner = old.metadata().chain(others).find(|it| it.uid() != 0);
-        let owner = owner.or(first).unwrap_or(&found);
-        let (user, group) = (owner.uid(), owner.gid());
+fn failed(path: &Path) -> impl Fn(io::Error) -> Error + '_ {
+    move |error| Error::io("set the permissions of the new files in", path, error)
+}
 
-        let dir_rights = Rights::of(dir, &found)?;
-        let admitted = dir_rights.admitting(ENTER);
-        let mut limit = old.common_rights(group);
-        let guard = Rights::of(copy, &fs::metadata(copy)?)?.admitting(ENTER);
-        if admitted.within(&guard) != admitted {
-            limit = limit.within(&guard);
-        }
-        let gets_limit = !has_rights && first.is_some();
-        Ok(MovedPermissions { dir: found, dir_rights, user, group, limit, gets_limit })
+impl Move<'_> {
+    /// Gives the files in `made` and the new lock files their rights, durably. The directory
+    /// `aside`, which gets the old files, admits the same users as their present one.
+    pub(crate) fn set_rights(&self, made: &Path, aside: &Path, locks: &[PathBuf]) -> Result<()> {
+        let failed = failed(self.dir);
+        let is_listed =
+            |name: &str| is_replaced_with_log(name) || name == lock_name(ShardId::of_file(name));
+        let mut old = files_in(self.dir, is_listed).map_err(&failed)?;
+        old.retain(|file| !locks.iter().any(|lock| lock.ends_with(&file.name)));
+        let new = fs::read_dir(made).and_then(|all| all.map(|it| Ok(it?.path())).collect());
+        let mut new: Vec<PathBuf> = new.map_err(&failed)?;
+        new.extend_from_slice(locks);
+
+        let is_private = is_draft_private(self.draft).map_err(&failed)?;
+        let given = if old.iter().any(|file| is_replaced_with_log(&file.name)) {
+            let is_marker = |path: &PathBuf| {
+                [replica_name, incomplete_name].iter().any(|it| path.ends_with(it(shard_of(path))))
+            };
+            // A log that is restored from the archive keeps its readers.
+            let closes = is_private && new.iter().any(is_marker);
+            let given = self.replacing(&old, &new, closes).map_err(&failed)?;
+            if closes {
+                close(self.given)?;
+            }
+            given
+        } else {
+            if is_private {
+                close(self.given)?;
+            }
+            self.in_new_place(made, &new, is_private).map_err(&failed)?
+        };
+        self.give_to_dirs(made, aside, &given).map_err(failed)
     }
 
-    /// Applies the permissions to the files in `made` and to the new lock files, durably. The
-    /// directory `aside`, which gets the old files, admits the same users as their present one.
-    pub(crate) fn apply(&self, made: &Path, aside: &Path, locks: &[PathBuf]) -> io::Result<()> {
-        // The cursors of the replaced log were added after the copy had got its rights, so each
-        // file takes those of its shard's `state`.
-        let mut of_shard = BTreeMap::new();
-        let files = fs::read_dir(made)?.map(|entry| entry.map(|entry| entry.path()));
-        for path in files.chain(locks.iter().cloned().map(Ok)) {
-            let path = path?;
-            let shard = ShardId::of_file(&path.file_name().unwrap_or_default().to_string_lossy());
-            let rights = match of_shard.entry(shard) {
+    /// Returns the grant of one of the files.
+    fn replacing(&self, old: &[ListedFile], new: &[PathBuf], closes: bool) -> io::Result<Grant> {
+        let source = self.source.map(|path| {
+            let source = Source::of(path, parent_of(self.dir));
+            source.ok_or_else(|| io::Error::other("the backup cannot be listed; try again"))
+        });
+        let source = source.transpose()?;
+        let dir = Grant::like_dir(self.dir)?.rights;
+        let mut of_shard = BTreeMap::<ShardId, Vec<&ListedFile>>::new();
+        for file in old {
+            of_shard.entry(ShardId::of_file(&file.name)).or_default().push(file);
+        }
+        // A shard that is new here follows the others.
+        let any = of_shard.values().find_map(|files| grant_of(files));
+        let any = any.expect("a shard has a file of a log");
+
+        let mut grants = BTreeMap::new();
+        for path in new {
+            let grant = match grants.entry(shard_of(path)) {
                 Entry::Occupied(known) => known.into_mut(),
-                Entry::Vacant(new) if self.gets_limit => new.insert(self.limit.clone()),
-                Entry::Vacant(new) => {
-                    let state = made.join(state_name(shard));
-                    new.insert(Rights::of(&state, &fs::metadata(&state)?)?.within(&self.limit))
+                Entry::Vacant(unknown) => {
+                    let files = of_shard.get(unknown.key()).map_or(&[][..], Vec::as_slice);
+                    let old = grant_of(files).unwrap_or_else(|| any.clone());
+                    let mut rights = if closes { old.rights.closed() } else { old.rights.clone() };
+                    if let Some(source) = &source {
+                        // A backup on a read-only medium must not make the log read-only.
+                        rights = source.guarded(rights.within(&source.files.admitting(READ)), &dir);
+                    }
+                    unknown.insert(self.keeping_service(old, rights, files)?)
                 }
             };
-            self.change(&path, self.group, 0o600, |_| rights.clone())?;
+            let file = open_unfollowed(path)?;
+            if grant.require(&file, path, self.command)?.is_changed {
+                file.sync_all()?;
+            }
         }
-        // The log's owner may have to finish the replacement.
-        self.change(made, self.group, 0o700, |own| own.map(|_| 0))?;
-        self.change(aside, self.dir.gid(), 0o700, |_| self.dir_rights.map(|it| it & !WRITE))
+        Ok(grants.into_values().next().unwrap_or(any))
     }
 
-    /// Gives `path` to the log's owner, with `mode`, and to `group`. Everybody else gets what
-    /// `rights` makes of their present rights.
-    fn change(
+    /// Narrows `old` to `rights`, for all but the service.
+    ///
+    /// That is the owner of `state`, unless an operator has replaced the file, or the service
+    /// writes through a group. It then still owns the lock file or a segment.
+    fn keeping_service(
         &self,
-        path: &Path,
-        group: u32,
-        mode: u32,
-        rights: impl Fn(Rights) -> Rights,
-    ) -> io::Result<()> {
-        let file = open_unfollowed(path)?;
-        let before = file.metadata()?;
-        let rights = rights(Rights::of(path, &before)?);
-        try_set_owner(&file, self.user, group);
-        let after = file.metadata()?;
-        let has_new_owner = (before.uid(), before.gid()) != (after.uid(), after.gid());
-        if rights.for_group(after.gid()).apply(&file, path, mode)? || has_new_owner {
-            file.sync_all()?;
+        old: Grant,
+        mut rights: Rights,
+        files: &[&ListedFile],
+    ) -> io::Result<Grant> {
+        let mut is_known = old.user != ROOT;
+        for ListedFile { name, found, .. } in files {
+            let (shard, user) = (ShardId::of_file(name), found.uid());
+            let is_writers = *name == lock_name(shard) || parse_segment(shard, name).is_some();
+            if is_writers && ![old.user, ROOT].contains(&user) && old.rights.may_write(user) {
+                is_known = true;
+                if !rights.may_write(user) {
+                    rights = rights.with_user(user, READ | WRITE);
+                }
+            }
+        }
+        if let Some(source) = self.source
+            && !is_known
+            && !rights.has_writers_of(&old.rights)
+        {
+            let (source, dir) = (absolute_word(source), absolute_word(self.dir));
+            let reason = format!(
+                "the log belongs to root, and its service may be among the users who can write to \
+                 it but cannot read the backup; the log is unchanged, so let those users read \
+                 {source}, or give the log to its service first: chown -R USER {dir}"
+            );
+            return Err(io::Error::new(ErrorKind::PermissionDenied, reason));
+        }
+        Ok(Grant { rights, ..old })
+    }
+
+    /// Returns the grant of the files.
+    fn in_new_place(&self, made: &Path, new: &[PathBuf], is_private: bool) -> io::Result<Grant> {
+        let found = fs::metadata(self.dir)?;
+        // No file has the empty path, so it counts as a pipe does.
+        let source = self.source.or(is_private.then_some(Path::new("")));
+        let mut copy = CopyPermissions::new(source, self.dir, Some(&found));
+        // Whoever owns the directory is the service, even if an operator owns the backup.
+        copy.keeps_owners = found.uid() != ROOT;
+        let (dir_mode, top) = (fs::metadata(made)?.mode(), Grant::like_dir(self.given)?.rights);
+        let state = made.join(state_name(shard_of(&new[0])));
+        let grant = copy.of_file(&state, dir_mode, &top)?;
+        new.iter().try_for_each(|path| grant.give_durably(path))?;
+        Ok(grant)
+    }
+
+    /// Whoever can write to the new files may have to finish the replacement.
+    fn give_to_dirs(&self, made: &Path, aside: &Path, files: &Grant) -> io::Result<()> {
+        let writers = files.rights.admitting(WRITE);
+        let mut readers = Grant::like_dir(self.dir)?.rights.limited(0o755);
+        for user in writers.named_writers() {
+            readers = readers.with_user(user, 7);
+        }
+        for (path, rights) in [(made, writers), (aside, readers)] {
+            Grant { rights, mode: 0o700, ..*files }.give_durably(path)?;
         }
         Ok(())
     }
+}
+
+fn shard_of(path: &Path) -> ShardId {
+    ShardId::of_file(&path.file_name().unwrap_or_default().to_string_lossy())
+}
+
+/// The grant of the log that has these files: that of `state`, or else what the rest have in common.
+fn grant_of(files: &[&ListedFile]) -> Option<Grant> {
+    let is_state = |file: &&&ListedFile| file.name == state_name(ShardId::of_file(&file.name));
+    if let Some(state) = files.iter().find(is_state) {
+        return Some(Grant::for_file(state.found.uid(), &state.rights));
+    }
+    let rest = files.iter().copied().filter(|file| is_replaced_with_log(&file.name));
+    let owner = rest.clone().find(|file| file.found.uid() != ROOT).or(rest.clone().next())?;
+    Some(Grant::for_file(owner.found.uid(), &common_rights(rest, &owner.found)))
 }

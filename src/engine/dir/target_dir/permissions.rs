@@ -1,53 +1,42 @@
-//! Chooses the owner, the mode and the access control list of a copy, on Unix.
+//! Finds the [`Grant`] of a copy in a new place, on Unix.
 //!
-//! 1. A copy grants no user more access than its source does. A directory above the source that
-//!    keeps users out counts as part of the source's rights, unless it is above the copy as well.
-//! 2. A copy grants no more access than the empty directory or the file that it replaces.
+//! 1. It grants no more than its source and the umask do. Within those limits it has its source's
+//!    list, and none that it has inherited.
+//! 2. An empty directory or a file that it replaces keeps its rights, within those of the source.
 //! 3. It belongs to the owner of what it replaces. If that is root, or if it replaces nothing, it
 //!    belongs to the owner of the source, so that a service can open a copy that root made.
-//! 4. Only root can change an owner. If the group cannot be set either, the group of the copy gets
-//!    only the access that everyone has to the source.
-//! 5. Within these limits, a copy has its source's list, and none that it has inherited. The umask
-//!    limits only a copy without a list, as it would shut out the users that a list names. Nor
-//!    does it limit a restore, whose files the service must be able to write.
 
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
+use std::fs::{self, File, Metadata};
 use std::io;
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::engine::dir::private::closed_mode;
-use crate::io::{DefaultList, ENTER, READ, Rights, WRITE, try_set_owner};
-use crate::segment::name::{is_harmless, is_replaced_with_log, is_replacement};
-
-const ROOT: u32 = 0;
+use crate::engine::dir::private::{closed_dir, file_limit};
+use crate::engine::dir::target_dir::parent_of;
+use crate::engine::dir::target_dir::source::Source;
+use crate::io::{
+    DefaultList, Grant, READ, ROOT, Rights, SETGID, allowed_by_umask, loses_setgid, open_unfollowed,
+};
 
 /// The most that a copy may grant, and its owner.
 #[derive(Debug)]
 pub(crate) struct CopyPermissions {
     /// The user and the group; `None` keeps those of the process.
     owner: Option<(u32, u32)>,
+    /// See [`Grant::keeps_owners`].
+    pub(super) keeps_owners: bool,
     source: Option<Source>,
-    /// Whether the source has no permissions to pass on, and the user has prepared no target.
+    /// The source itself, if it is a directory.
+    source_dir: Option<Model>,
+    /// Whether the source has no permissions to pass on.
     is_private: bool,
-    /// Whether the source has none, and the prepared target gets its [`closed_mode`].
-    closes_target: bool,
     /// The directory or the file that the copy replaces.
     replaced: Option<Model>,
-    ignores_umask: bool,
+    /// The bits of a mode that the umask allows, if that is known.
+    allowed: Option<u32>,
 }
 
-#[derive(Debug)]
-struct Source {
-    owner: (u32, u32),
-    /// The most that a directory of the copy may grant, and the most that a file may.
-    dir: Rights,
-    files: Rights,
-    /// The source itself, if it is a directory.
-    model: Option<Model>,
-}
-
-/// A file or a directory that the copy is to resemble, regardless of the umask.
+/// A file or a directory that the copy is to resemble.
 #[derive(Debug)]
 struct Model {
     mode: u32,
@@ -55,284 +44,205 @@ struct Model {
     default: DefaultList,
 }
 
-/// Finds the rights of the file at a path, which has this metadata.
-type RightsOf = fn(&Path, &Metadata) -> io::Result<Rights>;
-
-impl Source {
-    /// `None` unless `path` is a directory or a file. The copy will be in `parent`.
-    fn of(path: &Path, parent: &Path, rights_of: RightsOf) -> Option<Source> {
-        let found = fs::metadata(path).ok()?;
-        let rights = rights_of(path, &found).ok()?;
-        let (mut new, above) = if found.is_dir() {
-            (Source::of_dir(path, &found, &rights, rights_of)?, path.join(".."))
-        } else if found.is_file() {
-            (Source::of_file(&found, &rights), fs::canonicalize(path).ok()?.parent()?.to_path_buf())
-        } else {
-            return None;
-        };
-        let shared = ancestors(parent);
-        for (path, dir) in ancestors(&above) {
-            if !shared.iter().any(|(_, it)| is_same(it, &dir)) {
-                new.dir = new.dir.within(&rights_of(&path, &dir).ok()?.admitting(ENTER));
-            }
-        }
-        Some(new)
-    }
-
-    fn of_dir(path: &Path, dir: &Metadata, rights: &Rights, rights_of: RightsOf) -> Option<Source> {
-        let mut files = Files::of(path, is_replaced_with_log, rights_of).ok()?;
-        if files.0.is_empty() {
-            // The source of an import has other names.
-            files = Files::of(path, |name| !is_harmless(name), rights_of).ok()?;
-        }
-        // A service may own its files but not their directory.
-        let mut owners = std::iter::once(dir).chain(files.metadata());
-        let owner = owners.find(|it| it.uid() != ROOT).unwrap_or(dir);
-        let (dir, files) = (rights.for_group(owner.gid()), files.common_rights(owner.gid()));
-        Some(Source { owner: (owner.uid(), owner.gid()), dir, files, model: None })
-    }
-
-    fn of_file(file: &Metadata, rights: &Rights) -> Source {
-        let files = rights.within(&rights.admitting(READ));
-        let dir = if files.has_list() {
-            files.map(|granted| if granted == 0 { 0 } else { granted | ENTER })
-        } else {
-            files.admitting(READ)
-        };
-        let files = if files.has_list() { files } else { dir.clone() };
-        Source { owner: (file.uid(), file.gid()), dir, files, model: None }
-    }
-
-    fn has_list(&self) -> bool {
-        self.dir.has_list() || self.files.has_list()
-    }
-
-    /// The most that one file with all the records may grant.
-    fn readers(&self) -> Rights {
-        let files = self.files.admitting(READ);
-        let files = if self.has_list() { self.files.within(&files) } else { files };
-        files.within(&self.dir.admitting(ENTER))
-    }
-}
-
 impl CopyPermissions {
-    /// The permissions for a copy of `source` that gets the path `target`, where it replaces
+    /// The permissions for a copy of `path` that gets the path `target`, where it replaces
     /// `replaced`. The source is a directory or a file. Anything else, such as a pipe, counts as
     /// private.
     pub(crate) fn new(path: Option<&Path>, target: &Path, replaced: Option<&Metadata>) -> Self {
-        let source = path.and_then(|path| {
-            let mut source = Source::of(path, super::parent_of(target), Rights::of)?;
-            if let Some(dir) = fs::metadata(path).ok().filter(Metadata::is_dir) {
-                let (rights, default) = (source.dir.clone(), DefaultList::of(path));
-                source.model = Some(Model { mode: dir.mode(), rights, default });
-            }
-            Some(source)
+        let source = path.and_then(|path| Source::of(path, parent_of(target)));
+        let source_dir = path.zip(source.as_ref()).and_then(|(path, source)| {
+            let mode = fs::metadata(path).ok().filter(Metadata::is_dir)?.mode();
+            Some(Model { mode, rights: source.dir.clone(), default: DefaultList::of(path) })
         });
         let mut owner = source.as_ref().map(|source| source.owner);
-        let has_other_owner = owner.is_some_and(|(user, _)| user != ROOT);
-        if let Some(replaced) = replaced.filter(|it| it.uid() != ROOT || !has_other_owner) {
-            owner = Some((replaced.uid(), replaced.gid()));
+        let mut keeps_owners = false;
+        if let Some(replaced) = replaced {
+            let (user, group) = (replaced.uid(), replaced.gid());
+            owner = match owner {
+                Some((of_source, _)) if user == ROOT && replaced.mode() & SETGID != 0 => {
+                    Some((of_source, group))
+                }
+                Some((of_source, _)) if user == ROOT && of_source != ROOT => owner,
+                _ => Some((user, group)),
+            };
+            // An entry for anybody else could make the copy more open than its source.
+            keeps_owners = user != ROOT && source.as_ref().is_none_or(|it| it.owner.0 == user);
         }
         let replaced = replaced.and_then(|found| {
             let rights = Rights::of(target, found).ok()?;
             Some(Model { mode: found.mode(), rights, default: DefaultList::of(target) })
         });
-        let is_unknown = path.is_some() && source.is_none();
-        let is_private = is_unknown && replaced.is_none();
-        // A log that is in use keeps its readers when its files are replaced.
-        let replaces_log = target.iter().filter_map(|name| name.to_str()).any(is_replacement);
-        let closes_target = is_unknown && replaced.is_some() && !replaces_log;
-        CopyPermissions { owner, source, is_private, closes_target, replaced, ignores_umask: false }
+        CopyPermissions {
+            is_private: path.is_some() && source.is_none(),
+            allowed: allowed_by_umask(),
+            owner,
+            keeps_owners,
+            source,
+            source_dir,
+            replaced,
+        }
     }
 
-    pub(crate) fn ignoring_umask(self, ignores_umask: bool) -> Self {
-        CopyPermissions { ignores_umask, ..self }
-    }
-
-    /// Whether the modes of `source`, or of a directory above it, keep some users from reading it.
+    /// Whether the rights of `source`, or of a directory above it, keep some users from reading it.
     pub(crate) fn is_private(source: &Path) -> bool {
-        // A replica is on another machine, so it shares no directory with the log but the root, and
-        // the ids in a list mean nothing there.
-        let by_mode: RightsOf = |_, found| Ok(Rights::of_mode(found.mode(), found.gid()));
-        let source = Source::of(source, Path::new("/"), by_mode);
+        // A replica is on another machine, so it shares no directory with the log but the root.
+        let source = Source::of(source, Path::new("/"));
         source.is_none_or(|source| source.readers().of_everybody() & READ == 0)
     }
 
-    /// Applies the permissions to a new directory and to everything in it, durably.
-    pub(crate) fn apply_to_dir(&self, dir: &Path) -> io::Result<()> {
-        self.apply_below(dir, true)?;
-        if self.closes_target {
-            let file = open_unfollowed(dir)?;
-            let mode = file.metadata()?.mode() & 0o7777;
-            if closed_mode(mode) != mode {
-                file.set_permissions(Permissions::from_mode(closed_mode(mode)))?;
-                file.sync_all()?;
+    /// Applies the permissions to the new directory `dir` and to everything in it, durably. Returns
+    /// the directory that has the copy now.
+    pub(crate) fn apply_to_dir(&self, dir: &Path) -> io::Result<PathBuf> {
+        let found = fs::metadata(dir)?;
+        let mut top = self.of_dir(dir, &found)?;
+        if let Some(model) = self.replaced.as_ref().or(self.source_dir.as_ref()) {
+            top.mode = model.mode | 0o700;
+        }
+        top.rights = match (&self.replaced, &self.source) {
+            (Some(replaced), Some(source)) => source.dir.within(&replaced.rights),
+            (Some(replaced), None) if self.is_private => closed_dir(&replaced.rights),
+            (Some(replaced), None) => replaced.rights.clone(),
+            (None, None) if self.is_private => top.rights.limited(0),
+            (None, _) => top.rights,
+        }
+        .for_group(self.ids(&found).1);
+        // The content comes first, while the directory still belongs to this process.
+        self.apply_below(dir, &top.rights)?;
+        let keeps_bit = top.mode & SETGID != 0 && top.rights.gid() == found.gid();
+        if keeps_bit && loses_setgid(&found) {
+            let inner = dir.join("setgid");
+            top.create_dir(&inner)?;
+            let made = Grant::like_dir(&inner)?;
+            if made.user == top.user && made.rights.within(&top.rights) == made.rights {
+                return move_into(dir, inner);
+            }
+            fs::remove_dir(&inner)?;
+        }
+        self.give_to_dir(dir, top)?;
+        Ok(dir.to_path_buf())
+    }
+
+    fn apply_below(&self, dir: &Path, top: &Rights) -> io::Result<()> {
+        let allowed = fs::metadata(dir)?.mode();
+        for entry in fs::read_dir(dir)? {
+            let path = entry?.path();
+            let found = fs::symlink_metadata(&path)?;
+            if found.is_dir() {
+                self.apply_below(&path, top)?;
+                self.give_to_dir(&path, self.of_dir(&path, &found)?)?;
+            } else {
+                self.of_file(&path, allowed, top)?.give_durably(&path)?;
             }
         }
         Ok(())
     }
 
-    fn apply_below(&self, path: &Path, is_top: bool) -> io::Result<()> {
+    fn give_to_dir(&self, path: &Path, mut grant: Grant) -> io::Result<()> {
         let file = open_unfollowed(path)?;
-        let before = file.metadata()?;
-        if before.is_dir() {
-            // The content comes first, while the directory still belongs to this process.
-            fs::read_dir(path)?.try_for_each(|it| self.apply_below(&it?.path(), false))?;
-        }
-        let owned = self.set_owner(&file)?;
-        let mut is_changed = (owned.uid(), owned.gid()) != (before.uid(), before.gid());
-
-        let source = self.source.as_ref();
-        let source_dir = source.and_then(|source| source.model.as_ref());
-        let model = if is_top { self.replaced.as_ref().or(source_dir) } else { None };
-        let limit = source.map(|it| if before.is_dir() { &it.dir } else { &it.files });
-        let mut rights = self.rights_of(path, &owned, limit, model)?;
-        let mut is_private = is_top && self.is_private;
-        if before.is_dir() {
-            let defaults = [source_dir, self.replaced.as_ref()].into_iter().flatten();
-            let mut defaults = defaults.map(|model| &model.default);
-            if let Some(default) = defaults.clone().find(|it| it.exists()).or(defaults.next()) {
-                let applied = default.apply(&file, path);
-                // Without that list, the files that the log creates later could be exposed.
-                is_private |= applied.is_err();
-                is_changed |= applied.unwrap_or(false);
+        let mut defaults = self.source_dir.iter().chain(&self.replaced).map(|model| &model.default);
+        let mut is_changed = false;
+        if let Some(default) = defaults.clone().find(|it| it.exists()).or(defaults.next()) {
+            match default.apply(&file, path) {
+                Ok(has_changed) => is_changed = has_changed,
+                // Without that list, the files that a program creates there could be exposed.
+                Err(_) => grant.rights = grant.rights.limited(0),
             }
         }
-        if is_private {
-            rights = Rights::of_mode(0, owned.gid());
-        }
-        // The owner must be able to open the log, and to rename or remove the copy.
-        let needed = if before.is_dir() { 0o700 } else { 0o600 };
-        let mode = model.map_or(before.mode(), |model| model.mode) | needed;
-        if rights.apply(&file, path, mode)? || is_changed {
-            file.sync_all()?;
-        }
-        Ok(())
+        if grant.give(&file, path)?.is_changed || is_changed { file.sync_all() } else { Ok(()) }
+    }
+
+    /// For the new directory at `path`.
+    fn of_dir(&self, path: &Path, found: &Metadata) -> io::Result<Grant> {
+        let rights = match &self.source {
+            Some(source) => source.dir.limited(self.allowed_in(found.mode())),
+            None => Rights::of(path, found)?.owned_by(self.ids(found).1),
+        };
+        Ok(self.grant(found, &rights, found.mode() | 0o700))
+    }
+
+    /// For the new file at `path`, in a copy whose directory gets the rights `top`. The umask, or a
+    /// default list, has left `dir_mode` to the new directory that it is in now.
+    pub(super) fn of_file(&self, path: &Path, dir_mode: u32, top: &Rights) -> io::Result<Grant> {
+        let found = fs::symlink_metadata(path)?;
+        let rights = if let Some(source) = &self.source {
+            source.guarded(source.files.limited(self.allowed_in(dir_mode)), top)
+        } else {
+            let own = Rights::of(path, &found)?.owned_by(self.ids(&found).1);
+            match file_limit(top) {
+                Some(limit) if self.is_private => own.within(&limit),
+                _ => own,
+            }
+        };
+        Ok(self.grant(&found, &rights, 0o600))
     }
 
     /// The mode with which to create an export, before its group is known.
     pub(crate) fn export_mode(&self) -> u32 {
         let Some(source) = &self.source else { return 0o600 };
-        0o600 | ((source.readers().of_everybody() & (READ | WRITE)) * 0o11)
+        Grant::for_file(ROOT, &source.readers()).first_mode()
     }
 
     /// Applies the permissions to a new export, which is at `path`.
     pub(crate) fn apply_to_export(&self, file: &File, path: &Path) -> io::Result<()> {
-        let owned = self.set_owner(file)?;
-        let limit = self.source.as_ref().map(Source::readers);
-        let rights = self.rights_of(path, &owned, limit.as_ref(), self.replaced.as_ref())?;
-        let mode = self.replaced.as_ref().map_or(owned.mode(), |model| model.mode);
-        rights.apply(file, path, mode).map(drop)
-    }
-
-    /// The rights for the new file at `path`, to which the source allows at most `limit`.
-    fn rights_of(
-        &self,
-        path: &Path,
-        found: &Metadata,
-        limit: Option<&Rights>,
-        model: Option<&Model>,
-    ) -> io::Result<Rights> {
-        let gid = found.gid();
-        let Some(limit) = limit.map(|limit| limit.for_group(gid)) else {
-            return match model {
-                Some(model) => Ok(model.rights.for_group(gid)),
-                None => Rights::of(path, found),
-            };
+        let found = file.metadata()?;
+        let rights = match (&self.source, &self.replaced) {
+            (Some(source), Some(replaced)) => source.readers().within(&replaced.rights),
+            (Some(source), None) => source.readers().limited(self.allowed.unwrap_or(found.mode())),
+            (None, Some(replaced)) => replaced.rights.clone(),
+            (None, None) => Rights::of_mode(0, found.gid()),
         };
-        Ok(match model {
-            Some(model) => limit.within(&model.rights),
-            None if self.ignores_umask || self.source.as_ref().is_some_and(Source::has_list) => {
-                limit
-            }
-            None => limit.within(&Rights::of_mode(found.mode(), gid)),
-        })
+        let mode = self.replaced.as_ref().map_or(found.mode(), |model| model.mode);
+        self.grant(&found, &rights, mode).give(file, path).map(drop)
     }
 
-    /// Sets the user and the group as far as this process may. Returns the new metadata.
-    fn set_owner(&self, file: &File) -> io::Result<Metadata> {
-        if let Some((user, group)) = self.owner {
-            // If the group stays, the caller restricts the rights: invariant 4.
-            try_set_owner(file, user, group);
-        }
-        file.metadata()
+    /// What the umask allows in a directory that was created with `mode`. That mode is no proof,
+    /// because a default list takes the place of the umask.
+    fn allowed_in(&self, mode: u32) -> u32 {
+        self.allowed.unwrap_or(0o777) & mode
     }
+
+    /// The user and the group for a new file.
+    fn ids(&self, found: &Metadata) -> (u32, u32) {
+        self.owner.unwrap_or((found.uid(), found.gid()))
+    }
+
+    fn grant(&self, found: &Metadata, rights: &Rights, mode: u32) -> Grant {
+        let (user, group) = self.ids(found);
+        Grant { user, rights: rights.for_group(group), mode, keeps_owners: self.keeps_owners }
+    }
+}
+
+/// Moves the rest of `dir` into its subdirectory `inner`, durably.
+fn move_into(dir: &Path, inner: PathBuf) -> io::Result<PathBuf> {
+    for entry in fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()? {
+        if entry.path() != inner {
+            fs::rename(entry.path(), inner.join(entry.file_name()))?;
+        }
+    }
+    open_unfollowed(&inner)?.sync_all()?;
+    Ok(inner)
 }
 
 #[cfg(feature = "internals")]
 impl crate::engine::options::Builder {
-    /// If `export` is a regular file, revokes the access of users without read access to this log.
-    /// Returns whether its rights changed.
+    /// If `export` is a regular file, revokes the access that this log does not grant. Returns
+    /// whether its rights changed.
     #[doc(hidden)]
     pub fn restrict_export(&self, export: &Path) -> io::Result<bool> {
         let Some(found) = fs::metadata(export).ok().filter(Metadata::is_file) else {
             return Ok(false);
         };
         let real = fs::canonicalize(export).unwrap_or_default();
-        let Some(source) = Source::of(&self.options.dir, super::parent_of(&real), Rights::of)
-        else {
+        let Some(source) = Source::of(&self.options.dir, parent_of(&real)) else {
             return Ok(false);
         };
         let old = Rights::of(export, &found)?;
-        let new = old.within(&source.readers());
-        if new == old {
+        let rights = old.limited(0o666).within(&source.readers());
+        if rights == old.limited(0o666) {
             return Ok(false);
         }
-        let file = crate::open_file(OpenOptions::new().append(true), export)?;
-        new.apply(&file, export, found.mode())
+        let file = crate::open_file(File::options().append(true), export)?;
+        let grant = Grant { user: found.uid(), rights, mode: found.mode(), keeps_owners: false };
+        Ok(grant.give(&file, export)?.is_changed)
     }
-}
-
-/// Some regular files of a directory.
-pub(super) struct Files(Vec<(Metadata, Rights)>);
-
-impl Files {
-    pub(super) fn of(dir: &Path, has: fn(&str) -> bool, rights_of: RightsOf) -> io::Result<Files> {
-        let mut files = Vec::new();
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            // An open log may remove a file at any time.
-            if has(&entry.file_name().to_string_lossy())
-                && let Some(found) = entry.metadata().ok().filter(Metadata::is_file)
-                && let Ok(rights) = rights_of(&entry.path(), &found)
-            {
-                files.push((found, rights));
-            }
-        }
-        Ok(Files(files))
-    }
-
-    pub(super) fn metadata(&self) -> impl Iterator<Item = &Metadata> {
-        self.0.iter().map(|(found, _)| found)
-    }
-
-    /// What all of them grant, for a file of the group `gid`.
-    pub(super) fn common_rights(&self, gid: u32) -> Rights {
-        let most = Rights::of_mode(0o666, gid);
-        let all = self.0.iter().map(|(_, rights)| rights.for_group(gid));
-        all.reduce(|all, next| all.within(&next)).map_or(most.clone(), |all| all.within(&most))
-    }
-}
-
-/// Opens a file or a directory to change its permissions. The owner of the directory above could
-/// replace it with a link, and so make root change another file.
-pub(super) fn open_unfollowed(path: &Path) -> io::Result<File> {
-    crate::open_file(OpenOptions::new().read(true).custom_flags(libc::O_NOFOLLOW), path)
-}
-
-/// `dir` and the directories above it, as far as this process may see them.
-fn ancestors(dir: &Path) -> Vec<(PathBuf, Metadata)> {
-    let mut path = dir.to_path_buf();
-    let mut found = Vec::<(PathBuf, Metadata)>::new();
-    while let Ok(next) = fs::metadata(&path)
-        && !found.last().is_some_and(|(_, last)| is_same(last, &next))
-    {
-        found.push((path.clone(), next));
-        path.push("..");
-    }
-    found
-}
-
-fn is_same(a: &Metadata, b: &Metadata) -> bool {
-    (a.dev(), a.ino()) == (b.dev(), b.ino())
 }

@@ -142,7 +142,7 @@ async fn start(args: &Args, run: &RunArgs) -> Result<(Archive, Archiver, Option<
     let limits = run.lag_bytes_max.as_ref().map_or(limits, |it| limits.lag_bytes_max(it.0));
     let limits = run.idle_max.as_ref().map_or(limits, |it| limits.idle_max(it.0));
     let interval = if run.once { Duration::ZERO } else { run.interval };
-    let archive = location.open(args)?;
+    let archive = location.open_for(args, Some(&log))?;
     location.keep_private(&archive, &log).await?;
     let builder = archive.archiver(consumers).name(&run.name).interval(interval);
     let archiver = builder.limits(limits).take_over(run.take_over).start().await;

@@ -28,14 +28,14 @@ impl TempFile {
             removed => removed?,
         }
         let mut temp = TempFile { storage: Arc::clone(storage), name, file: None };
-        temp.file =
-            Some(create_private(&**storage, &temp.name).map_err(|it| temp.no_space(it, 0))?);
+        let created = storage.open(&temp.name, Access::Create);
+        temp.file = Some(created.map_err(|error| temp.no_space(error, 0))?);
         #[cfg(unix)]
         if storage.dir_file().is_some() {
             let path = storage.real_path(&temp.name);
             let state = storage.real_path(&crate::segment::name::state_name(shard));
-            copy_rights(&state, &path)
-                .map_err(|it| Error::io("set the mode", storage.dir(), it))?;
+            require_rights(&state, &path)
+                .map_err(|error| Error::io("repair", storage.dir(), error))?;
         }
         Ok(temp)
     }
@@ -74,36 +74,11 @@ impl Drop for TempFile {
     }
 }
 
-/// Creates a file that no other user can open. One who did would keep the descriptor, and read the
-/// records through it after the file has got the rights of a private log.
-fn create_private(storage: &dyn Storage, name: &str) -> Result<Box<dyn StorageFile>> {
-    #[cfg(unix)]
-    if storage.dir_file().is_some() {
-        use std::os::unix::fs::OpenOptionsExt;
-        let mut options = std::fs::File::options();
-        options.write(true).create_new(true).mode(0o600);
-        crate::sys::open_file(&options, &storage.real_path(name))
-            .map_err(|error| Error::io("create", storage.dir().join(name), error))?;
-        return storage.open(name, Access::Write);
-    }
-    storage.open(name, Access::Create)
-}
-
-/// Gives the file at `path` the rights of `model`. The operator's umask may be wider or narrower
-/// than that of the service.
+/// Fails unless the log's service can open the file at `path`, which is to replace one of its own.
 #[cfg(unix)]
-fn copy_rights(model: &std::path::Path, path: &std::path::Path) -> std::io::Result<()> {
-    use std::fs;
-    use std::os::unix::fs::MetadataExt;
-
-    let found = fs::metadata(model)?;
-    let file = crate::sys::open_file(fs::File::options().read(true), path)?;
-    crate::io::try_set_owner(&file, found.uid(), found.gid());
-    match crate::io::Rights::of(model, &found)?.apply(&file, path, found.mode() & 0o600) {
-        // A file system without modes, such as FAT, gives every file the same ones.
-        Err(_) if file.metadata()?.mode() == found.mode() => Ok(()),
-        applied => applied.map(drop),
-    }
+fn require_rights(state: &std::path::Path, path: &std::path::Path) -> std::io::Result<()> {
+    let file = crate::io::open_unfollowed(path)?;
+    crate::io::Grant::like_file(state)?.require(&file, path, "ringwal repair ...").map(drop)
 }
 
 /// Bytes that are appended, and then read. They stay in memory while they are few.

@@ -1,0 +1,135 @@
+//! Finds who can read the source of a copy, on Unix.
+//!
+//! A directory above the source that keeps users out counts as part of the source's rights, unless
+//! it is above the copy as well.
+
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use crate::io::{ENTER, READ, ROOT, Rights};
+use crate::segment::name::{is_harmless, is_replaced_with_log};
+
+#[derive(Debug)]
+pub(super) struct Source {
+    /// The user and the group.
+    pub(super) owner: (u32, u32),
+    /// The most that a directory of the copy may grant, and the most that a file may.
+    pub(super) dir: Rights,
+    pub(super) files: Rights,
+}
+
+impl Source {
+    /// `None` unless `path` is a directory or a file. The copy will be in `parent`.
+    pub(super) fn of(path: &Path, parent: &Path) -> Option<Source> {
+        let found = fs::metadata(path).ok()?;
+        let rights = Rights::of(path, &found).ok()?;
+        let (mut new, above) = if found.is_dir() {
+            (Source::of_dir(path, &found, &rights)?, path.join(".."))
+        } else if found.is_file() {
+            (Source::of_file(&found, &rights), fs::canonicalize(path).ok()?.parent()?.to_path_buf())
+        } else {
+            return None;
+        };
+        let shared = ancestors(parent);
+        for (path, dir) in ancestors(&above) {
+            if !shared.iter().any(|(_, it)| is_same(it, &dir)) {
+                new.dir = new.dir.within(&Rights::of(&path, &dir).ok()?.admitting(ENTER));
+            }
+        }
+        Some(new)
+    }
+
+    fn of_dir(path: &Path, dir: &Metadata, rights: &Rights) -> Option<Source> {
+        let mut files = files_in(path, is_replaced_with_log).ok()?;
+        if files.is_empty() {
+            // The source of an import has other names.
+            files = files_in(path, |name| !is_harmless(name)).ok()?;
+        }
+        // A service may own its files but not their directory.
+        let mut owners = std::iter::once(dir).chain(files.iter().map(|file| &file.found));
+        let owner = owners.find(|it| it.uid() != ROOT).unwrap_or(dir);
+        let (dir, files) = (rights.for_group(owner.gid()), common_rights(&files, owner));
+        Some(Source { owner: (owner.uid(), owner.gid()), dir, files })
+    }
+
+    fn of_file(file: &Metadata, rights: &Rights) -> Source {
+        let files = rights.within(&rights.admitting(READ)).limited(0o666);
+        Source { owner: (file.uid(), file.gid()), dir: files.entering(), files }
+    }
+
+    /// The most that one file with all the records may grant.
+    pub(super) fn readers(&self) -> Rights {
+        self.files.within(&self.files.admitting(READ)).within(&self.dir.admitting(ENTER))
+    }
+
+    /// Limits the rights of a file in a directory with the rights `dir`. The files of a private
+    /// source are often readable by all, and only their directory keeps others out. So unless the
+    /// new directory keeps the same users out, each file must do so by itself.
+    pub(super) fn guarded(&self, file: Rights, dir: &Rights) -> Rights {
+        let (admitted, guard) = (dir.admitting(ENTER), self.dir.admitting(ENTER));
+        if admitted.within(&guard) == admitted { file } else { file.within(&guard) }
+    }
+}
+
+/// A regular file of a directory.
+#[derive(Debug)]
+pub(super) struct ListedFile {
+    pub(super) name: String,
+    pub(super) found: Metadata,
+    pub(super) rights: Rights,
+}
+
+pub(super) fn files_in(
+    dir: &Path,
+    has: fn(&str) -> bool) -> io::Result<Vec<ListedFile>> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        // An open log may remove a file at any time, and a damaged one must remain replaceable.
+        if has(&name)
+            && let Ok(found) = entry.metadata().or_else(|_| entry.metadata())
+            && found.is_file()
+            && let Ok(rights) = Rights::of(&entry.path(), &found)
+        {
+            files.push(ListedFile { name, found, rights });
+        }
+    }
+    Ok(files)
+}
+
+/// What all the files grant, for a file with the user and the group of `owner`.
+pub(super) fn common_rights<'a>(
+    files: impl IntoIterator<Item = &'a ListedFile>,
+    owner: &Metadata,
+) -> Rights {
+    let rights = |ListedFile { found, rights, .. }: &ListedFile| {
+        let rights = rights.for_group(owner.gid());
+        // The other files name this user, whose own file needs no such entry.
+        if rights.has_list() && ![owner.uid(), ROOT].contains(&found.uid()) {
+            return rights.with_user(found.uid(), 6);
+        }
+        rights
+    };
+    let all = files.into_iter().map(rights).reduce(|all, next| all.within(&next));
+    all.unwrap_or_else(|| Rights::of_mode(0o666, owner.gid())).limited(0o666)
+}
+
+/// `dir` and the directories above it, as far as this process may see them.
+fn ancestors(dir: &Path) -> Vec<(PathBuf, Metadata)> {
+    let mut path = dir.to_path_buf();
+    let mut found = Vec::<(PathBuf, Metadata)>::new();
+    while let Ok(next) = fs::metadata(&path)
+        && !found.last().is_some_and(|(_, last)| is_same(last, &next))
+    {
+        found.push((path.clone(), next));
+        path.push("..");
+    }
+    found
+}
+
+fn is_same(a: &Metadata, b: &Metadata) -> bool {
+    (a.dev(), a.ino()) == (b.dev(), b.ino())
+}

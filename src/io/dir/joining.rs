@@ -1,0 +1,108 @@
+//! Gives each file that joins a log the [`Grant`] of its `state`.
+//!
+//! No failure here stops a log. A file is created with rights that are too narrow rather than too
+//! wide, and keeps them if they cannot be changed.
+//!
+//! Threading: any thread. The lock is held for no I/O.
+
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
+
+use crate::io::dir::Dir;
+use crate::io::dir::fs::{Entry, OpenMode};
+use crate::io::dir::grant::{Grant, adopt};
+use crate::io::dir::rights::Rights;
+use crate::sync::plain::Mutex;
+
+/// The files that say who may open a log. The others stand in for a `state` that is lost or has yet
+/// to be created.
+const MODELS: [&str; 4] = ["state", "history", "replica", "replica.incomplete"];
+
+/// Creates the files of one directory.
+#[derive(Debug, Default)]
+pub(crate) struct Joining {
+    /// The mode of the last model whose list could be read, and its grant. A list is read by path,
+    /// so a service that has since entered a `chroot` would otherwise shut its readers out.
+    last: Mutex<Option<(u32, Grant)>>,
+}
+
+impl Joining {
+    /// Opens `name` in a mode that may create it.
+    pub(crate) fn create(&self, dir: &Dir, name: &str, mode: OpenMode) -> io::Result<(File, u64)> {
+        match self.grant_for(dir, name) {
+            Ok(Some(grant)) => create_with(dir, name, mode, &grant),
+            Ok(None) => {
+                let (file, bytes) = dir.open(name, mode)?;
+                if is_new(&file) {
+                    let _adopted = dir.real_path().metadata().and_then(|dir| adopt(&file, &dir));
+                }
+                Ok((file, bytes))
+            }
+            // There may be a `state`, and it may be private.
+            Err(_) => dir.open_creating(name, mode, 0o600),
+        }
+    }
+
+    /// Brings the rights of a spare up to date. It may be a segment from long ago.
+    pub(crate) fn renew(&self, dir: &Dir, name: &str, file: &File) {
+        if let Ok(Some(grant)) = self.grant_for(dir, name) {
+            let _given = grant.give(file, &dir.real_path().join(name));
+        }
+    }
+
+    /// `None` if the shard of the file `name` has no log yet.
+    fn grant_for(&self, dir: &Dir, name: &str) -> io::Result<Option<Grant>> {
+        // The names of shard 7 start with `s00007-`.
+        let prefix = name.get(..7).filter(|it| it.starts_with('s') && it.ends_with('-'));
+        for model in MODELS {
+            let model = format!("{}{model}", prefix.unwrap_or_default());
+            let is_missing = |error: &io::Error| error.kind() == ErrorKind::NotFound;
+            let mut found = dir.entry(&model);
+            if found.as_ref().is_err_and(|error| !is_missing(error)) {
+                found = dir.entry(&model);
+            }
+            match found {
+                Ok(found) if found.is_file => return Ok(Some(self.grant_of(dir, &model, found))),
+                Err(error) if !is_missing(&error) => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// For a file like `model`, which has the entry `found`.
+    pub(super) fn grant_of(&self, dir: &Dir, model: &str, found: Entry) -> Grant {
+        let Entry { uid, gid, mode, .. } = found;
+        if let Ok(rights) = Rights::read(&dir.real_path().join(model), mode, gid) {
+            let grant = Grant::for_file(uid, &rights);
+            *self.last.lock() = Some((mode, grant.clone()));
+            return grant;
+        }
+        match &*self.last.lock() {
+            Some((old, grant)) if (*old, grant.user, grant.rights.gid()) == (mode, uid, gid) => {
+                grant.clone()
+            }
+            _ => Grant::for_file(uid, &Rights::of_mode(0, gid)),
+        }
+    }
+}
+
+/// Opens `name` in a mode that may create it, and gives a new file `grant`.
+pub(super) fn create_with(
+    dir: &Dir,
+    name: &str,
+    mode: OpenMode,
+    grant: &Grant,
+) -> io::Result<(File, u64)> {
+    let (file, bytes) = dir.open_creating(name, mode, grant.first_mode())?;
+    if is_new(&file) {
+        let _given = grant.give(&file, &dir.real_path().join(name));
+    }
+    Ok((file, bytes))
+}
+
+/// A lock file may have existed, and may even be a hard link to somebody else's file.
+fn is_new(file: &File) -> bool {
+    file.metadata().is_ok_and(|found| found.len() == 0 && found.nlink() == 1)
+}
