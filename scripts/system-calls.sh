@@ -18,10 +18,10 @@ work=$(mktemp -d "${TMPDIR:-/var/tmp}/ringwal-system-calls.XXXXXX")
 memory=$(mktemp -d /dev/shm/ringwal-system-calls.XXXXXX)
 trap 'rm -rf "$work" "$memory"' EXIT
 
-# traced CODE ARGUMENT...: runs the command, which must exit with CODE.
+# traced CODE ARGUMENT...: runs the command, which must exit with CODE. $fault makes calls fail.
 traced() {
     local code=0
-    (strace -f -qq -o trace "$ringwal" "${@:2}" >out || exit) 2>err || code=$?
+    (strace -f -qq -o trace ${fault:+-e "inject=$fault"} "$ringwal" "${@:2}" >out || exit) 2>err || code=$?
     if [ $code != "$1" ]; then
         echo "FAILED: ringwal ${*:2} exited with $code: $(cat err)"
         exit 1
@@ -66,12 +66,18 @@ life() {
     signalled TERM 0 follow replica --name standby -- "$ringwal" ship log
     traced 0 promote replica
     traced 0 demote replica
-    # A copy writes an access control list only if it needs one.
-    setfacl -m u:4712:rx log || echo "SKIPPED the calls for access control lists: they need setfacl"
+    # A new file gets an access control list only if it needs one.
+    setfacl -R -m u:4712:rX log || echo "SKIPPED the calls for access control lists: they need setfacl"
     traced 0 backup log backup
     traced 0 salvage log --to salvaged
     traced 0 restore backup salvaged
+    # Without hard links, a replacement copies `state`, in one of two ways.
+    fault=linkat:error=EPERM traced 0 restore backup salvaged
+    fault=linkat,copy_file_range:error=EPERM traced 0 restore backup salvaged
     traced 0 salvage salvaged --replace
+    segments=(salvaged/wal-*)
+    printf X | dd of="${segments[0]}" bs=1 seek=100 conv=notrunc status=none
+    traced 0 repair salvaged --from backup
     for subcommand in verify stat history consumers; do traced 0 $subcommand log; done
     traced 0 inspect log --seq 1
     traced 0 dump log --limit 1

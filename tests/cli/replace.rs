@@ -362,7 +362,7 @@ fn a_follower_that_has_continued_never_starts_anew() {
 }
 
 #[test]
-fn the_new_files_get_the_rights_of_their_source_and_the_old_files_whatever_the_umask() {
+fn the_new_files_get_the_rights_of_their_source_and_of_the_old_files_or_else_of_the_umask() {
     let chmod = |dir: &Path, files: u32| {
         for path in support::tree(dir) {
             let mode = if path.is_dir() { 0o775 } else { files };
@@ -378,6 +378,7 @@ fn the_new_files_get_the_rights_of_their_source_and_the_old_files_whatever_the_u
         ("mkdir log && ringwal restore backup log", None, 0o660, 0o660),
     ] {
         for umask in ["077", "000"] {
+            let expected = if old.is_none() && umask == "077" { 0o600 } else { expected };
             let (root, dir) = new_dir();
             fs::set_permissions(&root, fs::Permissions::from_mode(0o755)).unwrap();
             damaged_log_and_backup(root.path());

@@ -1,4 +1,4 @@
-//! System call filters that forbid the call with which a copy reads an access control list.
+//! System call filters that forbid the calls for access control lists.
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
@@ -32,16 +32,39 @@ fn a_copy_whose_list_cannot_be_read_is_private() {
 }
 
 #[test]
-fn no_list_is_read_to_serve_a_follower() {
+fn a_service_that_cannot_read_or_set_lists_continues_with_narrower_files() {
     let case: Case = |dir, backend| {
-        let action = libc::SECCOMP_RET_KILL_PROCESS;
-        if let Err(error) = resource::filter_call(libc::SYS_getxattr, action) {
-            return skip(format!("no system call filter: {error}"));
+        let action = libc::SECCOMP_RET_ERRNO | libc::EPERM as u32;
+        let log = log_with_mode(dir, backend, 0o770);
+        log.close().unwrap();
+        for call in [libc::SYS_getxattr, libc::SYS_fsetxattr] {
+            if let Err(error) = resource::filter_call(call, action) {
+                return skip(format!("no system call filter: {error}"));
+            }
         }
-        let log = log_with_mode(dir, backend, 0o750);
+        let log = builder(dir, backend).open().unwrap();
+        log.append("two").unwrap();
         let replica = Log::builder(dir.with_extension("replica")).replica().unwrap();
         let mut follower = Follower::new(replica, "standby").unwrap();
         support::catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
+        let newest = support::segments(dir).pop().unwrap();
+        assert_eq!(newest.metadata().unwrap().mode() & 0o777, 0o600);
     };
-    run_case("no_list_is_read_to_serve_a_follower", case, None);
+    run_case("a_service_that_cannot_read_or_set_lists_continues_with_narrower_files", case, None);
+}
+
+#[test]
+fn a_service_that_loses_the_right_to_read_lists_keeps_its_readers() {
+    let case: Case = |dir, backend| {
+        let log = log_with_mode(dir, backend, 0o750);
+        log.append("two").unwrap();
+        drop(log.consumer("first").unwrap());
+        let action = libc::SECCOMP_RET_ERRNO | libc::ENOENT as u32;
+        if let Err(error) = resource::filter_call(libc::SYS_getxattr, action) {
+            return skip(format!("no system call filter: {error}"));
+        }
+        drop(log.consumer("second").unwrap());
+        assert_eq!(dir.join("consumer-second.cursor").metadata().unwrap().mode() & 0o777, 0o640);
+    };
+    run_case("a_service_that_loses_the_right_to_read_lists_keeps_its_readers", case, None);
 }

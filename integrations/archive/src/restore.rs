@@ -325,7 +325,14 @@ impl Plan {
     pub fn done_by(&self, replacement: &Replacement) -> Result<Option<Replaced>> {
         let Plan { identity, first_seq, last_seq, last_time_nanos, .. } = *self;
         let checkpoint = self.point.checkpoint.clone();
-        let wanted = Contents::new(identity, &self.log_history, first_seq, last_seq, last_time_nanos, checkpoint);
+        let wanted = Contents::new(
+            identity,
+            &self.log_history,
+            first_seq,
+            last_seq,
+            last_time_nanos,
+            checkpoint,
+        );
         let archived = Lineage::new(identity.id, self.log_history.origin());
         Ok(replacement.done(&identity.into(), |_, log| {
             // An excerpt can have the same contents as a plain restore.

@@ -97,7 +97,12 @@ impl LinkedDir for WritableDir {
 
 /// Replaces the lock file `name`, which the caller holds, with an empty one that is locked too.
 /// Nothing is synced, because no lock outlasts a crash.
-pub(crate) fn replace_lock_file(dir: &Dir, joining: &Joining, name: &str, old: &Metadata) -> io::Result<File> {
+pub(crate) fn replace_lock_file(
+    dir: &Dir,
+    joining: &Joining,
+    name: &str,
+    old: &Metadata,
+) -> io::Result<File> {
     let temp = copy_name(name);
     // If a leftover cannot be removed, the creation fails.
     let _removed = dir.remove(&temp);

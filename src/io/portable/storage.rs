@@ -260,7 +260,11 @@ impl Storage for StdStorage {
         let file = self.open_file(name, access)?;
         #[cfg(unix)]
         if access != Access::Read {
-            let dir = WritableDir { dir: Arc::clone(&self.dir), kept: Arc::clone(&self.kept), joining: Arc::clone(&self.joining) };
+            let dir = WritableDir {
+                dir: Arc::clone(&self.dir),
+                kept: Arc::clone(&self.kept),
+                joining: Arc::clone(&self.joining),
+            };
             return Ok(Box::new(WritableFile::new(dir, file, name)));
         }
         Ok(Box::new(file))

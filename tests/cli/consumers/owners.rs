@@ -187,7 +187,7 @@ mod rights {
         let output = tail_with_umask("077", &program, &dir).uid(READER).gid(READERS).output();
         assert_exit(&output.unwrap(), 0);
         let cursor = dir.join("consumer-audit.cursor");
-        assert_eq!(fs::metadata(&cursor).unwrap().mode() & 0o777, 0o640);
+        assert_eq!(fs::metadata(&cursor).unwrap().mode() & 0o757, 0o640);
         let list = |group| {
             Command::new(&program).arg("consumers").arg(&dir).uid(WRITER).gid(group).output()
         };
@@ -197,5 +197,10 @@ mod rights {
             return support::skipped!("a writer outside the group: it needs setfacl and lists");
         }
         assert_exit(&list(WRITER).unwrap(), 0);
+        // The group bits are the list's mask, and no right of the group.
+        let can_write = |user, group| {
+            Command::new("test").arg("-w").arg(&cursor).uid(user).gid(group).status().unwrap()
+        };
+        assert!(can_write(WRITER, WRITER).success() && !can_write(4714, READERS).success());
     }
 }

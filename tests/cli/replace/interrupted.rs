@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use ringwal::streams::Streams;
+use ringwal::streams::{StreamBatch, Streams};
 use ringwal::{Error, Log};
 use support::short_or_full;
 
@@ -174,7 +174,9 @@ fn a_salvage_that_finishes_one_with_as_many_records_does_not_report_its_own_resu
     let streams = Streams::open(&dir).unwrap();
     let stream = streams.stream(7).unwrap();
     (0..4).for_each(|_| _ = stream.append("data").unwrap());
-    stream.append_batch(["in the", "middle"]).unwrap();
+    let mut batch = StreamBatch::new();
+    batch.append(7, "in the").unwrap().append(7, "middle").unwrap();
+    streams.write(&batch).unwrap();
     (0..4).for_each(|_| _ = stream.append("data").unwrap());
     drop(stream);
     streams.close().unwrap();

@@ -173,9 +173,17 @@ impl Site {
         for user in CHECKED {
             let mut find = user.command();
             find.arg("find").args(found.keys()).current_dir(self.dir.path());
-            find.args(["-readable", "-printf", "r%p
-", ",", "-writable", "-printf", "w%p
-"]);
+            find.args([
+                "-readable",
+                "-printf",
+                "r%p
+",
+                ",",
+                "-writable",
+                "-printf",
+                "w%p
+",
+            ]);
             for line in String::from_utf8(find.output().unwrap().stdout).unwrap().lines() {
                 let openers = found.get_mut(&line[1..]).unwrap();
                 let is_read = line.starts_with('r');

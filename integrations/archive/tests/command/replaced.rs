@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ringwal::cli_support::anew::Anew;
 use ringwal::replication::ShardId;
-use ringwal::{Error as LogError, Seq};
+use ringwal::{Error as LogError, Log, Seq};
 use ringwal_archive::object_store::local::LocalFileSystem;
 use ringwal_archive::{Archive, Archiver, Error};
 
@@ -173,7 +173,7 @@ fn a_restore_that_finishes_one_of_a_twin_archive_installs_its_own_records() {
     let it = Fixture::local();
     for (name, record) in [("a", "secret"), ("b", "erased")] {
         let mut log = Log::builder(it.path(name)).rebuild(Seq::FIRST).unwrap();
-        log.push(Seq::FIRST, 1_000_000, record.as_bytes()).unwrap();
+        log.push(1_000_000, [record]).unwrap();
         log.finish().unwrap();
         it.json(&format!("run {name} URL-{name} --once"));
     }

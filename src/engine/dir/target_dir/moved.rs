@@ -120,27 +120,33 @@ impl Move<'_> {
 
     /// Narrows `old` to `rights`, for all but the service.
     ///
-    /// That is the owner of `state`, unless an operator has replaced the file, or the service
-    /// writes through a group. It then still owns the lock file or a segment.
+    /// That is usually the owner of `state`. But if an operator has replaced the file, the service
+    /// has an entry in its list, and still owns the directory unless that is root's. And a service
+    /// that writes through a group owns the lock file or a segment.
     fn keeping_service(
         &self,
         old: Grant,
         mut rights: Rights,
         files: &[&ListedFile],
     ) -> io::Result<Grant> {
-        let mut is_known = old.user != ROOT;
+        let of_dir = fs::metadata(self.dir)?.uid();
+        let mut users = old.rights.named_writers();
+        users.retain(|user| *user == of_dir || of_dir == ROOT && old.user != ROOT);
         for ListedFile { name, found, .. } in files {
             let (shard, user) = (ShardId::of_file(name), found.uid());
             let is_writers = *name == lock_name(shard) || parse_segment(shard, name).is_some();
             if is_writers && ![old.user, ROOT].contains(&user) && old.rights.may_write(user) {
-                is_known = true;
-                if !rights.may_write(user) {
-                    rights = rights.with_user(user, READ | WRITE);
-                }
+                users.push(user);
+            }
+        }
+        for &user in &users {
+            if !rights.may_write(user) {
+                rights = rights.with_user(user, READ | WRITE);
             }
         }
         if let Some(source) = self.source
-            && !is_known
+            && old.user == ROOT
+            && users.is_empty()
             && !rights.has_writers_of(&old.rights)
         {
             let (source, dir) = (absolute_word(source), absolute_word(self.dir));

@@ -81,9 +81,7 @@ pub(super) struct ListedFile {
     pub(super) rights: Rights,
 }
 
-pub(super) fn files_in(
-    dir: &Path,
-    has: fn(&str) -> bool) -> io::Result<Vec<ListedFile>> {
+pub(super) fn files_in(dir: &Path, has: fn(&str) -> bool) -> io::Result<Vec<ListedFile>> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir)? {
         let entry = entry?;

@@ -7,7 +7,7 @@ use support::rights::{Case, SHARED, Site, cases};
 
 use crate::command::{assert_exit, damage_the_middle, stderr};
 
-const APPEND: &str = "seq 5 | ringwal append log --window 1 --segment-bytes 256KiB";
+const APPEND: &str = "seq 101 105 | ringwal append log --window 1 --segment-bytes 256KiB";
 /// A command after these words finds no access control lists on its file system.
 const WITHOUT_LISTS: &str = "strace -f -o /dev/null -e trace=getxattr,fsetxattr \
                              -e inject=getxattr,fsetxattr:error=EOPNOTSUPP";
@@ -96,7 +96,7 @@ fn a_copy_in_a_new_place_is_no_more_open_than_its_source_and_the_umask() {
 fn a_private_copy_stays_private_in_a_directory_that_cannot_be_closed_and_keeps_its_group() {
     let Some(site) = site("a_private_copy_stays_private_in_a_directory") else { return };
     let follow = "ringwal follow copy --name db2 --once -- ringwal ship log";
-    for (owner, mode) in [("0:0", 777), ("5001:5001", 1777), ("0:5001", 757), ("5001:6000", 2755)] {
+    for (owner, mode) in [("0:0", 777), ("5001:5001", 1777), ("0:6000", 757), ("5001:6000", 2755)] {
         for script in [
             follow,
             "ringwal export log | ringwal import --from jsonl - copy",
@@ -193,7 +193,11 @@ fn a_restore_does_not_lock_out_a_service_that_writes_through_a_group() {
     let refused = site.run(Root, 0o022, restore);
     assert_exit(&refused, 2);
     assert!(stderr(&refused).contains("chown -R USER"), "{}", stderr(&refused));
-    site.must(Root, 0o022, &format!("cp -a log other; chown -R 5005 other; ringwal restore backup other"));
+    site.must(
+        Root,
+        0o022,
+        &format!("cp -a log other; chown -R 5005 other; ringwal restore backup other"),
+    );
     site.must(Member, 0o022, "seq 3 | ringwal append other");
 
     // Its segments show who the service is.

@@ -71,7 +71,7 @@ fn the_copies_of_a_private_log_are_private_in_any_directory_and_keep_its_group()
         (Service, 0o022, "chmod 777 $1"),
         (Root, 0o000, "chmod 1777 $1"),
         (Root, 0o022, "chown 5001:5001 $1"),
-        (Service, 0o022, "chown 0:5001 $1; chmod 757 $1"),
+        (Service, 0o022, "chown 0:6000 $1; chmod 757 $1"),
         (Service, 0o022, "chown 5001:6000 $1; chmod 2755 $1"),
     ] {
         begin(&site, PRIVATE);
@@ -100,7 +100,9 @@ fn the_copies_of_a_private_log_are_private_in_any_directory_and_keep_its_group()
 #[test]
 fn an_event_log_that_another_user_restores_for_the_service_is_the_services() {
     let Some(site) = Site::new(PROGRAM, "an_event_log_that_another_user_restores") else { return };
-    for (user, options) in [(Root, ""), (Root, "--replace"), (Operator, ""), (Operator, "--replace")] {
+    for (user, options) in
+        [(Root, ""), (Root, "--replace"), (Operator, ""), (Operator, "--replace")]
+    {
         site.clear();
         let config = WalConfig { dir: site.path("log"), ..WalConfig::default() };
         WalHandle::open(config).unwrap().0.shutdown().unwrap();

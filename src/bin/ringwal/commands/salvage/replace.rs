@@ -5,9 +5,11 @@ use std::process::ExitCode;
 use ringwal::cli_support::replaced::{AFTER_SALVAGE, describe};
 use ringwal::cli_support::{Maker, NewLog, Replacement, absolute_word};
 use ringwal::replication::ShardId;
-use ringwal::{Error, Log};
+use ringwal::streams::Step;
+use ringwal::{Builder, Error, Log};
 
 use crate::commands::salvage::args::SalvageArgs;
+use crate::commands::salvage::report::Outcome;
 use crate::commands::salvage::steps::{
     conclude, is_replica, options, print_report, refusal, search, write,
 };
@@ -71,6 +73,7 @@ fn report_interrupted(
             require_log(old_dir, shard).map_err(Failure::from).and_then(|()| search(args, old_dir))
         && outcome.has_repair()
         && outcome.next_seq() == next_seq
+        && is_mended_alike(&outcome, Log::builder(&done.dir).shard(shard))?
     {
         print_report(args, &outcome)?;
         return conclude(args, &outcome, Some(&args.dir), Some(&done)).map(Some);
@@ -85,6 +88,19 @@ fn report_interrupted(
         "the interrupted salvage is finished, but these options do not give its result, so its \
          loss is unknown; to see it, run `ringwal salvage {old} --dry-run` with that run's options"
     )))
+}
+
+/// Whether `log` has filled the gaps of its streams if `outcome` does, and cut them if it does not.
+/// Both can take the same number of records, and those that fill a gap come first.
+fn is_mended_alike(outcome: &Outcome, log: Builder) -> Result<bool, Error> {
+    if outcome.filled.is_empty() && outcome.cut.is_empty() {
+        return Ok(true);
+    }
+    let mut reader = log.kind(None).read_only()?;
+    reader.seek(outcome.found.next_seq);
+    let Some(first) = reader.next().transpose()? else { return Ok(false) };
+    let is_filled = matches!(Step::of(first.data()), Some((_, Step::Record { .. })));
+    Ok(is_filled != outcome.filled.is_empty())
 }
 
 /// Fails for a replica. Its salvage is an ordinary log, which would be a second leader.
