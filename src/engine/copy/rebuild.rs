@@ -277,8 +277,8 @@ impl Rebuild {
         }
     }
 
-    /// Gives a new directory mode 0700, and closes an existing one that admits every user, for
-    /// records that have no source with permissions. This has no effect outside Unix.
+    /// Gives a new directory mode 0700, and closes an existing one that admits every user, or else
+    /// its files, for records that have no source with permissions. It has no effect outside Unix.
     pub fn make_private(&mut self) {
         // No file has this path, so it counts as a pipe does.
         self.permissions_from("");

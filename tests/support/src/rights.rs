@@ -67,15 +67,24 @@ pub struct Case {
     pub sharing: &'static str,
 }
 
-/// Every user with every sharing that admits them. A short run gives each pair one of the umasks.
+/// Every user with every umask and every sharing that admits them. A short run has each user, each
+/// umask and each sharing at least once.
 pub fn cases() -> Vec<Case> {
-    const UMASKS: [u32; 3] = [0o077, 0o022, 0o000];
+    use User::{Operator, Root, Service};
+    const SHORT: [(User, u32); 6] = [
+        (Root, 0o000),
+        (Operator, 0o077),
+        (Service, 0o022),
+        (Operator, 0o022),
+        (Service, 0o000),
+        (Operator, 0o077),
+    ];
     let mut cases = Vec::new();
     for (row, sharing) in SHARINGS.into_iter().enumerate() {
-        for (column, user) in [User::Service, User::Root, User::Operator].into_iter().enumerate() {
-            for turn in 0..short_or_full(1, UMASKS.len()) {
-                if row > 0 || user != User::Operator {
-                    let umask = UMASKS[(row + column + turn) % UMASKS.len()];
+        for user in [Service, Root, Operator] {
+            for umask in [0o077, 0o022, 0o000] {
+                let is_admitted = row > 0 || user != Operator;
+                if short_or_full(SHORT[row] == (user, umask), is_admitted) {
                     cases.push(Case { user, umask, sharing });
                 }
             }

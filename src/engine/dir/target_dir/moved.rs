@@ -162,10 +162,15 @@ impl Move<'_> {
 
     /// Returns the grant of the files.
     fn in_new_place(&self, made: &Path, new: &[PathBuf], is_private: bool) -> io::Result<Grant> {
-        let found = fs::metadata(self.dir)?;
+        // The subdirectory of an event log may be new, and then belongs to this process.
+        let mut place = self.given;
+        if fs::metadata(place)?.uid() == ROOT {
+            place = self.dir;
+        }
+        let found = fs::metadata(place)?;
         // No file has the empty path, so it counts as a pipe does.
         let source = self.source.or(is_private.then_some(Path::new("")));
-        let mut copy = CopyPermissions::new(source, self.dir, Some(&found));
+        let mut copy = CopyPermissions::new(source, place, Some(&found));
         // Whoever owns the directory is the service, even if an operator owns the backup.
         copy.keeps_owners = found.uid() != ROOT;
         let (dir_mode, top) = (fs::metadata(made)?.mode(), Grant::like_dir(self.given)?.rights);

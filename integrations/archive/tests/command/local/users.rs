@@ -1,6 +1,7 @@
 //! Every command that creates files, as the service, as root and as an operator.
 
 use std::os::unix::fs::MetadataExt;
+use std::process::Stdio;
 
 use ringwal::Log;
 use ringwal::wal::{WalConfig, WalHandle};
@@ -27,7 +28,7 @@ fn begin(site: &Site, case: Case) {
 
 fn follow(site: &Site, user: User, umask: u32, arguments: &str) {
     let script = format!("exec {RESTORE} {arguments} --follow");
-    Running::start(&mut site.command(user, umask, &script)).wait_for("caught up");
+    Running::start(site.command(user, umask, &script).stderr(Stdio::null())).wait_for("caught up");
 }
 
 #[test]
