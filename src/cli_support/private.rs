@@ -62,13 +62,12 @@ impl ArchiveDir {
     ///
     /// # Errors
     ///
-    /// If the name of a new folder cannot be synced.
+    /// If the archive's rights cannot be read, or the name of a new folder cannot be synced.
     pub fn prepare(&self, object: &Path) -> io::Result<()> {
         #[cfg(unix)]
-        if let (Some(folders), Ok(files)) = (object.parent(), self.grant(false)) {
+        if let Some((folders, files)) = object.parent().zip(self.grant(false)?) {
             let mut path = self.dir.clone();
             for name in folders {
-                let parent = crate::open_file(std::fs::File::options().read(true), &path)?;
                 path.push(name);
                 let grant = Grant { rights: files.rights.entering(), ..files };
                 // The store reports why a folder cannot be created.
@@ -80,7 +79,8 @@ impl ArchiveDir {
                 }
                 if is_new {
                     // The store syncs the name only of a folder that it has created itself.
-                    parent.sync_all().inspect_err(|_| drop(std::fs::remove_dir(&path)))?;
+                    let synced = open_unfollowed(&path.join("..")).and_then(|it| it.sync_all());
+                    synced.inspect_err(|_| drop(std::fs::remove_dir(&path)))?;
                 }
             }
         }
@@ -91,7 +91,7 @@ impl ArchiveDir {
     ///
     /// # Errors
     ///
-    /// If it is unknown whether the archive is new.
+    /// If the archive's rights cannot be read.
     pub fn complete(&self, object: &Path) -> io::Result<()> {
         #[cfg(unix)]
         {
@@ -100,14 +100,20 @@ impl ArchiveDir {
             if is_first && let Ok(file) = open_unfollowed(&path) {
                 let _adopted = self.dir.metadata().and_then(|dir| adopt(&file, &dir));
             }
-            let _given = self.grant(is_first).and_then(|grant| grant.give_durably(&path));
+            if let Some(grant) = self.grant(is_first)? {
+                let _given = grant.give_durably(&path);
+            }
         }
         Ok(())
     }
 
+    /// `None` if the archive has no first object.
     #[cfg(unix)]
-    fn grant(&self, is_first: bool) -> io::Result<Grant> {
-        let mut grant = Grant::like_file(&self.dir.join(MODEL))?;
+    fn grant(&self, is_first: bool) -> io::Result<Option<Grant>> {
+        let mut grant = match Grant::like_file(&self.dir.join(MODEL)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            grant => grant?,
+        };
         if self.is_private {
             let dir = Grant::like_dir(&self.dir)?.rights;
             // Any other directory that is open once it has entries was opened on purpose.
@@ -116,7 +122,7 @@ impl ArchiveDir {
                 grant.rights = grant.rights.within(&limit);
             }
         }
-        Ok(grant)
+        Ok(Some(grant))
     }
 }
 

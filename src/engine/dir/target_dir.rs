@@ -97,6 +97,7 @@ pub(crate) fn parent_of(path: &Path) -> &Path {
 }
 
 /// Whether `dir` is the directory in which the new log of a replacement is made.
+#[cfg(unix)]
 pub(crate) fn is_draft(dir: &Path) -> bool {
     dir.iter().nth_back(2).and_then(|name| name.to_str()).is_some_and(is_replacement)
 }

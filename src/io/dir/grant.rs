@@ -111,11 +111,20 @@ impl Grant {
             return Ok(given);
         }
         let user = self.user;
-        let reason = format!(
-            "the log's service might be unable to open the new files, because this user cannot \
-             give them the owner of `state`, and they cannot get an access control list; the log \
-             is unchanged, so run this as root or as its owner: sudo -u '#{user}' {command}"
-        );
+        let reason = if file.metadata()?.uid() == user && user != ROOT {
+            format!(
+                "the log has other writers than its owner, and the new files cannot get the access \
+                 control list that admits them; the log is unchanged, so let them read any backup \
+                 that it is to get, or give all its files to the service with `chown -R` and \
+                 `setfacl -R -b`; then run: {command}"
+            )
+        } else {
+            format!(
+                "the log's service might be unable to open the new files, because this user cannot \
+                 give them the owner of `state`, and they cannot get an access control list; the \
+                 log is unchanged, so run this as root or as its owner: sudo -u '#{user}' {command}"
+            )
+        };
         Err(io::Error::new(ErrorKind::PermissionDenied, reason))
     }
 

@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{Entry, OpenMode};
-use crate::io::dir::grant::{Grant, adopt};
+use crate::io::dir::grant::{Grant, ROOT, adopt};
 use crate::io::dir::rights::Rights;
 use crate::sync::plain::Mutex;
 
@@ -30,6 +30,10 @@ pub(crate) struct Joining {
 impl Joining {
     /// Opens `name` in a mode that may create it.
     pub(crate) fn create(&self, dir: &Dir, name: &str, mode: OpenMode) -> io::Result<(File, u64)> {
+        // Root must not take a lock file from a consumer that can only read `state`.
+        if mode == OpenMode::Lock && dir.entry(name).is_ok_and(|found| found.uid != ROOT) {
+            return dir.open(name, mode);
+        }
         match self.grant_for(dir, name) {
             Ok(Some(grant)) => create_with(dir, name, mode, &grant),
             Ok(None) => {

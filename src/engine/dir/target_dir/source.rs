@@ -119,7 +119,8 @@ pub(super) fn common_rights<'a>(
 fn ancestors(dir: &Path) -> Vec<(PathBuf, Metadata)> {
     let mut path = dir.to_path_buf();
     let mut found = Vec::<(PathBuf, Metadata)>::new();
-    while let Ok(next) = fs::metadata(&path)
+    // One failed look must not hide a directory that keeps users out.
+    while let Ok(next) = fs::metadata(&path).or_else(|_| fs::metadata(&path))
         && !found.last().is_some_and(|(_, last)| is_same(last, &next))
     {
         found.push((path.clone(), next));

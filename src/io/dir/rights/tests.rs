@@ -37,7 +37,7 @@ proptest! {
         let named = own.naming_group(limit.gid);
         for user in 0..=IDS {
             for member_of in 0..1 << IDS {
-                let of = |rights| granted(rights, user, member_of);
+                let of = |rights: &Rights| granted(rights, user, member_of);
                 prop_assert_eq!(of(&both) & !(of(&own) & of(&limit)), 0);
                 prop_assert_eq!(of(&moved) & !of(&own), 0);
                 prop_assert_eq!(own.of_everybody() & !of(&own), 0);

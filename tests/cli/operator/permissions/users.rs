@@ -208,6 +208,30 @@ fn a_restore_does_not_lock_out_a_service_that_writes_through_a_group() {
 }
 
 #[test]
+fn a_consumer_that_can_only_read_the_log_keeps_its_files_when_root_looks_at_them() {
+    let Some(site) = site("a_consumer_that_can_only_read_the_log_keeps_its_files") else { return };
+    begin(&site, "chgrp -R 6000 $1; chmod g+r $1/*; chmod g+rwx $1");
+    let tail = "ringwal tail log --consumer audit";
+    site.must(Member, 0o077, tail);
+    site.must(Root, 0o022, &format!("{APPEND}; ringwal consumers log; {tail}; {APPEND}"));
+    site.must(Member, 0o077, tail);
+    site.must(Service, 0o022, "ringwal consumers log --reset audit --from first");
+}
+
+#[test]
+fn without_lists_a_restore_is_refused_until_a_second_writer_can_read_the_backup() {
+    let Some(site) = site_with_strace("without_lists_a_restore_is_refused") else { return };
+    begin(&site, "chgrp -R 6000 $1; chmod -R g+rwX $1");
+    site.must(Member, 0o022, APPEND);
+    let restore = format!("{WITHOUT_LISTS} ringwal restore backup log");
+    let refused = site.run(Root, 0o077, &format!("ringwal backup log backup; {restore}"));
+    assert_exit(&refused, 2);
+    assert!(stderr(&refused).contains("let them read"), "{}", stderr(&refused));
+    site.must(Root, 0o077, &format!("chmod -R g+rX backup; {restore}"));
+    site.must(Member, 0o022, APPEND);
+}
+
+#[test]
 fn an_undone_replacement_on_a_file_system_without_links_keeps_the_rights_of_state() {
     let Some(site) = site_with_strace("an_undone_replacement") else { return };
     let mut undone = 0;
