@@ -147,8 +147,8 @@ impl Grant {
     }
 }
 
-/// If root has created `file` in the directory `dir`, where no log says whose it is, gives it to the
-/// owner of that directory. Returns whether it has.
+/// If root has created `file` in the directory `dir`, where no log says whose it is, gives it to
+/// the owner of that directory. Returns whether it has.
 pub(crate) fn adopt(file: &File, dir: &Metadata) -> io::Result<bool> {
     let new = file.metadata()?;
     // A shared directory does not tell whose log this is.

@@ -58,8 +58,8 @@ impl Maker {
 /// What identifies the source of a restored log.
 ///
 /// Numbers and times do not: an edited import keeps them. But each backup, import, salvage and open
-/// begins an epoch with a random id, and a restore records its source's newest epoch just before its
-/// own. The other fields show how far the source had come in that epoch.
+/// begins an epoch with a random id, and a restore records its source's newest epoch just before
+/// its own. The other fields show how far the source had come in that epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contents {
     epoch: Option<u64>,

@@ -198,7 +198,7 @@ fn shard_of(path: &Path) -> ShardId {
     ShardId::of_file(&path.file_name().unwrap_or_default().to_string_lossy())
 }
 
-/// The grant of the log that has these files: that of `state`, or else what the rest have in common.
+/// The grant of the log that has these files: that of `state`, or else what the rest share.
 fn grant_of(files: &[&ListedFile]) -> Option<Grant> {
     let is_state = |file: &&&ListedFile| file.name == state_name(ShardId::of_file(&file.name));
     if let Some(state) = files.iter().find(is_state) {
