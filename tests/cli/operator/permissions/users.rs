@@ -193,11 +193,7 @@ fn a_restore_does_not_lock_out_a_service_that_writes_through_a_group() {
     let refused = site.run(Root, 0o022, restore);
     assert_exit(&refused, 2);
     assert!(stderr(&refused).contains("chown -R USER"), "{}", stderr(&refused));
-    site.must(
-        Root,
-        0o022,
-        &format!("cp -a log other; chown -R 5005 other; ringwal restore backup other"),
-    );
+    site.must(Root, 0o022, "cp -a log other; chown -R 5005 other; ringwal restore backup other");
     site.must(Member, 0o022, "seq 3 | ringwal append other");
 
     // Its segments show who the service is.
