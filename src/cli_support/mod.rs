@@ -32,6 +32,8 @@ pub use crate::engine::copy::shard_set::ShardSet;
 pub use crate::engine::dir::log_dir::log_dir;
 pub use crate::engine::dir::look::{exists, is_directory};
 pub use crate::engine::manifest::state_file::state_bytes;
+pub use crate::engine::manifest::history_file::check_history;
+pub use crate::engine::manifest::warnings::on_warning;
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;

@@ -104,6 +104,10 @@ pub(crate) struct EpochLink {
 /// - The file `history` has 32 KiB. If it is missing, damaged or cannot be written, the log still
 ///   opens, and begins a new history when it can. A promotion, however, fails if it cannot write
 ///   the file. An unrecognizable file of that name is renamed to `history.replaced`.
+/// - If the disk keeps failing to read it, a writer removes the file and sets
+///   [`Recovery::history_lost`](crate::Recovery::history_lost). A repair and a salvage do without
+///   it. Anything else that needs it, such as a backup or a consumer, fails with
+///   [`Error::Io`](crate::Error::Io) until the log is reopened or you remove the file.
 /// - A salvaged or imported log begins a new history, whose first epoch inherits its records. But
 ///   one that has the old records with their numbers keeps the epochs, under a new origin.
 /// - A [`Position`](crate::Position) alone has no epochs. [`tail_after`](crate::Log::tail_after)

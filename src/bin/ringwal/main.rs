@@ -55,6 +55,7 @@ fn run() -> Result<ExitCode, Failure> {
     if args.command.is_long_running() {
         signal::without_signals(say_in_background);
     }
+    ringwal::cli_support::on_warning(|text| say_also(format_args!("warning: {text}")));
     advice::remember_shard(&matches);
     shards::check_default_shard(&matches)?;
     args.command.run()

@@ -6,8 +6,11 @@
 //! 1. The file is durable before a `state` relies on it, and is replaced in one step.
 //! 2. A `state` that does not name the file does not use it. An earlier release clears the name,
 //!    and can then undo the cuts in the file.
-//! 3. A missing or damaged file stops nothing. The next open restores it from the segments' salts.
+//! 3. A missing, damaged or unreadable file stops nothing. The next open restores it from the
+//!    segments' salts.
 
+use crate::engine::manifest::small_file::{describe, twice};
+use crate::engine::manifest::warnings::warn;
 use crate::error::{Error, Result};
 use crate::format::{State, older_cuts};
 use crate::io::{Access, Storage};
@@ -20,10 +23,14 @@ pub(crate) fn load(storage: &dyn Storage, state: &mut State) -> Result<()> {
     if !state.cuts.lacks_older() {
         return Ok(());
     }
-    let cuts = match read(storage, ShardId(state.shard)) {
+    let cuts = match twice(|| read(storage, ShardId(state.shard))) {
         Ok(bytes) => older_cuts::decode(state.log_id, &bytes),
         Err(error) if error.is_shortage() => return Err(error),
-        Err(_) => None,
+        Err(error) if error.is_missing() => None,
+        Err(error) => {
+            warn(format!("{}; the log's next writer restores it", describe(&error)));
+            None
+        }
     };
     state.cuts.load_older(cuts.into_iter().flatten());
     Ok(())

@@ -8,13 +8,21 @@
 //!    It must never claim the records of a writer that it does not list.
 //! 4. The exception is a lack of space for the copy of a hard-linked file, which is an error.
 //!    Truncating linked segments would free no space, so giving the history up would gain nothing.
+//! 5. A history that cannot be read is not a missing one. Only what must work on a failing disk
+//!    treats it as lost, with a warning. Anything else fails, because a copy made without the
+//!    history could no longer be compared with the log.
+
+use std::io;
+use std::path::Path;
 
 use crate::clock::Clock;
+use crate::engine::manifest::small_file::{Content, describe, twice};
 use crate::engine::manifest::state_file::StateFile;
-use crate::error::{Error, Result};
+use crate::engine::manifest::warnings::warn;
+use crate::error::{Error, Result, calls};
 use crate::format::history::lineage;
 use crate::format::{Epoch, EpochReason, History, LogTime, State};
-use crate::io::{Access, Storage, StorageFile, Uncached};
+use crate::io::{Access, StdStorage, Storage, Uncached};
 use crate::random::random_bytes;
 use crate::segment::name::{history_name, replaced_history_name, state_name};
 use crate::seq::Seq;
@@ -34,13 +42,6 @@ pub(crate) fn new_epoch(reason: EpochReason, after: Seq, end_nanos: Option<u64>)
     Ok(Epoch { id: id.max(1), reason, after, previous_end: after, time_nanos, previous_end_nanos })
 }
 
-fn read(file: &dyn StorageFile) -> Result<Vec<u8>> {
-    let mut bytes = vec![0; FILE_BYTES + 1];
-    let len = file.read_at(&mut bytes, 0)?;
-    bytes.truncate(len);
-    Ok(bytes)
-}
-
 /// The slot that `state` names, and its history.
 fn current(bytes: &[u8], state: &State) -> Option<(usize, History)> {
     let slots = bytes.chunks(SLOT_BYTES).take(2).map(History::decode).enumerate();
@@ -50,42 +51,101 @@ fn current(bytes: &[u8], state: &State) -> Option<(usize, History)> {
     named.max_by_key(|(_, it)| it.time.noted.wall_nanos)
 }
 
-/// The history that `state` names: invariant 2. Fails only if the process is short of descriptors
-/// or memory, which says nothing about the file.
-pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
+/// What `decode` finds in the file; `None` also if that is missing.
+fn find<T>(
+    storage: &dyn Storage,
+    shard: ShardId,
+    decode: impl Fn(&[u8]) -> Option<T>,
+) -> Result<Option<T>> {
+    twice(|| match storage.open(&history_name(shard), Access::Read) {
+        Err(error) if error.is_missing() => Ok(None),
+        file => Content::read(&*file?, FILE_BYTES)?.find(&decode),
+    })
+}
+
+fn find_current(storage: &dyn Storage, state: &State) -> Result<History> {
     if state.epoch() == 0 {
         return Ok(History::default());
     }
-    let bytes = read_if_possible(storage, ShardId(state.shard))?;
-    Ok(current(&bytes, state).map(|(_, it)| it).unwrap_or_default())
+    let found = find(storage, ShardId(state.shard), |bytes| current(bytes, state))?;
+    Ok(found.map(|(_, history)| history).unwrap_or_default())
 }
 
-/// The slot with the later epoch, for a log that has lost its `state`. Fails as [`load`] does.
-pub(crate) fn load_newest(storage: &dyn Storage, shard: ShardId) -> Result<History> {
-    let bytes = read_if_possible(storage, shard)?;
-    let slots = bytes.chunks(SLOT_BYTES).take(2).filter_map(History::decode);
-    Ok(slots.max_by_key(|it| it.epochs().last().map(|epoch| epoch.time_nanos)).unwrap_or_default())
-}
-
-/// Whether either slot has an origin with the mark of a salvage, for a log that has lost its
-/// `state`. Fails as [`load`] does.
-pub(crate) fn has_mark(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
-    let bytes = read_if_possible(storage, shard)?;
-    let mut origins = bytes.chunks(SLOT_BYTES).filter_map(|slot| History::decode(slot)?.origin());
-    Ok(origins.any(|id| lineage::is_marked(&id)))
-}
-
-/// The bytes of the file; none if it is missing or cannot be read.
-fn read_if_possible(storage: &dyn Storage, shard: ShardId) -> Result<Vec<u8>> {
-    match storage.open(&history_name(shard), Access::Read).and_then(|file| read(&*file)) {
-        Err(error) if error.is_shortage() => Err(error),
-        bytes => Ok(bytes.unwrap_or_default()),
+/// Replaces a failure to read the file with `None` and a warning. A lack of descriptors or memory
+/// says nothing about the file, and stays an error.
+fn unless_lost<T>(found: Result<T>) -> Result<Option<T>> {
+    match found {
+        Err(error @ Error::Io { .. }) if !error.is_shortage() => {
+            warn(format!("{}; the log's history counts as lost", describe(&error)));
+            Ok(None)
+        }
+        found => found.map(Some),
     }
 }
 
+/// The history that `state` names: invariant 2. Fails if it cannot be read: invariant 5.
+pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
+    find_current(storage, state).map_err(|error| match &error {
+        Error::Io { path, source, .. } if !error.is_shortage() => {
+            let exit = match source.kind() {
+                io::ErrorKind::PermissionDenied => "give that file the permissions of `state`",
+                _ => {
+                    "if the error remains, check the disk, and remove that file, which holds no \
+                     record; the log's next writer then begins a new history"
+                }
+            };
+            let explained = io::Error::new(source.kind(), format!("{source}; {exit}"));
+            Error::io(calls::READ, path, explained)
+        }
+        _ => error,
+    })
+}
+
+/// Like [`load`], but a history that cannot be read counts as lost. Fails only if the process is
+/// short of descriptors or memory.
+pub(crate) fn load_or_lose(storage: &dyn Storage, state: &State) -> Result<History> {
+    Ok(unless_lost(find_current(storage, state))?.unwrap_or_default())
+}
+
+/// Warns if the history of the log in `dir` cannot be read, for a command that does not need it.
+pub fn check_history(dir: &Path, state: &State) {
+    // The command meets a shortage itself.
+    let _warned = load_or_lose(&StdStorage::new(dir), state);
+}
+
+/// Removes the file if the history cannot be read, and returns whether it did. Otherwise it would
+/// fail the consumers and the copies of a log that its writer has opened.
+pub(crate) fn remove_if_lost(storage: &dyn Storage, state: &State) -> Result<bool> {
+    let is_lost = unless_lost(find_current(storage, state))?.is_none();
+    if is_lost {
+        storage.remove(&history_name(ShardId(state.shard)))?;
+    }
+    Ok(is_lost)
+}
+
+/// The slot with the later epoch, for a log that has lost its `state`. Fails as [`load_or_lose`]
+/// does.
+pub(crate) fn load_newest(storage: &dyn Storage, shard: ShardId) -> Result<History> {
+    let newest = |bytes: &[u8]| {
+        let slots = bytes.chunks(SLOT_BYTES).filter_map(History::decode);
+        slots.max_by_key(|it| it.epochs().last().map(|epoch| epoch.time_nanos))
+    };
+    Ok(unless_lost(find(storage, shard, newest))?.flatten().unwrap_or_default())
+}
+
+/// Whether either slot has an origin with the mark of a salvage, for a log that has lost its
+/// `state`. Fails as [`load_or_lose`] does.
+pub(crate) fn has_mark(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
+    let is_marked = |bytes: &[u8]| {
+        let origins = bytes.chunks(SLOT_BYTES).filter_map(|slot| History::decode(slot)?.origin());
+        origins.map(|id| lineage::is_marked(&id)).max()
+    };
+    Ok(unless_lost(find(storage, shard, is_marked))?.flatten().unwrap_or(false))
+}
+
 /// Makes `history` durable, and names it in `state`, which the caller must then write. If the file
-/// cannot be written, `state` names no history (invariant 3). Fails as [`load`] does, and if there
-/// is no space to copy a hard-linked file (invariant 4).
+/// cannot be written, `state` names no history (invariant 3). Fails as [`load_or_lose`] does, and
+/// if there is no space to copy a hard-linked file (invariant 4).
 pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
     let is_new = history.id() != 0 && history.id() != state.epoch();
     let written = if is_new { write(storage, state, history) } else { Ok(()) };
@@ -97,7 +157,10 @@ pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History)
         {
             return Err(error);
         }
-        Err(_) => 0,
+        Err(error) => {
+            warn(format!("the log's history cannot be stored, and counts as lost: {error}"));
+            0
+        }
     };
     state.set_epoch(epoch);
     Ok(())
@@ -110,7 +173,7 @@ pub(crate) fn stage_epoch(
     epoch: Epoch,
     time: LogTime,
 ) -> Result<()> {
-    let mut history = load(storage, state)?;
+    let mut history = load_or_lose(storage, state)?;
     history.time = time;
     history.begin(epoch, state.log_id);
     stage(storage, state, &history)
@@ -119,7 +182,7 @@ pub(crate) fn stage_epoch(
 /// Durably replaces the log time of the current history, if there is one. Returns false if `state`
 /// names one that cannot be read.
 pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> Result<bool> {
-    let mut history = load(storage, state)?;
+    let mut history = load_or_lose(storage, state)?;
     history.time = time;
     if history.id() != 0 {
         write(storage, state, &history)?;
@@ -137,21 +200,32 @@ pub(crate) fn adopt_time(storage: &dyn Storage, state: &State, history: &History
 /// Writes `history` to the slot that `state` does not name.
 fn write(storage: &dyn Storage, state: &State, history: &History) -> Result<()> {
     assert_ne!(history.id(), 0, "`state` cannot name a history without an id");
+    twice(|| write_once(storage, state, history))
+}
+
+fn write_once(storage: &dyn Storage, state: &State, history: &History) -> Result<()> {
     let shard = ShardId(state.shard);
     let name = history_name(shard);
     if storage.list()?.contains(&name) {
         let file = storage.open(&name, Access::Write)?;
         // If the current slot were only in the cache, this would overwrite the durable one.
-        let bytes = read(&Uncached(&*file))?;
+        let Content { bytes, failure } = Content::read(&Uncached(&*file), FILE_BYTES)?;
         if let Some((slot, _)) = current(&bytes, state) {
-            file.write_at(&history.to_bytes(), ((1 - slot) * SLOT_BYTES) as u64)?;
+            let mut encoded = history.to_bytes();
+            if failure.is_some() {
+                // A write of whole blocks replaces a bad one. Any other would have to read it.
+                encoded.resize(SLOT_BYTES, 0);
+            }
+            file.write_at(&encoded, ((1 - slot) * SLOT_BYTES) as u64)?;
             return file.sync();
         }
         drop(file);
         // Earlier releases left this name to the user.
-        match History::has_magic(&bytes) || bytes.iter().all(|&byte| byte == 0) {
-            true => storage.remove(&name)?,
-            false => storage.rename(&name, &replaced_history_name(shard))?,
+        let is_blank = failure.is_none() && bytes.iter().all(|&byte| byte == 0);
+        if History::has_magic(&bytes) || is_blank {
+            storage.remove(&name)?;
+        } else {
+            storage.rename(&name, &replaced_history_name(shard))?;
         }
     }
     create(storage, shard, history)
@@ -224,41 +298,4 @@ pub(crate) fn begin(
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-    use crate::clock::Reading;
-    use crate::io::{SimDisk, SimFault};
-
-    #[test]
-    fn the_durable_slot_is_not_overwritten_while_a_newer_one_is_only_in_the_cache() {
-        let time = |wall_nanos| {
-            let mut time = LogTime::default();
-            let now = Reading { wall_nanos, ..Reading::default() };
-            time.resume(now, Seq::NONE, None, Duration::ZERO);
-            time
-        };
-        let mut misleading = 0;
-        for seed in 0..20 {
-            let disk = SimDisk::new(seed);
-            let mut state = StateFile::first_state(ShardId::SINGLE, None, 1).unwrap();
-            let epoch = new_epoch(EpochReason::Open, Seq::NONE, None).unwrap();
-            stage_epoch(&disk, &mut state, epoch, time(1)).unwrap();
-            let before = disk.calls();
-            note_time(&disk, &state, time(2)).unwrap();
-            // The sync is the last call.
-            disk.fail_at(disk.calls() - before - 1, SimFault::Errno(5));
-            assert!(note_time(&disk, &state, time(3)).is_err());
-            let file = disk.open("history", Access::Read).unwrap();
-            let durable = read(&Uncached(&*file)).unwrap();
-            let (slot, _) = current(&durable, &state).unwrap();
-            let (cached_slot, _) = current(&read(&*file).unwrap(), &state).unwrap();
-            misleading += usize::from(cached_slot != slot);
-            note_time(&disk, &state, time(4)).unwrap();
-            let kept = slot * SLOT_BYTES..(slot + 1) * SLOT_BYTES;
-            assert!(read(&*file).unwrap()[kept.clone()] == durable[kept], "seed {seed}");
-        }
-        assert!(misleading > 0);
-    }
-}
+mod tests;

@@ -6,6 +6,8 @@
 //! | `known_slots` | notices a second writer by the state that it has stored |
 //! | `cuts_file` | loads and replaces the cuts for which `state` has no space |
 //! | `history_file` | loads and extends the history that `state` names |
+//! | `small_file` | reads a file that the log can do without, past passing errors and bad blocks |
+//! | `warnings` | tells a command that such a file was given up |
 //! | `step_writer` | stores a step of the wall clock in both files |
 //! | `log_clock` | measures the age of a record in log time |
 //! | `checkpoint` | the user's checkpoint |
@@ -18,6 +20,8 @@ pub(crate) mod history_file;
 pub(crate) mod identity;
 pub(crate) mod known_slots;
 pub(crate) mod log_clock;
+pub(crate) mod small_file;
 pub(crate) mod state_file;
 pub(crate) mod step_writer;
 pub(crate) mod summary;
+pub(crate) mod warnings;

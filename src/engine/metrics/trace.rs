@@ -88,7 +88,7 @@ mod events {
         let verdict = recovery.verdict;
         let first_seq = recovery.first_seq.get();
         let last_seq = recovery.last_seq.get();
-        if verdict == Verdict::Corrupt || !recovery.losses.is_empty() {
+        if verdict == Verdict::Corrupt || !recovery.losses.is_empty() || recovery.history_lost {
             warn!(%log, first_seq, last_seq, ?verdict, "opened, with losses: {recovery}");
         } else {
             info!(%log, first_seq, last_seq, ?verdict, "opened: {recovery}");

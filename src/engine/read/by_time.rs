@@ -12,6 +12,7 @@
 //!
 //! Threading: one owner.
 
+use std::sync::Arc;
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -22,6 +23,7 @@ use crate::engine::Log;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::{StateWatch, with_history};
 use crate::engine::for_readers::sparse_index::Neighbours;
+use crate::engine::manifest::history_file;
 use crate::engine::read::reader::Reader;
 use crate::error::{Error, Result};
 use crate::format::{BatchHeader, History, LogTime};
@@ -78,7 +80,8 @@ impl Reader {
     pub fn seq_at_time(&self, time: SystemTime) -> Result<Seq> {
         let since = time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, nanos);
         let place = |nanos: u64, _| nanos.cmp(&since).min(Ordering::Equal);
-        match self.select_by_time(Seq::FIRST..=self.end, place)?.next() {
+        self.require_open()?;
+        match self.select(self.history()?, Seq::FIRST..=self.end, place).next() {
             Some(range) => Ok(*range?.start()),
             None => self.damage().map_or(Ok(self.end.next()), Err),
         }
@@ -86,7 +89,8 @@ impl Reader {
 
     /// The ranges of `seqs` whose batches `place` finds `Equal`, in ascending order. It gets the
     /// result of [`History::wall_time_of`], and returns `Less` for a batch that is too early, and
-    /// `Greater` for one that is too late. Nothing follows an error.
+    /// `Greater` for one that is too late. Nothing follows an error. A history that cannot be read
+    /// counts as lost, with a warning, so that the records of a failing disk can be printed.
     #[doc(hidden)]
     pub fn select_by_time<F: FnMut(u64, RangeInclusive<u64>) -> Ordering>(
         &self,
@@ -94,9 +98,24 @@ impl Reader {
         place: F,
     ) -> Result<impl Iterator<Item = Result<RangeInclusive<Seq>>> + use<F>> {
         self.require_open()?;
-        let history = self.history()?;
+        let history = match self.history() {
+            Err(error) => {
+                let Some(watch) = self.watch()? else { return Err(error) };
+                history_file::load_or_lose(&*self.files.storage, &watch.state()?.0)?
+            }
+            Ok(history) => history,
+        };
+        Ok(self.select(history, seqs, place))
+    }
+
+    fn select<F: FnMut(u64, RangeInclusive<u64>) -> Ordering>(
+        &self,
+        history: History,
+        seqs: RangeInclusive<Seq>,
+        place: F,
+    ) -> impl Iterator<Item = Result<RangeInclusive<Seq>>> + use<F> {
         let next = self.first_seq().max(self.files.truncated_before).max(*seqs.start());
-        Ok(Selection {
+        Selection {
             reader: self.fork(next),
             next,
             last: self.end.min(*seqs.end()),
@@ -104,18 +123,20 @@ impl Reader {
             history,
             place,
             found: VecDeque::new(),
-        })
+        }
+    }
+
+    fn watch(&self) -> Result<Option<Arc<StateWatch>>> {
+        match &self.segments {
+            Segments::Fixed(_, watch) => Ok(watch.clone()),
+            Segments::Live(_) => StateWatch::open(&*self.files.storage, self.shard),
+        }
     }
 
     /// The log's current history, which covers every record of the reader unless a cut removed it.
     fn history(&self) -> Result<History> {
-        let storage = &*self.files.storage;
-        let watch = match &self.segments {
-            Segments::Fixed(_, watch) => watch.clone(),
-            Segments::Live(_) => StateWatch::open(storage, self.shard)?,
-        };
-        let Some(watch) = watch else { return Ok(History::default()) };
-        Ok(with_history(storage, || Ok(watch.state()?.0))?.1)
+        let Some(watch) = self.watch()? else { return Ok(History::default()) };
+        Ok(with_history(&*self.files.storage, || Ok(watch.state()?.0))?.1)
     }
 
     /// The verified header of the batch that has record `seq`, if a search finds it.

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::recovery::copies::{Copies, refuse_orphaned_marker};
 use crate::engine::recovery::recovered::{OnBatch, Recovered, list};
@@ -111,6 +112,7 @@ pub(crate) fn recover_showing(
         repair::apply(storage, shard, &plan, &mut recovered.state, &recovered.segments)?;
         if let Some(state) = &recovered.state {
             recovered.report.set_identity(state.current());
+            recovered.report.history_lost = history_file::remove_if_lost(storage, state.current())?;
         }
     }
     recovered.report.elapsed = start.elapsed();

@@ -61,7 +61,7 @@ impl Skip {
         let most = sealed.len().saturating_sub(usize::from(is_void));
         let mut count = live[1..].partition_point(|(next, _)| next - 1 <= covered).min(most);
         let recent = match window.filter(|_| count > 0) {
-            Some(window) => Some((window, history_file::load(storage, state)?)),
+            Some(window) => Some((window, history_file::load_or_lose(storage, state)?)),
             None => None,
         };
         // The first batch of a segment bounds the times of all earlier ones.

@@ -20,6 +20,7 @@ use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::reading::verified;
 use crate::output::stdio::{print, say};
+use crate::output::view::history_of;
 use crate::util::text::count;
 
 const LIMITS: [&str; 2] = ["retain_bytes", "retain_age"];
@@ -78,7 +79,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     let before = match args.before {
         Some(before) => Seq::new(before),
         None => {
-            let history = Log::builder(&dir).shard(shard).consumers().history().unwrap_or_default();
+            let history = history_of(Log::builder(&dir).shard(shard))?;
             retained_from(&args.retention, (&stats, &history), auxiliary_bytes(&dir, shard), max)?
         }
     };

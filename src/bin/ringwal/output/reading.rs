@@ -20,7 +20,7 @@ use crate::output::records::print_each;
 use crate::output::selection::{Order, Selection};
 use crate::output::stdio::say_also;
 use crate::output::times::{report_doubt, report_freed};
-use crate::output::view::View;
+use crate::output::view::{View, warn_of_lost_history};
 
 /// Leaves out some records of the range.
 type Filter<'a> = Option<&'a dyn Fn(&Record) -> bool>;
@@ -153,6 +153,7 @@ pub(crate) fn verified_at(
     shard: ShardId,
     rate: Option<u64>,
 ) -> ringwal::Result<Recovery> {
+    warn_of_lost_history(dir, shard);
     let progress = Progress::of_bytes(segment_bytes(dir, shard));
     let (log, on_bytes) = (Log::builder(dir).shard(shard), |bytes| progress.add(bytes));
     let report = match rate {

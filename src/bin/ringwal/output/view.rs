@@ -11,8 +11,9 @@
 
 use std::path::{Path, PathBuf};
 
+use ringwal::cli_support::check_history;
 use ringwal::format::State;
-use ringwal::replication::ShardId;
+use ringwal::replication::{History, ShardId};
 use ringwal::{Builder, Corruption, Error, Log, Reader, Recovery, Result, Seq, Verdict};
 
 use crate::options::old_kind::read_state;
@@ -107,6 +108,21 @@ impl View {
         let log = log_arguments(&self.dir);
         let advice = format!("run `ringwal backup {log} NEWDIR`, and read that copy");
         Failure::overtaken(&error, &advice)
+    }
+}
+
+/// The history of a log, which is empty if that has no valid `state`.
+pub(crate) fn history_of(log: Builder) -> Result<History> {
+    match log.consumers().history() {
+        Err(error @ Error::Io { .. }) => Err(error),
+        history => Ok(history.unwrap_or_default()),
+    }
+}
+
+/// Warns if the log's history cannot be read, for a command that works without it.
+pub(crate) fn warn_of_lost_history(dir: &Path, shard: ShardId) {
+    if let Some(state) = read_state(dir, shard) {
+        check_history(dir, &state);
     }
 }
 

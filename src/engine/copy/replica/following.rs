@@ -3,11 +3,19 @@
 use super::Replica;
 use crate::engine::read::tail::Span;
 use crate::error::Result;
+use crate::seq::Seq;
 
 impl Replica {
     /// False on a simulated disk, where nothing may depend on the time.
     pub(crate) fn has_clock(&self) -> bool {
         self.is_on_disk
+    }
+
+    /// Notes that the replica's source has the records up to `seq`, and that the caller has received
+    /// those up to `received`. Only for the archive.
+    #[doc(hidden)]
+    pub fn note_source_end(&mut self, seq: Seq, received: Seq) {
+        self.note_leader_end(seq, received);
     }
 
     /// The segments, oldest first.

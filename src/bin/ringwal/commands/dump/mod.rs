@@ -17,7 +17,7 @@ use crate::output::exit::Failure;
 use crate::output::reading::Reading;
 use crate::output::records::write_formatted;
 use crate::output::selection::Order;
-use crate::output::view::View;
+use crate::output::view::{View, warn_of_lost_history};
 
 /// `ringwal dump`.
 #[derive(Debug, clap::Args)]
@@ -82,6 +82,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     let view = View::open(&dir, shard, args.range.is_part() || args.reverse)?;
+    warn_of_lost_history(&dir, shard);
     let kind = view.recovery().kind;
     if let Some(other) = kind.filter(|kind| *kind != Kind::Streams && args.of.stream.is_some()) {
         let dir = dir.display();

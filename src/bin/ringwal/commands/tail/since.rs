@@ -8,7 +8,7 @@ use ringwal::{Record, Result};
 
 use crate::commands::tail::source::Source;
 use crate::output::times::start_at_time;
-use crate::output::view::View;
+use crate::output::view::{View, history_of};
 
 /// Judges each batch by its own time. Times can fall after a restart, and in an import.
 pub(super) struct Since {
@@ -24,7 +24,7 @@ impl Since {
         let mut view = View::open(dir, shard, true)?;
         let log = view.log();
         let source = start_at_time(&mut view, nanos, |seq| Source::open_tail(&log, seq.into()))?;
-        let history = view.log().consumers().history().unwrap_or_default();
+        let history = history_of(view.log())?;
         Ok((source, Since { nanos, history, last: Cell::new(None) }))
     }
 
