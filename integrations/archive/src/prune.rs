@@ -169,7 +169,9 @@ impl Archive {
             begins.insert(number);
         }
         let mut ranges = vec![(LOG, entries.clone())];
-        if self.find_listed(&self.prefix.clone().join(LARGE), |_| true).await?.is_some() {
+        let large = self.prefix.clone().join(LARGE);
+        // An archive can have been copied from a local store to another.
+        if self.is_local() || self.find_listed(&large, |_| true).await?.is_some() {
             let large = (self.pack_of(entries.start)..=kept_pack).map(|pack| self.entries_of(pack));
             ranges.extend(large.map(|it| (LARGE, *it.start()..entries.end.min(it.end() + 1))));
         }

@@ -6,10 +6,10 @@
 //! 3. Every write is create-only.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{ErrorKind, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
@@ -63,7 +63,8 @@ pub(crate) struct Seen {
     pub(crate) pack: AtomicU64,
     /// Whether the store has refused to delete the originals of packed entries.
     pub(crate) keeps_originals: AtomicBool,
-    is_local: AtomicBool,
+    /// The archive's directory, once the store has answered with a file.
+    dir: OnceLock<std::path::PathBuf>,
     retry_notice: Mutex<Option<Instant>>,
 }
 
@@ -202,7 +203,12 @@ impl Archive {
 
     /// Whether the store has answered with a file, so that its folders are directories.
     pub(crate) fn is_local(&self) -> bool {
-        self.seen.is_local.load(Relaxed)
+        self.seen.dir.get().is_some()
+    }
+
+    /// The number of parts of `path` below the prefix.
+    fn depth_of(&self, path: &Path) -> usize {
+        path.parts().count() - self.prefix.parts().count()
     }
 
     pub(crate) fn attempts(&self) -> Attempts<'_> {
@@ -296,10 +302,11 @@ impl Archive {
                 }
             }
             GetResultPayload::File(mut file, name) => {
-                self.seen.is_local.store(true, Relaxed);
+                let dir = name.ancestors().nth(self.depth_of(&part.path)).unwrap_or(&name);
+                self.seen.dir.get_or_init(|| dir.to_path_buf());
                 part.file = Some(name);
                 let mut bytes = std::mem::take(&mut part.bytes);
-                part.bytes = blocking(OP, wanted, move || {
+                part.bytes = blocking(OP, timeout_for(wanted), move || {
                     file.seek(SeekFrom::Start(from))?;
                     file.take(wanted).read_to_end(&mut bytes).map(|_| bytes)
                 })
@@ -313,11 +320,11 @@ impl Archive {
     /// may come from a write whose sync of the directory failed or never ran.
     pub(crate) async fn sync_name(&self, object: &Part) -> Result<()> {
         let Some(file) = object.file.as_ref().filter(|_| cfg!(unix)) else { return Ok(()) };
-        let depth = object.path.parts().count() - self.prefix.parts().count();
+        let depth = self.depth_of(&object.path);
         let sync = || {
             let dirs: Vec<_> = file.ancestors().skip(1).take(depth).map(Into::into).collect();
             let sync = |dir: &std::path::PathBuf| std::fs::File::open(dir)?.sync_all();
-            blocking("write to", 0, move || dirs.iter().try_for_each(sync))
+            blocking("write to", TIMEOUT, move || dirs.iter().try_for_each(sync))
         };
         self.retrying(sync).await
     }
@@ -419,6 +426,40 @@ impl Archive {
         };
         self.retrying(list).await
     }
+
+    /// The names in the directory of `folder` that are `wanted`; none unless the store is local.
+    pub(crate) async fn local_names(
+        &self,
+        folder: &Path,
+        wanted: impl Fn(&str) -> bool + Clone + Send + 'static,
+    ) -> Result<Vec<String>> {
+        let Some(mut dir) = self.seen.dir.get().cloned() else { return Ok(Vec::new()) };
+        for part in folder.parts().skip(self.prefix.parts().count()) {
+            dir.push(part.as_ref());
+        }
+        let read = || {
+            let dir = dir.clone();
+            let wanted = wanted.clone();
+            blocking("list", LOCAL_LIST_TIMEOUT, move || names_in(&dir, wanted))
+        };
+        self.retrying(read).await
+    }
+}
+
+fn names_in(dir: &std::path::Path, wanted: impl Fn(&str) -> bool) -> std::io::Result<Vec<String>> {
+    let entries = match std::fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries?,
+    };
+    let mut names = Vec::new();
+    for entry in entries {
+        if let Ok(name) = entry?.file_name().into_string()
+            && wanted(&name)
+        {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 /// The reply that the client has taken for "already exists". It does so with every 409.
@@ -433,13 +474,13 @@ fn timeout_for(bytes: u64) -> Duration {
     TIMEOUT + Duration::from_secs(bytes / BYTES_PER_SECOND_MIN)
 }
 
-/// Runs a call on a local store's files, which transfers `bytes`.
+/// Runs a call on a local store's files.
 async fn blocking<T: Send + 'static>(
     op: &'static str,
-    bytes: u64,
+    timeout: Duration,
     call: impl FnOnce() -> std::io::Result<T> + Send + 'static,
 ) -> Result<T> {
-    let done = tokio::time::timeout(timeout_for(bytes), tokio::task::spawn_blocking(call)).await;
+    let done = tokio::time::timeout(timeout, tokio::task::spawn_blocking(call)).await;
     let done = done.map_err(|error| Error::store(op, error))?;
     done.map_err(|error| Error::store(op, error))?.map_err(|error| Error::store(op, error))
 }

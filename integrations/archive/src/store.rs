@@ -15,6 +15,8 @@
 //!    reply. So the caller reads it.
 //! 2. The newest entry and all begin entries are in `log/`.
 //! 3. Nothing depends on the order of a listing.
+//! 4. A listing alone proves no absence. That of a local store silently leaves out a file whose
+//!    `stat` fails, and a restore would then end early. A request for the object reports the error.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -43,6 +45,10 @@ pub(crate) const SWEPT: &str = "swept";
 pub(crate) const FLOOR: &str = "floor";
 pub(crate) const CLOCK: &str = "clock";
 const COPY: &str = ".copy";
+
+fn number_in(name: &str) -> Option<u64> {
+    name.trim_end_matches(COPY).parse().ok()
+}
 
 impl Archive {
     fn folder(&self, folder: &str, number: u64) -> Path {
@@ -104,15 +110,27 @@ impl Archive {
         after: u64,
     ) -> Result<(BTreeMap<u64, u64>, Option<u64>)> {
         let number = |path: &Path| {
-            let number = path.filename()?.trim_end_matches(COPY).parse().ok()?;
+            let number = number_in(path.filename()?)?;
             let is_ours = (after + 1..NUMBER_MAX).contains(&number)
                 && (*path == self.path(folder, number) || *path == self.floor_paths(number)[1]);
             is_ours.then_some(number)
         };
         let prefix = self.folder(folder, after + 1);
         let offset = self.path(folder, after);
-        let (page, has_more) = self.list_page(&prefix, &offset, number).await?;
+        let (mut page, has_more) = self.list_page(&prefix, &offset, number).await?;
         let next = page.keys().next_back().copied().filter(|_| has_more);
+        // Invariant 4.
+        let covered = after + 1..=next.unwrap_or(NUMBER_MAX);
+        let is_covered = move |name: &str| number_in(name).is_some_and(|it| covered.contains(&it));
+        for name in self.local_names(&prefix, is_covered).await? {
+            let path = prefix.clone().join(name);
+            if let Some(number) = number(&path)
+                && !page.contains_key(&number)
+                && let Some(meta) = self.head(&path).await?
+            {
+                page.insert(number, meta.size);
+            }
+        }
         Ok((page, next))
     }
 
@@ -136,6 +154,12 @@ impl Archive {
     pub(crate) async fn last_after(&self, folder: &str, after: u64) -> Result<u64> {
         let mut last = after;
         self.list(folder, after, |number, _| last = number).await?;
+        // Invariant 4. Only these folders have consecutive numbers.
+        if folder == LOG || folder == PACK {
+            while self.head(&self.path(folder, last + 1)).await?.is_some() {
+                last += 1;
+            }
+        }
         Ok(last)
     }
 
@@ -221,9 +245,12 @@ impl Archive {
             let is_hidden = meta.location.filename().is_some_and(|name| name.starts_with('.'));
             !(meta.location == self.prefix && meta.size == 0 || is_hidden)
         };
-        let Some(other) = self.find_listed(&self.prefix, is_content).await? else {
-            return Ok(false);
-        };
+        let mut other = self.find_listed(&self.prefix, is_content).await?;
+        if other.is_none() {
+            // Invariant 4. Here no name is known that could be asked for.
+            other = self.find_listed(&self.prefix, is_content).await?;
+        }
+        let Some(other) = other else { return Ok(false) };
         // Another archiver may have created the archive between the two requests.
         if self.has_format().await? {
             return Ok(true);
