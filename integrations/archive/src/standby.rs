@@ -11,7 +11,7 @@ use crate::divergence::has_other_epoch;
 use crate::entry::{self, Header};
 use crate::error::{Error, Result, require_process};
 use crate::history::History;
-use crate::store::Archive;
+use crate::store::{Archive, LOG};
 
 /// A standby that finds no next entry lists the archive this often, to notice a missing entry.
 const LIST_EVERY: Duration = Duration::from_mins(1);
@@ -22,7 +22,8 @@ const LIST_EVERY: Duration = Duration::from_mins(1);
 /// Any other difference is an error.
 ///
 /// The archived consumers become [its leader's](Replica::take_consumers), so a promotion continues
-/// them.
+/// them. Before it applies any records, it notes how far the archive reaches, so that
+/// [`Replica::missing_records`] counts the rest if it is stopped.
 #[derive(Debug)]
 pub struct Standby {
     archive: Archive,
@@ -92,6 +93,7 @@ impl Standby {
 
     /// Applies the entries that continue the known head. Returns false if it must be searched for.
     async fn poll(&mut self) -> Result<bool> {
+        let mut newest = 0;
         while let Some((head, heard)) = &self.head {
             let number = head.number + 1;
             let bytes = self.archive.download(number).await?;
@@ -106,13 +108,38 @@ impl Standby {
             if entry.previous_digest != head.digest || entry.reason.is_some() {
                 break;
             }
+            if number > newest {
+                newest = self.note_end_from(&entry).await?;
+            }
             if let Some(consumers) = entry::decode_consumers(number, &bytes)? {
                 self.replica.take_consumers(&consumers)?;
             }
             apply(&mut self.replica, &entry, &batches, entry.last.seq())?;
             self.head = Some((entry, Instant::now()));
+            if number == newest {
+                return Ok(true);
+            }
         }
         Ok(false)
+    }
+
+    /// Notes the end of the timeline of `entry`, which is about to be applied, and returns the
+    /// number of the archive's newest entry. A standby that keeps up needs one request for that.
+    async fn note_end_from(&mut self, entry: &Header) -> Result<u64> {
+        let archive = &self.archive;
+        let mut newest = entry.number;
+        let mut end_seq = entry.last.seq();
+        if archive.head(&archive.path(LOG, newest + 1)).await?.is_some() {
+            newest = archive.last_after(LOG, newest + 1).await?;
+            // Another timeline may have given up these records, which only a search can tell.
+            if let Some(end) = archive.last_readable(entry.number..=newest).await?
+                && end.timeline == entry.timeline
+            {
+                end_seq = end.last.seq();
+            }
+        }
+        self.replica.note_source_end(end_seq, entry.last.seq());
+        Ok(newest)
     }
 
     /// Finds the replica's place in the newest timeline, and applies the rest.
@@ -134,6 +161,7 @@ impl Standby {
         if self.replica.position().is_none() {
             let first_seq = end.point.as_ref().map_or(end.start_seq, |point| point.first_seq);
             self.replica.create_private(end.identity, first_seq)?;
+            self.replica.note_source_end(end.last.seq(), first_seq.prev());
         }
         let position = self.replica.sync()?;
         let oldest = Seq::new(self.replica.consumers().state()?.first_seq).prev();
@@ -143,6 +171,8 @@ impl Standby {
             return self.take_consumers(&end, floor).await;
         }
         let next = self.replica.sync()?.seq().next();
+        // After the replica has adopted the history, which voids an earlier note.
+        self.replica.note_source_end(end.last.seq(), next.prev());
         let runs = history.runs(next, end.last.seq()).await?;
         // Before any point frees records. The newest table is ahead of all of them.
         self.take_consumers(&end, floor).await?;
@@ -233,6 +263,9 @@ impl Standby {
             Unknown if seq <= oldest.seq() => gap(seq),
             Unknown => ReplicationError::Diverged { seq, last_common: None },
         };
+        if matches!(error, ReplicationError::Gap { .. }) {
+            self.replica.note_source_end(end.seq(), seq);
+        }
         Err(Error::Log(error.into()))
     }
 }
