@@ -96,8 +96,8 @@ pub struct ArchiverStatus {
     pub is_waiting: bool,
     /// Why the archiver has stopped for good.
     pub stopped: Option<Error>,
-    /// Its first 1,000 messages about new timelines, gaps, lost entries and settings that risk a
-    /// gap, oldest first.
+    /// Its first 1,000 messages about waits, new timelines, gaps, lost entries and settings that
+    /// risk a gap, oldest first.
     pub notices: Vec<String>,
 }
 
@@ -137,6 +137,8 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Progress {
     is_started: bool,
+    /// Whether the last notice about a wait has announced its beginning.
+    has_waited: bool,
     status: ArchiverStatus,
     confirmed: Confirmed,
     /// The age of the oldest record that is not archived, and when that was measured.
@@ -156,7 +158,20 @@ impl Progress {
         status.notices.truncate(NOTICES_MAX);
         status.is_waiting = true;
         self.is_started = true;
+        self.has_waited = true;
         self.oldest = None;
+    }
+
+    /// Shows that uploads have begun, which the operator of a failover is waiting for.
+    fn begin(&mut self) {
+        self.is_started = true;
+        if std::mem::take(&mut self.has_waited) {
+            let ArchiverStatus { timeline, archived_seq, notices, .. } = &mut self.status;
+            notices.push(format!(
+                "uploads have begun: archiving on timeline {timeline}, after record {archived_seq}"
+            ));
+            notices.truncate(NOTICES_MAX);
+        }
     }
 }
 
@@ -395,7 +410,7 @@ impl Uploads<'_> {
         let mut last_to_upload = None;
         self.publish(|it| it.status.failure = None);
         // Only now: before the first report, a wait would rely on the consumer's cursor.
-        self.shared.progress.send_modify(|progress| progress.is_started = true);
+        self.shared.progress.send_modify(Progress::begin);
         loop {
             // Let a stop interrupt the loop.
             tokio::task::yield_now().await;
