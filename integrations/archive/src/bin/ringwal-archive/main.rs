@@ -76,9 +76,19 @@ fn require_descriptors() -> Result<(), Failure> {
     })
 }
 
+/// Prints nothing for the panic that [`runtime::start`] turns into an error.
+fn hide_caught_panic() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        if !panic.payload_as_str().is_some_and(|text| text.starts_with("OS can't spawn")) {
+            print(panic);
+        }
+    }));
+}
+
 /// Runs a command and reports its result. Fails if it cannot start.
 fn execute(args: &Args) -> Result<ExitCode, Failure> {
-    // The runtime panics if it cannot start its threads. Later allocations are checked as they come.
+    // A thread that lacks memory aborts the process. Later allocations are checked as they come.
     let mut probe = Vec::<u8>::new();
     if probe.try_reserve_exact(START_BYTES).is_err() {
         return Err(Error::Memory { bytes: START_BYTES as u64 }.into());
@@ -86,8 +96,10 @@ fn execute(args: &Args) -> Result<ExitCode, Failure> {
     drop(std::hint::black_box(probe));
     #[cfg(unix)]
     require_descriptors()?;
-    let runtime =
-        runtime::start().map_err(|error| Failure::failed(format!("no runtime: {error}")))?;
+    hide_caught_panic();
+    let no_thread = |error| ringwal::Error::io("start a thread", "ringwal-archive", error);
+    let runtime = runtime::start().map_err(no_thread)?;
+    ringwal::cli_support::on_warning(|text| output::say(&format!("warning: {text}")));
     let result = runtime.block_on(async {
         let mut signals = Signals::new()?;
         match &args.command {
