@@ -134,6 +134,9 @@ pub struct Recovery {
     /// Whether one slot of `state` was torn or damaged, so that the other was used. No record is
     /// lost, but the last checkpoint, truncation or clean close may be undone.
     pub state_torn: bool,
+    /// Whether this open could not read the file `history`, and has begun a new
+    /// [`History`](crate::replication::History). No record is lost.
+    pub history_lost: bool,
     /// The version of the `state` file that recovery found, if there was one: 1 for a log of the
     /// first release, 3 for such a log after its upgrade, 5 for one that may have dense segments,
     /// and 2 for any other. Opening a log of version 1 for writing upgrades it.
@@ -253,6 +256,9 @@ impl fmt::Display for Recovery {
         }
         if self.state_torn {
             writeln!(f, "state:    one slot was torn or damaged, the other was used")?;
+        }
+        if self.history_lost {
+            writeln!(f, "history:  it could not be read, so a new one begins")?;
         }
         match (self.format_version, &self.backend) {
             (Some(v1::VERSION), Some(_)) => writeln!(f, "format:   upgraded from version 1")?,
