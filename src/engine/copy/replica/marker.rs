@@ -26,6 +26,8 @@
 //!    that keeps up writes the end once in each epoch, not once for each update.
 
 use super::{LeaderEnd, Replica};
+use crate::engine::manifest::small_file::{Content, describe, twice};
+use crate::engine::manifest::warnings::warn;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Result};
 use crate::format::history::{EpochReason, History};
 use crate::io::{Access, Storage, StorageFile};
@@ -34,6 +36,7 @@ use crate::seq::Seq;
 use crate::shard::ShardId;
 
 const LEADER_END_AT: u64 = 4096;
+const MARKER_BYTES: usize = LEADER_END_AT as usize + 16;
 
 impl LeaderEnd {
     fn encode(self) -> [[u8; 8]; 2] {
@@ -56,8 +59,8 @@ pub(crate) fn has_followed_as(storage: &dyn Storage, shard: ShardId, name: &str)
             Err(error) if error.is_missing() => continue,
             opened => opened?,
         };
-        let mut stored = [0; 1 + CONSUMER_NAME_BYTES_MAX];
-        return Ok(file.read_at(&mut stored, 0).is_ok() && stored == *marker_bytes(name));
+        let stored = Content::read(&*file, 1 + CONSUMER_NAME_BYTES_MAX);
+        return Ok(stored.is_ok_and(|stored| stored.bytes == marker_bytes(name)));
     }
     Ok(false)
 }
@@ -92,10 +95,19 @@ impl Replica {
     #[doc(hidden)]
     pub fn leader_end(&self) -> Option<Seq> {
         let epoch = self.opened().ok()?.state.current().epoch();
-        let mut stored = [[0; 8]; 2];
-        self.marker(Access::Read).ok()?.read_at(stored.as_flattened_mut(), LEADER_END_AT).ok()?;
-        let end = LeaderEnd { seq: Seq::new(u64::from_le_bytes(stored[0])), epoch };
-        if end.encode() == stored { Some(end.seq) } else { None }
+        let decode = |bytes: &[u8]| {
+            let (stored, _) = bytes.get(LEADER_END_AT as usize..)?.as_chunks();
+            let end = LeaderEnd { seq: Seq::new(u64::from_le_bytes(*stored.first()?)), epoch };
+            (end.encode() == *stored).then_some(end.seq)
+        };
+        match twice(|| Content::read(&*self.marker(Access::Read)?, MARKER_BYTES)?.find(decode)) {
+            Ok(end) => end,
+            Err(error) => {
+                // A failover must not depend on a note.
+                warn(format!("{}; the replica may be behind without knowing it", describe(&error)));
+                None
+            }
+        }
     }
 
     /// The leader's end, if it is after `last_seq` and each new epoch of `history` is only a
