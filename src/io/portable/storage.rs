@@ -434,8 +434,10 @@ impl LockFile {
         }
         let file = self.lock.file().map_err(|source| Error::io("write", &self.path, source))?;
         let pid = format!("{}\n", std::process::id());
-        // Overwrite in place, which works even on a full disk.
+        // Overwrite in place, which works even on a full disk. That reads the block, so a bad one
+        // has to be freed first.
         let written = write_all_at(file, pid.as_bytes(), 0)
+            .or_else(|_| file.set_len(0).and_then(|()| write_all_at(file, pid.as_bytes(), 0)))
             .and_then(|()| file.set_len(pid.len() as u64))
             .map_err(|source| Error::io("write", &self.path, source));
         written.or_else(|error| if error.is_shortage() { Ok(()) } else { Err(error) })
