@@ -130,7 +130,7 @@ impl Salvage {
     fn is_prefix(&self) -> Result<bool> {
         let Some(state) = &self.state else { return Ok(false) };
         // Without the mark, the copies from before an earlier salvage would accept the new log.
-        let origin = history_file::load(&*self.storage, state)?.origin();
+        let origin = history_file::load_or_lose(&*self.storage, state)?.origin();
         if Lineage::new(state.log_id, origin).has_mark() {
             return Ok(false);
         }
@@ -167,7 +167,7 @@ impl Salvage {
             new.mark_salvaged();
         }
         let history = match &self.state {
-            Some(state) => history_file::load(&*self.storage, state)?,
+            Some(state) => history_file::load_or_lose(&*self.storage, state)?,
             None => history_file::load_newest(&*self.storage, self.options.shard)?,
         };
         if let Some(state) = &self.state {

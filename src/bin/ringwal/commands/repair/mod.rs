@@ -19,6 +19,7 @@ use crate::output::exit::{FAILED, Failure};
 use crate::output::export_file::ExportFile;
 use crate::output::json::exact;
 use crate::output::stdio::print;
+use crate::output::view::warn_of_lost_history;
 
 /// The length at which a list in the report is cut short. A repair can write thousands of segments.
 const LINES_MAX: usize = 10;
@@ -71,6 +72,7 @@ pub(crate) fn run(args: &RepairArgs) -> Result<ExitCode, Failure> {
     if input.is_none() {
         require_log(&log_dir(&args.from), shard)?;
     }
+    warn_of_lost_history(&log_dir(&args.dir), shard);
     let mut repair = Log::builder(&args.dir).shard(shard).begin_repair(args.dry_run)?;
     let done = match input {
         Some(mut input) => {

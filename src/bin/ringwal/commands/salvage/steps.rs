@@ -20,11 +20,13 @@ use crate::output::losses::{
     CopyKind, report_consumers, report_encryption, report_left_out, report_losses,
 };
 use crate::output::stdio::{print, say};
+use crate::output::view::warn_of_lost_history;
 use crate::util::text::count;
 
 /// Finds what can be saved of the log in `given`.
 pub(super) fn search(args: &SalvageArgs, given: &Path) -> Result<Outcome, Failure> {
     let (dir, shard) = (log_dir(given), ShardId::new(args.shard));
+    warn_of_lost_history(&dir, shard);
     let mut found = if dir == given {
         Log::builder(&dir).shard(shard).salvage()?
     } else {

@@ -337,7 +337,7 @@ impl Repairing {
         let state = state_of(&*snapshot)?;
         let files = LogFiles::new(snapshot, disk, &state)?;
         let is_older = older_state(&*files.storage, &state, &files.segments)?.is_some();
-        self.use_copy(copy.dir(), state.log_id, history_file::load(&**copy, &state)?)?;
+        self.use_copy(copy.dir(), state.log_id, history_file::load_or_lose(&**copy, &state)?)?;
         let taken = self.taken.as_mut().expect("the log is damaged");
         let read = files.read(&taken.ranges(), &mut |batch, segment, live| {
             let header = batch.header();
@@ -407,7 +407,7 @@ impl DamagedLog {
         if is_sound || damage.is_confused || has_orphan {
             return Ok(None);
         }
-        let history = history_file::load(&**storage, state)?;
+        let history = history_file::load_or_lose(&**storage, state)?;
         let is_replica =
             [replica_name, incomplete_name].iter().any(|it| names.contains(&it(shard)));
         Ok(Some(DamagedLog { files, damage, history, is_replica }))
