@@ -5,9 +5,7 @@
 
 use crate::error::{Error, Result};
 use crate::io::StorageFile;
-
-/// The unit in which a disk fails.
-const BLOCK_BYTES: usize = 4096;
+use crate::io::bad_blocks::read_around;
 
 /// Calls `look` once more after a failure, unless that was a shortage, or the file is missing.
 pub(crate) fn twice<T>(look: impl Fn() -> Result<T>) -> Result<T> {
@@ -24,7 +22,6 @@ fn may_pass(error: &Error) -> bool {
 }
 
 /// The start of a file, with zeros in place of the blocks that cannot be read.
-#[derive(Default)]
 pub(crate) struct Content {
     pub(crate) bytes: Vec<u8>,
     /// The error of such a block.
@@ -34,30 +31,12 @@ pub(crate) struct Content {
 impl Content {
     pub(crate) fn read(file: &dyn StorageFile, bytes_max: usize) -> Result<Content> {
         let mut bytes = vec![0; bytes_max];
-        match file.read_at(&mut bytes, 0) {
-            Ok(len) => {
-                bytes.truncate(len);
-                Ok(Content { bytes, failure: None })
-            }
-            Err(error) if may_pass(&error) => Content::read_blocks(file, bytes),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn read_blocks(file: &dyn StorageFile, mut bytes: Vec<u8>) -> Result<Content> {
-        bytes.truncate(usize::try_from(file.bytes()?).unwrap_or(usize::MAX));
         let mut failure = None;
-        for (block, offset) in bytes.chunks_mut(BLOCK_BYTES).zip((0..).step_by(BLOCK_BYTES)) {
-            // The page cache reads many blocks at once, and fails all of them for one.
-            match file.read_uncached_at(block, offset) {
-                Ok(len) => block[len..].fill(0),
-                Err(error) if may_pass(&error) => {
-                    block.fill(0);
-                    failure = Some(error);
-                }
-                Err(error) => return Err(error),
-            }
-        }
+        let len = read_around(file, &mut bytes, 0, |_, error| {
+            failure = Some(error);
+            Ok(())
+        })?;
+        bytes.truncate(len);
         Ok(Content { bytes, failure })
     }
 

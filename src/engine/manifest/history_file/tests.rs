@@ -1,10 +1,10 @@
 use std::time::Duration;
 
 use super::*;
+use crate::Log;
 use crate::clock::Reading;
 use crate::io::hooked::Hooked;
 use crate::io::{SimDisk, SimFault, StorageFile};
-use crate::Log;
 
 const EIO: i32 = 5;
 
