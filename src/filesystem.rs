@@ -56,7 +56,9 @@ impl Filesystem {
 
 /// Why records may be lost on the mount of the directory `dir`, through its syncs or its locks.
 pub fn mount_warnings(dir: &Path) -> Vec<String> {
-    let found = Filesystem::of(open_file(OpenOptions::new().read(true), dir).ok().as_ref());
+    let open = || open_file(OpenOptions::new().read(true), dir);
+    // A passing error must not hide a warning.
+    let found = Filesystem::of(open().or_else(|_| open()).ok().as_ref());
     found.warnings.into_iter().chain(found.lock_warning).collect()
 }
 

@@ -20,7 +20,11 @@ pub(crate) fn watch_other_files(
     entries: impl Fn() -> u64 + Send + 'static,
 ) {
     let report = move || {
-        let paths = consumers.other_files().unwrap_or_default();
+        let paths = consumers.other_files().unwrap_or_else(|error| {
+            archive
+                .notice(format_args!("left out: any other files, which cannot be listed: {error}"));
+            Vec::new()
+        });
         let named = paths.iter().take(NAMED_FILES_MAX).map(|path| format!("{path:?}"));
         let Some(mut list) = named.reduce(|list, path| format!("{list}, {path}")) else {
             return false;

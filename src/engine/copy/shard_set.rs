@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use crate::engine::manifest::small_file::twice;
 use crate::engine::{Log, recovery};
 use crate::error::Result;
 use crate::io::StdStorage;
@@ -43,7 +44,9 @@ impl ShardSet<'_> {
     /// [`NotALog`](crate::Error::NotALog) if it is no directory; [`Io`](crate::Error::Io).
     pub fn of(dir: &Path) -> Result<ShardSet<'_>> {
         let mut set = ShardSet { dir, logs: BTreeSet::new(), histories: BTreeSet::new() };
-        for name in recovery::list(&StdStorage::new(dir))? {
+        // Some callers leave a failure to the listing that follows theirs, so none may be a passing
+        // one.
+        for name in twice(|| recovery::list(&StdStorage::new(dir)))? {
             let shard = ShardId::of_file(&name);
             if set.has(shard) {
                 continue;

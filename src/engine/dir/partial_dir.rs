@@ -161,10 +161,15 @@ impl Drop for PartialDir {
         }
         let mut unfinished = UNFINISHED.get().lock();
         // Best effort: a later attempt removes the rest.
-        if remove(&self.partial, self.marker.take()).is_err() {
-            crate::changes::note_change();
-        }
+        let removed = remove(&self.partial, self.marker.take());
         unfinished.retain(|partial| *partial != self.partial);
+        // The warning may block, and a signal handler needs the list.
+        drop(unfinished);
+        if let Err(error) = removed {
+            crate::changes::note_change();
+            let text = format!("{} is left over; remove it: {error}", self.partial.display());
+            crate::engine::manifest::warnings::warn(text);
+        }
     }
 }
 

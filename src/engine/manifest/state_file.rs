@@ -24,6 +24,7 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::known_slots::KnownSlots;
+use crate::engine::manifest::small_file::twice;
 use crate::error::{Error, Result};
 use crate::format::guard::Guard;
 use crate::format::{
@@ -403,7 +404,8 @@ pub(crate) fn content(storage: &dyn Storage, shard: ShardId) -> Result<Option<Ve
 /// The bytes of the shard's `state` file in `dir`, if it exists. Only for the commands.
 #[doc(hidden)]
 pub fn state_bytes(dir: &Path, shard: ShardId) -> Result<Option<Vec<u8>>> {
-    content(&StdStorage::new(dir), shard)
+    // The commands leave a failure to the open that follows, which would miss a passing one.
+    twice(|| content(&StdStorage::new(dir), shard))
 }
 
 /// Whether falling back from `current` to `other` is unsafe: `other` shows a finished tail

@@ -12,10 +12,10 @@
 //!
 //! Threading: one owner.
 
-use std::sync::Arc;
 use std::cmp::Ordering;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use crate::clock::nanos;

@@ -61,7 +61,10 @@ impl Dir {
             Err(error) => error.kind() == ErrorKind::NotFound,
         };
         let path = std::path::absolute(&shown).ok().filter(is_usable);
-        let open = cfg!(unix).then(|| open_dir(&shown).ok()).flatten();
+        // Without the descriptor, the file system and the rights are unknown for good, which a
+        // passing error must not cause.
+        let open =
+            cfg!(unix).then(|| open_dir(&shown).or_else(|_| open_dir(&shown)).ok()).flatten();
         let dir = Dir {
             path: path.unwrap_or_else(|| shown.clone()),
             shown,

@@ -18,6 +18,7 @@ use std::process::ExitCode;
 use base64::Engine;
 use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
+use ringwal::cli_support::Lineage;
 use ringwal::format::newest;
 use ringwal::replication::{ConsumerTable, History, ShardId};
 use ringwal::{Kind, Log, Reader, Record, RecordRef, Recovery, Seq};
@@ -88,8 +89,11 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     let mut found = log.recovery().clone();
     found.kind = kind;
     let source = Log::builder(&dir).shard(shard).consumers();
-    // A log without `state` may have lost its mark with that file.
-    let is_marked = source.lineage().map_or(true, |lineage| lineage.has_mark());
+    let is_marked = match &origin {
+        Some(origin) => Lineage::new(origin.log_id, origin.history.origin()).has_mark(),
+        // A log without `state` may have lost its mark with that file.
+        None => source.lineage().map_or(true, |lineage| lineage.has_mark()),
+    };
     // The consumers are in the header, so that an export that is cut short has them too. If they
     // cannot be read, the records matter more.
     let consumers = source

@@ -80,7 +80,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         Some(before) => Seq::new(before),
         None => {
             let history = history_of(Log::builder(&dir).shard(shard))?;
-            retained_from(&args.retention, (&stats, &history), auxiliary_bytes(&dir, shard), max)?
+            retained_from(&args.retention, (&stats, &history), auxiliary_bytes(&dir, shard)?, max)?
         }
     };
     if before > max {

@@ -1,12 +1,13 @@
 //! Resolves a path to a log directory, and finds the log's files.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ringwal::cli_support::left_out::list;
 pub(crate) use ringwal::cli_support::log_dir;
-use ringwal::cli_support::{ShardSet, is_harmless, no_log_in};
+use ringwal::cli_support::{ShardSet, exists, is_harmless, names_in, no_log_in};
 use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{Error, Kind, Recovery};
@@ -56,11 +57,6 @@ pub(crate) fn no_shard_in(dir: &Path) -> Error {
     no_log_in(dir, &format!("it has no segments, but other files such as {found}"))
 }
 
-fn names_in(dir: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect()
-}
-
 /// Whether the open that made this report has created the log.
 pub(crate) fn is_new(found: &Recovery) -> bool {
     found.format_version.is_none() && !found.state_missing && found.tolerated.is_none()
@@ -86,17 +82,14 @@ pub(crate) fn writer_of(_dir: &Path, _shard: ShardId) -> Option<u32> {
 }
 
 /// Whether the shard is a replica that still lacks records from before its first one.
-pub(crate) fn is_incomplete_replica(dir: &Path, shard: ShardId) -> bool {
-    dir.join(prefix(shard) + "replica.incomplete").try_exists().is_ok_and(|exists| exists)
+pub(crate) fn is_incomplete_replica(dir: &Path, shard: ShardId) -> Result<bool, Error> {
+    exists(&dir.join(prefix(shard) + "replica.incomplete"))
 }
 
 /// Returns the segment files of a shard, keyed by the first sequence number in their names.
 pub(crate) fn segment_files(dir: &Path, shard: ShardId) -> BTreeMap<u64, PathBuf> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let own = |entry: fs::DirEntry| {
-        Some((segment_number(shard, entry.file_name().to_str()?)?, entry.path()))
-    };
-    entries.filter_map(own).collect()
+    let own = |name: String| Some((segment_number(shard, &name)?, dir.join(name)));
+    names_in(dir).into_iter().filter_map(own).collect()
 }
 
 /// Returns the total size of a shard's segments.
@@ -106,14 +99,22 @@ pub(crate) fn segment_bytes(dir: &Path, shard: ShardId) -> u64 {
 }
 
 /// Returns the disk space of a shard's files other than its segments and spares.
-pub(crate) fn auxiliary_bytes(dir: &Path, shard: ShardId) -> u64 {
+pub(crate) fn auxiliary_bytes(dir: &Path, shard: ShardId) -> Result<u64, Error> {
     let starts =
         ["state", "history", "lock", "lost-", "consumer-"].map(|start| prefix(shard) + start);
-    let is_own = |entry: &fs::DirEntry| {
-        starts.iter().any(|start| entry.file_name().to_string_lossy().starts_with(start))
-    };
-    let files = fs::read_dir(dir).into_iter().flatten().flatten().filter(is_own);
-    files.filter_map(|file| Some(file.metadata().ok()?.len().next_multiple_of(4096))).sum()
+    let mut bytes = 0;
+    for name in names_in(dir) {
+        if !starts.iter().any(|start| name.starts_with(start)) {
+            continue;
+        }
+        let path = dir.join(name);
+        match fs::symlink_metadata(&path) {
+            Ok(found) => bytes += found.len().next_multiple_of(4096),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(Error::io("look at", path, error)),
+        }
+    }
+    Ok(bytes)
 }
 
 fn state_path(dir: &Path, shard: ShardId) -> PathBuf {

@@ -1,19 +1,18 @@
 //! Reports what a log or a copy lacks: unacknowledged losses, and what a copy leaves out.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use ringwal::cli_support::kept::kept_consumers;
 use ringwal::cli_support::left_out::list;
-use ringwal::cli_support::{encryption_note, is_harmless, may_hold_state};
+use ringwal::cli_support::{encryption_note, is_harmless, may_hold_state, names_in};
 use ringwal::replication::ShardId;
-use ringwal::{Kind, Log, Recovery};
+use ringwal::{Error, Kind, Log, Recovery};
 
 use crate::options::log_dir::{knows_what_it_needs, log_dir};
 use crate::output::advice::shard_option;
 use crate::output::exit::Failure;
-use crate::output::stdio::say;
+use crate::output::stdio::{say, say_also};
 
 /// Reports the unacknowledged losses, for commands that do not print the recovery report.
 pub(crate) fn report_losses(found: &Recovery) -> Result<(), Failure> {
@@ -55,7 +54,7 @@ pub(crate) enum CopyKind {
 /// Reports the files in `dir` that a copy of `shard` leaves out.
 pub(crate) fn report_left_out(dir: &Path, shard: ShardId, copy: CopyKind) -> Result<(), Failure> {
     let log = log_dir(dir);
-    let names = names_in(&log);
+    let names = notable_names(&log);
     let own = |start: &'static str, end: &'static str| {
         names.iter().filter(move |name| {
             let prefix = name.strip_prefix('s').and_then(|rest| rest.split_once('-'));
@@ -101,13 +100,17 @@ pub(crate) fn report_encryption(source: &Path, copy: &Path) -> Result<(), Failur
 pub(crate) fn other_files(dir: &Path, shard: ShardId) -> BTreeMap<PathBuf, BTreeSet<String>> {
     let log = log_dir(dir);
     let mut others = BTreeMap::<_, BTreeSet<_>>::new();
-    for path in Log::builder(&log).shard(shard).consumers().other_files().unwrap_or_default() {
+    let paths = Log::builder(&log).shard(shard).consumers().other_files();
+    if let Err(error @ Error::Io { .. }) = &paths {
+        say_also(format_args!("left out: any other files, which cannot be listed: {error}"));
+    }
+    for path in paths.unwrap_or_default() {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         others.entry(path.parent().unwrap_or(&log).to_path_buf()).or_default().insert(name);
     }
     if log != dir {
         // The user has named this directory, whatever kind of log is in its `wal`.
-        let names = names_in(dir).into_iter().filter(|name| name != "wal");
+        let names = notable_names(dir).into_iter().filter(|name| name != "wal");
         others.insert(dir.to_path_buf(), names.collect());
     }
     others.retain(|_, names| !names.is_empty());
@@ -119,12 +122,11 @@ pub(crate) fn report_other_files(
     dir: &Path,
     mut is_left_out: impl FnMut(&str) -> bool,
 ) -> Result<(), Failure> {
-    report_files(dir, &names_in(dir).into_iter().filter(|name| is_left_out(name)).collect())
+    report_files(dir, &notable_names(dir).into_iter().filter(|name| is_left_out(name)).collect())
 }
 
-fn names_in(dir: &Path) -> BTreeSet<String> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let names = entries.map(|entry| entry.file_name().to_string_lossy().into_owned());
+fn notable_names(dir: &Path) -> BTreeSet<String> {
+    let names = names_in(dir).into_iter();
     names.filter(|name| !is_harmless(name) || may_hold_state(&dir.join(name))).collect()
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::engine::dir::log_dir::log_dir;
+use crate::engine::dir::look::names_in;
 use crate::error::Error;
 use crate::error::shortage::explained;
 use crate::segment::name::is_aside;
@@ -22,9 +23,10 @@ pub struct OldLog {
 /// leaves out what cannot be read.
 pub fn old_logs(dir: &Path) -> Vec<OldLog> {
     let mut logs = Vec::new();
-    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        if entry.file_name().to_str().is_some_and(is_aside) {
-            logs.push(OldLog { bytes: bytes_in(&entry.path()), dir: entry.path() });
+    for name in names_in(dir) {
+        if is_aside(&name) {
+            let dir = dir.join(name);
+            logs.push(OldLog { bytes: bytes_in(&dir), dir });
         }
     }
     logs.sort_unstable();

@@ -185,11 +185,11 @@ fn suggest_replace(error: Error, options: &RestoreArgs) -> Failure {
 
 /// Fails as a restore would if `dir` is occupied.
 pub(crate) fn require_empty(dir: &Path) -> Result<(), Failure> {
-    let mut entries = match std::fs::read_dir(dir) {
+    let entries = match std::fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        entries => entries.map_err(|error| Failure::of_path("restore to", dir, &error))?.flatten(),
+        entries => entries.map_err(|error| Failure::of_path("restore to", dir, &error))?,
     };
-    if entries.any(|entry| !is_harmless(entry.file_name())) {
+    if entries.iter().any(|entry| !is_harmless(entry.file_name())) {
         let dir = dir.display();
         return Err(Failure::request(format!("{dir} is not empty; choose another directory")));
     }

@@ -198,8 +198,9 @@ fn connector(cloud: Cloud) -> Result<Connect, Failure> {
 
 /// `dir`, or `dir/wal` for an event log.
 pub(crate) fn log_dir(dir: &Path) -> Result<PathBuf, Failure> {
-    let entries = fs::read_dir(dir).map_err(|it| Failure::of_path("open the log", dir, &it))?;
-    let is_log = entries.flatten().any(|it| it.path().extension().is_some_and(|end| end == "seg"));
+    let entries = fs::read_dir(dir).and_then(|entries| entries.collect::<Result<Vec<_>, _>>());
+    let entries = entries.map_err(|it| Failure::of_path("open the log", dir, &it))?;
+    let is_log = entries.iter().any(|it| it.path().extension().is_some_and(|end| end == "seg"));
     let inner = dir.join("wal");
     Ok(if !is_log && ringwal::cli_support::is_directory(&inner)? {
         inner

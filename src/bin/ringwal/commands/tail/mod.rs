@@ -154,7 +154,7 @@ fn print_log(args: &TailArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
     require_log(&dir, shard)?;
-    if is_incomplete_replica(&dir, shard) {
+    if is_incomplete_replica(&dir, shard)? {
         say(format_args!(
             "ringwal: warning: {} is an incomplete replica, so it may lack keys, entries or the \
              checkpoint of its leader; run `ringwal follow` until it has caught up",
