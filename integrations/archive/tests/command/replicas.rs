@@ -184,7 +184,10 @@ fn two_archivers_that_keep_running_follow_every_switchover() {
         // Demoted first, so that the old archiver is never refused as that of a leader.
         drop(it.log(old).demote().unwrap());
         it.follow(old, new);
+        let archiver = &mut both[usize::from(new == "db2")];
+        archiver.wait_for("uploads begin when it is promoted");
         it.promote(new);
+        archiver.wait_for("uploads have begun");
         it.assert_archives(new, seq..=seq, &mut both);
         it.follow(new, old);
         support::poll_until(|| !it.has_consumer(old));
