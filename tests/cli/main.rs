@@ -19,6 +19,8 @@ mod delivery;
 #[cfg(target_os = "linux")]
 mod encrypted;
 mod events;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod failed_calls;
 #[cfg(target_os = "linux")]
 mod full_disk;
 #[cfg(target_os = "linux")]

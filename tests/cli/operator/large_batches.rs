@@ -173,7 +173,9 @@ fn an_export_of_large_records_is_read_within_the_documented_memory() {
     const RECORD_MIB: u64 = 49;
     if support::short_or_full(true, false) {
         let test = "an_export_of_large_records_is_read_within_the_documented_memory";
-        return support::skipped!("{test}: it is slow without optimization; set RINGWAL_FULL_TESTS");
+        return support::skipped!(
+            "{test}: it is slow without optimization; set RINGWAL_FULL_TESTS"
+        );
     }
     let parent = crate::command::memory_dir();
     // An unoptimized program has a larger image than the one that users run.

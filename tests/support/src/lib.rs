@@ -4,6 +4,8 @@
 
 pub mod crash;
 pub mod executor;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub mod faults;
 #[cfg(target_os = "linux")]
 pub mod fscrypt;
 pub mod harmless;

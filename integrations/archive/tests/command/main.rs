@@ -15,6 +15,8 @@ mod daemons;
 #[cfg(target_os = "linux")]
 mod encrypted;
 mod excerpts;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod failed_calls;
 mod fixture;
 mod interface;
 mod kill;
@@ -36,4 +38,6 @@ mod shards;
 mod signals;
 #[cfg(target_os = "linux")]
 mod surroundings;
+#[cfg(target_os = "linux")]
+mod threads;
 mod unsynced;
