@@ -35,7 +35,7 @@ fn no_failed_call_changes_what_a_command_writes_without_a_word() {
     let Some(it) = raw_logs("no_failed_call_changes_what_a_command_writes") else { return };
     it.fail_calls_of(&[
         Case::new("append log --segment-bytes 1MiB --backend std --window 1"),
-        Case::new("append new --segment-bytes 1MiB --window 1"),
+        Case::new("append new --segment-bytes 1MiB --backend std --window 1"),
         Case::new("recover log --segment-bytes 1MiB --backend std"),
         Case::new("tail log --consumer billing"),
         Case::new("checkpoint log --set 6 --payload later"),

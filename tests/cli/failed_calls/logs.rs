@@ -61,7 +61,8 @@ pub(super) fn raw_logs(test: &str) -> Option<Faults> {
     Some(it)
 }
 
-/// `shards` has two logs and the copy `saved`, and `store`, `streams` and `events` one of that kind.
+/// `shards` has two logs, and `saved` is its backup. `store`, `streams` and `events` are logs of
+/// those kinds.
 pub(super) fn other_logs(test: &str) -> Option<Faults> {
     let it = Faults::new(test, env!("CARGO_BIN_EXE_ringwal"))?;
     let shards = [0, 1].map(|shard| small(&it.original("shards")).shard(ShardId::new(shard)));

@@ -11,8 +11,8 @@ impl Replica {
         self.is_on_disk
     }
 
-    /// Notes that the replica's source has the records up to `seq`, and that the caller has received
-    /// those up to `received`. Only for the archive.
+    /// Notes that the replica's source has the records up to `seq`, and that the caller has
+    /// received those up to `received`. Only for the archive.
     #[doc(hidden)]
     pub fn note_source_end(&mut self, seq: Seq, received: Seq) {
         self.note_leader_end(seq, received);

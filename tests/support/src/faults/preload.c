@@ -55,7 +55,8 @@ static int fails(const char *call, int fd, const char *name) {
     char link[40], path[2 * PATH_MAX] = "";
     int saved = errno, used = 0;
     if (!shared || !name) return 0;
-    if (sscanf(name, "/proc/%*[a-z-]/fd/%d%n", &fd, &used) == 1) name += used + (name[used] == '/');
+    if (sscanf(name, "/proc/%*[a-z-]/fd/%d%n", &fd, &used) == 1)
+        name += used + (name[used] == '/');
     if (name[0] != '/') {
         snprintf(link, sizeof link, fd == AT_FDCWD ? "/proc/self/cwd" : "/proc/self/fd/%d", fd);
         if (readlink(link, path, PATH_MAX - 1) > 0 && name[0]) strcat(path, "/");
@@ -63,7 +64,8 @@ static int fails(const char *call, int fd, const char *name) {
     strncat(path, name, PATH_MAX - 1);
     errno = saved;
     if (strncmp(path, root, strlen(root)) != 0) return 0;
-    if ((long long)__atomic_add_fetch(&shared->calls, 1, __ATOMIC_SEQ_CST) != failing_call) return 0;
+    long long count = __atomic_add_fetch(&shared->calls, 1, __ATOMIC_SEQ_CST);
+    if (count != failing_call) return 0;
     snprintf(shared->failed, sizeof shared->failed, "%s .%.999s", call, path + strlen(root));
     errno = EIO;
     return 1;
