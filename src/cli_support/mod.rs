@@ -24,7 +24,6 @@ pub mod time;
 
 // These need no feature: they have no dependencies, and the archive's library uses some.
 pub use crate::changes::{has_made_change, note_change};
-pub use crate::engine::consumer::directory::may_hold_state;
 pub use crate::engine::copy::replace::maker::{Contents, Maker};
 pub use crate::engine::copy::replace::old_logs::{OldLog, old_logs};
 pub use crate::engine::copy::replace::{MakeError, NewLog, Replacement};
@@ -34,6 +33,7 @@ pub use crate::engine::dir::look::{exists, is_directory, names_in};
 pub use crate::engine::manifest::history_file::check_history;
 pub use crate::engine::manifest::state_file::state_bytes;
 pub use crate::engine::manifest::warnings::on_warning;
+pub use crate::engine::read::stored_log::may_hold_state;
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;

@@ -152,7 +152,8 @@ impl ModeBefore<'_> {
 
 #[cfg(unix)]
 fn mode_of(dir: &Path) -> Option<u32> {
-    Some(std::os::unix::fs::MetadataExt::mode(&dir.metadata().ok()?) & 0o7777)
+    let found = dir.metadata().or_else(|_| dir.metadata()).ok()?;
+    Some(std::os::unix::fs::MetadataExt::mode(&found) & 0o7777)
 }
 
 #[cfg(not(unix))]

@@ -32,3 +32,7 @@ pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;
 pub(crate) use space::{Pace, Space, Tally};
 pub(crate) use throttle::Pressure;
+
+/// The first advice for a damaged record that stops a compaction. The others give the record up.
+pub(crate) const REPAIR: &str =
+    "close the log and take the record from a copy with `ringwal repair`; without a copy, ";

@@ -164,7 +164,7 @@ impl Builder {
     #[doc(hidden)]
     pub fn replace_sim(self, old: &SimDisk, new: &SimDisk) -> Result<()> {
         let stored = |disk: &SimDisk| self.clone().consumers_sim(disk).stored();
-        stored(new).keep_those_of(&stored(old))?;
+        stored(new).keep_consumers_of(&stored(old))?;
         crate::io::Storage::sync_dir(new)
     }
 

@@ -27,8 +27,8 @@ pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
         // the next mount. Recovery must not take that for a torn tail, because a bad sector with
         // acknowledged records gives the same error.
         "; an earlier failed write can cause this, so mount the file system again or reboot; if \
-         the error remains, check the disk, and take the records from a copy with `ringwal repair`, \
-         or else restore or salvage the log"
+         the error remains, check the disk, and take the records from a copy with `ringwal \
+         repair`, or else restore or salvage the log"
     } else if lacks_key(source) {
         "; if the directory is encrypted, unlock it"
     } else {

@@ -91,7 +91,8 @@ impl fmt::Display for MachineError {
             MachineError::Missing { command } => write!(
                 f,
                 "the log lacks command {command}, and no complete snapshot covers it; repair the \
-                 log from a copy or restore that, or run `ringwal salvage` to see what state is left"
+                 log from a copy or restore that, or run `ringwal salvage` to see what state is \
+                 left"
             ),
             MachineError::Unconfirmed { follower } => write!(
                 f,

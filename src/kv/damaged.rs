@@ -16,6 +16,9 @@ pub(crate) struct Stuck {
 /// A damaged record that a compaction cannot copy; see
 /// [`DataWal::damaged`](crate::kv::DataWal::damaged).
 ///
+/// If a copy of the store has the record, close the store and [repair](crate::Builder::repair_from)
+/// it. Otherwise replace the record:
+///
 /// ```
 /// use ringwal::kv::DataWal;
 ///

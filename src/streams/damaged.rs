@@ -1,9 +1,13 @@
 //! Damaged live records that stop compaction.
 
+use crate::compaction::REPAIR;
 use crate::streams::id::StreamId;
 
 /// A damaged record that compaction cannot copy; see
 /// [`Streams::damaged`](crate::streams::Streams::damaged).
+///
+/// If a copy of the log has the record, close the log and [repair](crate::Builder::repair_from) it.
+/// Otherwise give the record up:
 ///
 /// ```
 /// use ringwal::streams::Streams;
@@ -34,9 +38,9 @@ impl DamagedEntry {
         let stream = &self.stream;
         let what = match self.index {
             Some(index) => format!(
-                "index {index} of stream {stream}: once you have copied the other entries that \
-                 you need, remove it with truncate_before({}) or truncate_after({:?}), or delete \
-                 the stream",
+                "index {index} of stream {stream}: {REPAIR}once you have copied the other entries \
+                 that you need, remove it with truncate_before({}) or truncate_after({:?}), or \
+                 delete the stream",
                 index + 1,
                 index.checked_sub(1)
             ),

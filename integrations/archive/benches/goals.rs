@@ -84,7 +84,11 @@ fn quantile(mut values: Vec<f64>, quantile: f64) -> f64 {
 /// Incompressible bytes.
 fn noise(rng: &mut Rng, bytes: usize) -> Vec<u8> {
     let mut noise = vec![0; bytes];
-    noise.chunks_exact_mut(8).for_each(|it| it.copy_from_slice(&rng.next_u64().to_le_bytes()));
+    noise
+        .as_chunks_mut::<8>()
+        .0
+        .iter_mut()
+        .for_each(|it| it.copy_from_slice(&rng.next_u64().to_le_bytes()));
     noise
 }
 

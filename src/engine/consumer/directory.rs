@@ -6,7 +6,6 @@ use crate::engine::consumer::owner::{ArchiveId, Claimant, is_sink};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::read::position::Position;
-pub use crate::engine::read::stored_log::may_hold_state;
 use crate::engine::read::tail::TailFrom;
 use crate::error::Result;
 use crate::format::{Comparison, History, Lineage, State};

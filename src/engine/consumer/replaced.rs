@@ -46,7 +46,7 @@ impl StoredLog {
 
     /// Adds the consumers of `old` to this log, which is closed and is about to replace it. The
     /// caller syncs the directory.
-    pub(crate) fn keep_those_of(&self, old: &StoredLog) -> Result<Vec<DisplacedCursor>> {
+    pub(crate) fn keep_consumers_of(&self, old: &StoredLog) -> Result<Vec<DisplacedCursor>> {
         let consumed = self.consumers().0;
         let of_old = old.consumers();
         let mut kept = if self.is_replica()? {

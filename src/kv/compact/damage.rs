@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::compaction::REPAIR;
 use crate::kv::damaged::DamagedRecord;
 use crate::kv::record::KvRecord;
 use crate::kv::store::Store;
@@ -63,11 +64,11 @@ fn remedy(first: &DamagedRecord, count: usize) -> String {
         Some(key) => {
             let shown = key[..key.len().min(KEY_BYTES_SHOWN)].escape_ascii();
             let cut = if key.len() > KEY_BYTES_SHOWN { "..." } else { "" };
-            format!("the value of key \"{shown}\"{cut}: put that key again or delete it")
+            format!("the value of key \"{shown}\"{cut}: {REPAIR}put that key again or delete it")
         }
         None => format!(
-            "record {}, whose key is unreadable: put or delete the key for which get fails, or \
-             salvage the store",
+            "record {}, whose key is unreadable: {REPAIR}put or delete the key for which get \
+             fails, or salvage the store",
             first.seq
         ),
     };

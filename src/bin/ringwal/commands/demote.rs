@@ -40,7 +40,8 @@ pub(crate) fn run(args: &DemoteArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
     // The log may be readable only after the recovery that the demotion runs.
-    let mut before = Log::builder(&dir).shard(shard).consumers().list().unwrap_or_default();
+    let consumers = Log::builder(&dir).shard(shard).consumers();
+    let mut before = consumers.list().or_else(|_| consumers.list()).unwrap_or_default();
     let mut replica = Log::builder(&dir).shard(shard).fast_open(true).demote()?;
     let (last, staying) = (replica.sync()?.seq(), replica.consumers().list()?);
     before.retain(|info| staying.iter().all(|it| it.name != info.name));

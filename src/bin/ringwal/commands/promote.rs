@@ -67,8 +67,9 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let replica = opened?;
     let consumers = replica.consumers();
     // These only serve the report, so they must not stop a failover.
-    let own = consumers.list().unwrap_or_default();
-    let of_leader = consumers.list_of_leader().unwrap_or_default();
+    let own = consumers.list().or_else(|_| consumers.list()).unwrap_or_default();
+    let of_leader = consumers.list_of_leader().or_else(|_| consumers.list_of_leader());
+    let of_leader = of_leader.unwrap_or_default();
     let missing = replica.missing_records();
     // An incomplete replica has another error, which no option overrides.
     if replica.is_complete() && missing > args.max_loss {

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::engine::consumer::replaced::DisplacedCursor;
-use crate::engine::copy::replace::locks::{Locks, consumers};
+use crate::engine::copy::replace::locks::{Locks, stored_log};
 use crate::engine::copy::replace::request::{NewLog, Replaced};
 use crate::engine::copy::replace::swap::{NEW, Swap};
 use crate::engine::dir::log_dir::{create_all, find_log_dir};
@@ -127,9 +127,9 @@ impl<'a> Draft<'a> {
             if !exists(&made.join(state_name(shard)))? {
                 return Err(no_log_in(made, "the copy has no `state`; open its source once"));
             }
-            let new = consumers(&new_files, shard);
+            let new = stored_log(&new_files, shard);
             require_fit(dir, new.identity()?)?;
-            displaced.extend(new.keep_those_of(&consumers(&old_files, shard))?);
+            displaced.extend(new.keep_consumers_of(&stored_log(&old_files, shard))?);
         }
         Ok(displaced)
     }

@@ -55,7 +55,7 @@ impl Locks {
     /// The cursors of the locked shards. Fails if a consumer is open.
     pub(super) fn idle_cursors(&self) -> Result<BTreeMap<ShardId, Cursors>> {
         let files = ShardFiles::of(&self.dir)?;
-        let of_shard = |&shard| Ok((shard, consumers(&files, shard).idle_cursors()?));
+        let of_shard = |&shard| Ok((shard, stored_log(&files, shard).idle_cursors()?));
         self.writers.keys().map(of_shard).collect()
     }
 
@@ -79,6 +79,6 @@ impl Drop for Locks {
     }
 }
 
-pub(super) fn consumers(files: &ShardFiles, shard: ShardId) -> StoredLog {
+pub(super) fn stored_log(files: &ShardFiles, shard: ShardId) -> StoredLog {
     StoredLog { storage: Arc::new(files.storage(shard)), shard }
 }

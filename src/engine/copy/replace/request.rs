@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use crate::engine::consumer::replaced::DisplacedCursor;
-use crate::engine::copy::replace::locks::consumers;
+use crate::engine::copy::replace::locks::stored_log;
 use crate::engine::dir::look::exists;
 use crate::engine::dir::shard_files::ShardFiles;
 use crate::engine::manifest::summary::LogIdentity;
@@ -49,8 +49,8 @@ fn unrelated(dir: &Path, shards: &[ShardId], old_dir: Option<&Path>) -> Result<V
     let (new_files, old_files) = (ShardFiles::of(dir)?, old_dir.map(ShardFiles::of).transpose()?);
     let mut found = Vec::new();
     for &shard in shards {
-        let old = old_files.as_ref().map(|files| consumers(files, shard));
-        if consumers(&new_files, shard).is_unrelated_to(old.as_ref())? {
+        let old = old_files.as_ref().map(|files| stored_log(files, shard));
+        if stored_log(&new_files, shard).is_unrelated_to(old.as_ref())? {
             found.push(shard);
         }
     }

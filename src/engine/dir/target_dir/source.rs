@@ -23,6 +23,11 @@ pub(super) struct Source {
 impl Source {
     /// `None` unless `path` is a directory or a file. The copy will be in `parent`.
     pub(super) fn of(path: &Path, parent: &Path) -> Option<Source> {
+        // The copy of an unknown source is private, which a passing error must not cause.
+        Source::look_at(path, parent).or_else(|| Source::look_at(path, parent))
+    }
+
+    fn look_at(path: &Path, parent: &Path) -> Option<Source> {
         let found = fs::metadata(path).ok()?;
         let rights = Rights::of(path, &found).ok()?;
         let (mut new, above) = if found.is_dir() {
