@@ -107,6 +107,10 @@ fn an_open_that_cannot_read_its_last_segment_advises_a_new_mount() {
             assert_eq!(contents(&builder().open_sim(&disk.crash()).unwrap()).len(), 2);
         };
         after_each_fault(1, prepare, work, check);
+        // A single failed read of a segment is repeated, so this error has to last.
+        let mut disk = prepare(&SimDisk::new(1));
+        disk.make_unreadable("wal-00000000000000000002.seg", 0);
+        assert!(work(&mut disk).is_err());
         assert!(advised.take() > 0);
     }
 }

@@ -84,11 +84,7 @@ fn quantile(mut values: Vec<f64>, quantile: f64) -> f64 {
 /// Incompressible bytes.
 fn noise(rng: &mut Rng, bytes: usize) -> Vec<u8> {
     let mut noise = vec![0; bytes];
-    noise
-        .as_chunks_mut::<8>()
-        .0
-        .iter_mut()
-        .for_each(|it| it.copy_from_slice(&rng.next_u64().to_le_bytes()));
+    noise.as_chunks_mut().0.fill_with(|| rng.next_u64().to_le_bytes());
     noise
 }
 

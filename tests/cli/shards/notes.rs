@@ -95,7 +95,7 @@ fn a_verdict_covers_every_shard() {
 
     run("append log --shard 2 --generate 1", 0);
     run("append copy --shard 2 --generate 2", 0);
-    let cursor = support::files(&dir).into_iter().find(|name| name.contains("audit")).unwrap();
+    let cursor = support::files(&dir).into_iter().find(|name| name.ends_with(".cursor")).unwrap();
     std::fs::write(dir.join(cursor), [7; 8192]).unwrap();
     for line in verdicts {
         assert!(stderr(&run(line, 1)).contains("1 of 4 shards failed: shard 2"), "{line}");

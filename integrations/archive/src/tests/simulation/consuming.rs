@@ -82,7 +82,7 @@ impl World {
             let mut reader = reader.map_or_else(|| world.open_reader(who, needs_writer), Ok)?;
             let read = world.read_from(who, &mut reader, count);
             read.map_err(|error| (error, Some(reader.1)))?;
-            world.service(at).readers[who] = (world.rng.percent(40).then_some(reader));
+            world.service(at).readers[who] = world.rng.percent(40).then_some(reader);
             Ok(())
         });
         let Some(Err((error, returned))) = outcome else { return outcome.is_some() };

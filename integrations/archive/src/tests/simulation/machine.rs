@@ -256,7 +256,8 @@ impl World {
     pub(super) fn run<T>(&mut self, at: usize, call: impl FnOnce(&mut World) -> T) -> Option<T> {
         let (is_dying, outer) = (self.arm(at), self.time.shown);
         self.show_clock(at);
-        let outcome = (!self.machines[at].disk.is_off().then_some(call(self)));
+        let returned = call(self);
+        let outcome = (!self.machines[at].disk.is_off()).then_some(returned);
         if outcome.is_some() {
             self.machines[at].disk.heal();
             self.observe(at);
