@@ -67,6 +67,11 @@ pub(crate) fn has_mandatory_locks(dir: &File) -> bool {
     platform::is_smb(dir)
 }
 
+#[cfg(unix)]
+pub(crate) fn is_fuse(file: &File) -> bool {
+    Filesystem::of(Some(file)).name == "fuse"
+}
+
 /// SMB reports another client's lock as `EACCES`. Elsewhere, that comes from a security policy.
 pub(crate) fn lock_error(error: TryLockError, is_smb: bool) -> TryLockError {
     match error {

@@ -9,6 +9,7 @@ use crate::error::shortage::Resource;
 
 pub(crate) const OPEN: &str = "open";
 pub(crate) const READ: &str = "read";
+pub(crate) const READ_CURSOR: &str = "read the cursor in";
 pub(crate) const RENAME: &str = "rename";
 pub(crate) const SYNC: &str = "sync";
 pub(crate) const SYNC_DIR: &str = "sync directory";
@@ -29,6 +30,9 @@ pub(super) fn advice(op: &str, source: &std::io::Error) -> &'static str {
         "; an earlier failed write can cause this, so mount the file system again or reboot; if \
          the error remains, check the disk, and take the records from a copy with `ringwal \
          repair`, or else restore or salvage the log"
+    } else if op == READ_CURSOR {
+        "; if the error remains, check the disk, and reset the consumer to its next record \
+         (`ringwal consumers DIR --reset NAME --from SEQ`), or remove it"
     } else if lacks_key(source) {
         "; if the directory is encrypted, unlock it"
     } else {

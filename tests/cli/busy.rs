@@ -189,7 +189,7 @@ fn a_stream_that_only_an_overtaken_view_has_is_reported_as_missing() {
         streams.close().unwrap();
         let oldest = segments(&dir).remove(0);
         // The last of these opens comes after the command has found the stream's first record.
-        let mut command = Paused::at_open("dump --stream gone", &dir, &dir.join("state"), nth);
+        let mut command = Paused::at_open("dump --stream gone", &dir, Path::new("state"), nth);
         if !command.run_to_pause() {
             return false;
         }

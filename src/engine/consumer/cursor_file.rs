@@ -19,7 +19,7 @@ use std::sync::Arc;
 use crate::clock::Clock;
 use crate::engine::read::position::Position;
 use crate::engine::recovery::cursors::{open_cursor, read_cursor};
-use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result};
+use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result, calls};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Owner, State, Trail,
     is_consumer_name,
@@ -196,7 +196,14 @@ impl CursorDir {
 
     /// The current cursor, and its slot.
     fn read(&self, name: &str, file: &dyn StorageFile) -> Result<(Cursor, usize)> {
-        read_cursor(file)?.map_err(|error| match error {
+        // The advice for any other file would send the operator to a repair, which mends no cursor.
+        let read = read_cursor(file).map_err(|error| match error {
+            Error::Io { path, source, .. } if error.is_unreadable() => {
+                Error::Io { op: calls::READ_CURSOR, path, source }
+            }
+            error => error,
+        });
+        read?.map_err(|error| match error {
             CursorError::Damaged => self.damaged(name),
             CursorError::OtherVersion(version) => {
                 Error::UnsupportedVersion { path: self.path(name), version, newest: CURSOR_VERSION }
@@ -305,6 +312,11 @@ impl CursorFile {
     pub(super) fn load_or_replace(&mut self) -> Result<Option<Cursor>> {
         match self.load() {
             Err(Error::Consumer(ConsumerError::Damaged { .. })) => Ok(None),
+            Err(Error::Io { op: calls::READ_CURSOR, .. }) => {
+                // A write of part of the bad block would fail too, so the next one creates a file.
+                self.file = None;
+                Ok(None)
+            }
             loaded => loaded,
         }
     }

@@ -58,7 +58,10 @@ fn find<T>(
     decode: impl Fn(&[u8]) -> Option<T>,
 ) -> Result<Option<T>> {
     twice(|| match storage.open(&history_name(shard), Access::Read) {
-        Err(error) if error.is_missing() => Ok(None),
+        // What is not a regular file has no history either.
+        Err(error) if error.is_missing() || error.has_kind(io::ErrorKind::InvalidFilename) => {
+            Ok(None)
+        }
         file => Content::read(&*file?, FILE_BYTES)?.find(&decode),
     })
 }

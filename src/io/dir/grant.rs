@@ -21,6 +21,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
+use crate::filesystem::is_fuse;
 use crate::io::dir::process::loses_setgid;
 use crate::io::dir::rights::{READ, Rights, WRITE};
 use crate::sys::open_file;
@@ -107,11 +108,16 @@ impl Grant {
     /// The error advises another user for `command`.
     pub(crate) fn require(&self, file: &File, path: &Path, command: &str) -> io::Result<Given> {
         let given = self.give(file, path)?;
-        if given.admits_service {
+        let user = self.user;
+        let is_owned = file.metadata()?.uid() == user;
+        // Only the list then admits the owner of `state`. A FUSE mount can store a list that it
+        // does not enforce, and nothing tells.
+        let is_in_doubt =
+            !is_owned && user != ROOT && self.rights.of_everybody() & WRITE == 0 && is_fuse(file);
+        if given.admits_service && !is_in_doubt {
             return Ok(given);
         }
-        let user = self.user;
-        let reason = if file.metadata()?.uid() == user && user != ROOT {
+        let reason = if is_owned && user != ROOT {
             format!(
                 "the log has other writers than its owner, and the new files cannot get the access \
                  control list that admits them; the log is unchanged, so let them read any backup \

@@ -42,7 +42,10 @@ fn each_command_lists_the_consumers_and_says_how_to_remove_one() {
         assert!(said.contains("consumers: billing\n") && said.contains("--remove NAME"), "{said}");
         assert_eq!(said.contains("consumers of shard 1: audit\n"), has_all_shards, "{said}");
         assert!(!said.contains("left out: any consumers"), "{said}");
-        assert_eq!(json(0, "consumers", Path::new(to))["consumers"][0]["committed_seq"], 1);
+        assert_eq!(
+            json(0, "consumers --shard 0", Path::new(to))["consumers"][0]["committed_seq"],
+            1
+        );
     }
     assert_eq!(backlog("audit --shard 1", Path::new(&restored)), "other\n");
 }

@@ -93,6 +93,9 @@ fn a_verdict_covers_every_shard() {
         assert_eq!(stdout(&run(line, 0)).matches("shard:    ").count(), 4, "{line}");
     }
 
+    run("backup log single --shard 2", 0);
+    assert!(stdout(&run("consumers single", 0)).starts_with("consumer:  audit"));
+
     run("append log --shard 2 --generate 1", 0);
     run("append copy --shard 2 --generate 2", 0);
     let cursor = support::files(&dir).into_iter().find(|name| name.ends_with(".cursor")).unwrap();

@@ -107,7 +107,7 @@ fn without_a_shard_ship_refuses_a_new_follower_and_serves_a_known_one() {
     // As after an upgrade, the follower that exists continues, even without its consumer.
     for _ in 0..2 {
         assert_says(&once(&replica, &leader), 0, "left out: shard 3; follow each");
-        assert_exit(&run(&["consumers", "--remove", "standby"], &leader), 0);
+        assert_exit(&run(&["consumers", "--remove", "standby", "--shard", "0"], &leader), 0);
     }
     let mixed_up = follow_via(&replica, &[], &[], &leader).args(["--shard", "3"]).output().unwrap();
     assert_says(&mixed_up, 2, "another log");

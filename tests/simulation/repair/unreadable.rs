@@ -113,6 +113,7 @@ fn after_a_crash_no_unreadable_block_passes_for_the_end_of_the_log() {
                 stops.push(found.is_none());
 
                 let salvage = builder().salvage_sim(&disk).unwrap();
+                assert_eq!(salvage.is_unreadable, found.is_none(), "block {offset}");
                 let counted = salvage.records() + salvage.records_lost();
                 assert!(counted == 5 || salvage.is_end_hidden, "block {offset}: {salvage:?}");
 
@@ -151,7 +152,8 @@ fn an_unreadable_slot_of_state_stops_an_open_until_a_repair_has_cleared_it() {
         copy.make_unreadable("state", offset);
         assert_eq!(opened(&disk).is_none(), is_slot, "block {offset}");
         assert_eq!(builder().verify_sim(&disk).is_err(), is_slot, "block {offset}");
-        assert_eq!(builder().salvage_sim(&disk).unwrap().records(), 1);
+        let salvage = builder().salvage_sim(&disk).unwrap();
+        assert_eq!((salvage.records(), salvage.is_unreadable), (1, is_slot), "block {offset}");
 
         disk.make_unreadable(&segments(&disk)[0], 0);
         let planned = builder().plan_repair_sim(&disk, &copy).unwrap();

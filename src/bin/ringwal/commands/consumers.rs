@@ -18,7 +18,7 @@ use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::advice::shard_option;
 use crate::output::consumers::{problem, status};
-use crate::output::exit::Failure;
+use crate::output::exit::{Failure, exit_code};
 use crate::output::shards::{json_line, judge_shards};
 use crate::output::stdio::{print, say, say_also};
 use crate::output::times::start_at_time;
@@ -104,6 +104,7 @@ impl ConsumersArgs {
 pub(crate) fn run(args: &ConsumersArgs) -> Result<ExitCode, Failure> {
     if args.shard.is_none() && args.changed().is_some() {
         require_one_shard(&log_dir(&args.dir)).map_err(Failure::Request)?;
+        return run_on(args, ShardId::SINGLE, None).map(exit_code);
     }
     judge_shards(&[&args.dir], args.shard, args.json, |shard, named| run_on(args, shard, named))
 }

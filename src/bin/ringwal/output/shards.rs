@@ -80,7 +80,13 @@ pub(crate) fn judge_shards(
         }
     }
     if all.len() < dirs.len() || all.iter().all(|shards| shards.present().len() == 1) {
-        return judge(ShardId::SINGLE, None).map(exit_code);
+        // A copy of one shard has that shard's number.
+        let only = all.first().and_then(|shards| shards.present().first().copied());
+        let shard = only.unwrap_or(ShardId::SINGLE);
+        if shard != ShardId::SINGLE {
+            set_shard(shard);
+        }
+        return judge(shard, None).map(exit_code);
     }
     let expected = all.iter().flat_map(|shards| shards.expected.iter().copied()).collect();
     each_shard(&expected, is_json, |shard| {

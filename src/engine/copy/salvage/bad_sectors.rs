@@ -9,7 +9,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::engine::copy::salvage::plan::Run;
+use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file;
+use crate::engine::recovery::{RecoveryPolicy, recover};
 use crate::error::Result;
 use crate::format::{SLOT_BYTES, State, slot_distance};
 use crate::io::bad_blocks::{BLOCK_BYTES, read_around};
@@ -50,6 +52,16 @@ impl FailingDisk {
     pub(super) fn first_bad(&self, name: &str, offset: u64) -> Option<BadBlock> {
         let from = BadBlock { path: self.dir().join(name), offset: offset - offset % BLOCK_BYTES };
         self.bad.lock().range(&from..).next().filter(|it| it.path == from.path).cloned()
+    }
+
+    /// Whether one of those would fail an open. Only a scan of the disk itself can tell.
+    pub(super) fn stops_open(&self, shard: ShardId) -> bool {
+        if self.bad.lock().is_empty() {
+            return false;
+        }
+        let (policy, any) = (RecoveryPolicy::Strict, Identity::default());
+        let scanned = recover(&*self.storage, shard, policy, &any, Mode::ReadOnly, &mut |_| Ok(()));
+        scanned.is_err_and(|error| error.is_unreadable())
     }
 
     /// The offset of a slot of `state` that cannot be read, if there is one.

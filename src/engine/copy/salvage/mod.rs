@@ -106,6 +106,8 @@ pub struct Salvage {
     pub is_state_lost: bool,
     /// The blocks that the disk could not read.
     pub bad_blocks: Vec<BadBlock>,
+    /// Whether they keep the log from opening, even if they have cost no known record.
+    pub is_unreadable: bool,
     /// Whether one of them may hide records at the end of the log, which [`lost`](Self::lost) does
     /// not list.
     pub is_end_hidden: bool,
@@ -179,6 +181,7 @@ impl Builder {
         found.next_seq = given.unwrap_or(found.recovery.last_seq).next();
         found.islands = islands(found.storage.dir(), &found.runs, found.next_seq);
         found.bad_blocks = disk.bad();
+        found.is_unreadable = disk.stops_open(options.shard);
         let newest = segments_among(options.shard, found.storage.list()?).pop();
         if let (Some(state), Some(newest)) = (&found.state, newest) {
             found.is_end_hidden = disk.hiding_end(state, &newest, found.runs.last())?.is_some();
@@ -220,6 +223,7 @@ impl Salvage {
             next_seq: Seq::NONE,
             is_state_lost: false,
             bad_blocks: Vec::new(),
+            is_unreadable: false,
             is_end_hidden: false,
             storage,
             options: options.clone(),

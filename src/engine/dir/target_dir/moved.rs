@@ -132,6 +132,10 @@ impl Move<'_> {
         let of_dir = fs::metadata(self.dir)?.uid();
         let mut users = old.rights.named_writers();
         users.retain(|user| *user == of_dir || of_dir == ROOT && old.user != ROOT);
+        // The group's rights cannot stand in for an entry, because its user may be no member.
+        for &user in &users {
+            rights = rights.with_user(user, READ | WRITE);
+        }
         for ListedFile { name, found, .. } in files {
             let (shard, user) = (ShardId::of_file(name), found.uid());
             let is_writers = *name == lock_name(shard) || parse_segment(shard, name).is_some();

@@ -183,6 +183,45 @@ fn without_lists_an_operator_is_refused_and_the_service_continues() {
 }
 
 #[test]
+fn repeated_restores_keep_a_service_that_is_not_in_the_operators_group() {
+    let Some(site) = site("repeated_restores_keep_a_service") else { return };
+    begin(&site, "chgrp -R 6000 $1; chmod -R g+rwX $1; chmod g+s $1");
+    site.must(Operator, 0o007, "ringwal backup log backup");
+    for user in [Operator, Root, Operator] {
+        site.must(Root, 0o022, "rm -rf log/replaced-*");
+        site.must(user, 0o022, "ringwal restore backup log");
+        assert!(
+            site.openers("log")
+                .iter()
+                .all(|(name, it)| { name.contains("replaced-") || it.writers.contains(&Service) })
+        );
+    }
+    site.must(Service, 0o022, APPEND);
+}
+
+#[test]
+fn on_a_mount_that_may_ignore_lists_only_root_or_the_owner_repairs() {
+    let test = "on_a_mount_that_may_ignore_lists_only_root_or_the_owner_repairs";
+    let Some(site) = site(test) else { return };
+    begin(&site, "chgrp -R 6000 $1; chmod -R g+rwX $1");
+    let on_fuse = |script: &str| {
+        let mount = "bindfs log fuse; trap \"umount -l fuse\" EXIT";
+        site.run(Root, 0o022, &format!("unshare --mount sh -ec '{mount}; {script}'"))
+    };
+    site.must(Root, 0o022, "mkdir fuse; ringwal backup log backup");
+    if !on_fuse("true").status.success() {
+        return support::skipped!("{test}: it needs bindfs");
+    }
+    damage_the_middle(&site.path("log"));
+    let repair = "ringwal repair fuse --from backup";
+    let refused = on_fuse(&format!("setpriv --reuid=5002 --regid=5002 --groups=6000 {repair}"));
+    assert_exit(&refused, 2);
+    assert!(stderr(&refused).contains("sudo -u '#5001' ringwal"), "{}", stderr(&refused));
+    let service = "setpriv --reuid=5001 --regid=5001 --clear-groups";
+    assert_exit(&on_fuse(&format!("{repair}; {service} ringwal recover fuse")), 0);
+}
+
+#[test]
 fn a_restore_does_not_lock_out_a_service_that_writes_through_a_group() {
     let Some(site) = site("a_restore_does_not_lock_out_a_service") else { return };
     let restore = "ringwal restore backup log";

@@ -50,7 +50,7 @@ pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode
 }
 
 fn is_damaged(found: &Salvage) -> bool {
-    found.recovery.corruption.is_some() || found.is_end_hidden
+    found.recovery.corruption.is_some() || found.is_unreadable
 }
 
 /// A location where a batch is missing, and the bytes found there.
@@ -156,6 +156,7 @@ impl fmt::Display for Page<'_> {
         match &found.recovery.corruption {
             Some(damage) => writeln!(f, "{damage}")?,
             None if found.is_end_hidden => writeln!(f, "the last records may be in such a block")?,
+            None if found.is_unreadable => writeln!(f, "no record is lost, but no open succeeds")?,
             None => return writeln!(f, "no damage: {}", count(found.records(), "record")),
         }
         for Place { path, offset, expected_seq, bytes, likely } in *places {

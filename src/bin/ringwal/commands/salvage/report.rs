@@ -37,7 +37,7 @@ impl Outcome {
     /// Whether the new log would differ from the old one.
     pub(super) fn has_repair(&self) -> bool {
         let is_mended = !self.cut.is_empty() || !self.filled.is_empty() || self.discarded() > 0;
-        self.found.recovery.corruption.is_some() || is_mended
+        self.found.recovery.corruption.is_some() || self.found.is_unreadable || is_mended
     }
 
     /// The number of intact records that streams lose because they follow a gap.
@@ -137,6 +137,7 @@ fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt:
     }
     let Some(damage) = &found.recovery.corruption else {
         return match found.recovery.verdict {
+            _ if found.is_unreadable => writeln!(f, "a block that an open needs cannot be read"),
             _ if !cut.is_empty() => {
                 writeln!(f, "the files are intact, but streams lack records")
             }
