@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
     GetOptions, GetResultPayload, ObjectMeta, ObjectStore, ObjectStoreExt, PutMode, PutPayload,
@@ -374,7 +374,15 @@ impl Archive {
         listing: &mut BoxStream<'static, object_store::Result<ObjectMeta>>,
     ) -> Result<Option<ObjectMeta>> {
         let timeout = if self.is_local() { LOCAL_LIST_TIMEOUT } else { TIMEOUT };
-        let listed = timed("list", timeout, listing.try_next()).await?;
+        // Only the server's reply tells a missing bucket from a wrong endpoint, so keep it.
+        let next = listing.try_next().map_err(|error| match error {
+            object_store::Error::NotFound { source, .. } => {
+                let source = format!("{NO_BUCKET}: {}", with_sources(&*source)).into();
+                object_store::Error::Generic { store: "listing", source }
+            }
+            error => error,
+        });
+        let listed = timed("list", timeout, next).await?;
         listed.ok_or_else(|| Error::store("list", NO_BUCKET))
     }
 
