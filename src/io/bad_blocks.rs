@@ -48,6 +48,14 @@ pub(crate) fn read_readable(
     Ok(Readable { len, error: None })
 }
 
+/// Like [`StorageFile::read_at`], but fails only if a block of the range itself is unreadable.
+pub(crate) fn read_range(file: &dyn StorageFile, buf: &mut [u8], offset: u64) -> Result<usize> {
+    match read_readable(file, buf, offset)? {
+        Readable { error: Some(error), .. } => Err(error),
+        Readable { len, .. } => Ok(len),
+    }
+}
+
 /// Like [`StorageFile::read_at`], but an unreadable block reads as zeros, unless `on_bad` fails. It
 /// gets the block's offset and its error.
 pub(crate) fn read_around(

@@ -39,6 +39,7 @@ use crate::error::{Corruption, CorruptionKind, Error, Result, Witness};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::consumer_table::ConsumerTable;
 use crate::format::{EpochReason, HEADER_SIZE, History, State};
+use crate::io::bad_blocks::read_range;
 use crate::io::{Access, StdStorage, Storage};
 use crate::segment::name::{LostName, parse_segment, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
@@ -372,7 +373,7 @@ impl BackupWriter<'_> {
         while at < bytes {
             let len = (buf.len() as u64).min(bytes - at) as usize;
             let chunk = &mut buf[..len];
-            if from.read_at(chunk, at)? < len {
+            if read_range(&*from, chunk, at)? < len {
                 return Ok(false);
             }
             to.write_at(chunk, at).map_err(no_space)?;
@@ -436,7 +437,7 @@ impl BackupWriter<'_> {
     fn is_unchanged(&self, name: &str) -> Result<bool> {
         let head = |storage: &dyn Storage| -> Result<_> {
             let mut head = [0; HEADER_SIZE];
-            let len = storage.open(name, Access::Read)?.read_at(&mut head, 0)?;
+            let len = read_range(&*storage.open(name, Access::Read)?, &mut head, 0)?;
             Ok((head, len))
         };
         match head(&*self.source.storage) {

@@ -12,6 +12,7 @@ use crate::engine::manifest::{cuts_file, history_file};
 use crate::error::{Error, Result};
 use crate::format::history::lineage;
 use crate::format::{STATE_BYTES, State, dense};
+use crate::io::bad_blocks::read_range;
 use crate::io::{Access, Storage, ballast};
 use crate::segment::name::{is_emergency, is_spare, parse_segment, state_name};
 use crate::segment::reader::Origin;
@@ -220,7 +221,7 @@ pub(crate) fn is_blank(storage: &dyn Storage, name: &str, range: Range<u64>) -> 
         && let Some(data) = file.next_data(offset)?
     {
         let wanted = range.end.saturating_sub(data).min(buf.len() as u64) as usize;
-        let len = file.read_at(&mut buf[..wanted], data)?;
+        let len = read_range(&*file, &mut buf[..wanted], data)?;
         if len == 0 {
             break;
         }

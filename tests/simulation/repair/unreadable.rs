@@ -111,6 +111,9 @@ fn after_a_crash_no_unreadable_block_passes_for_the_end_of_the_log() {
                 assert!(found.is_none() || found == all, "block {offset}: {found:?}");
                 assert!(found.is_none() || offset > end, "block {offset} has records");
                 stops.push(found.is_none());
+                if found.is_some() {
+                    assert_eq!(records(&backup(&disk.fork())).len(), 5, "block {offset}");
+                }
 
                 let salvage = builder().salvage_sim(&disk).unwrap();
                 assert_eq!(salvage.is_unreadable, found.is_none(), "block {offset}");
