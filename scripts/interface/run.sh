@@ -36,8 +36,12 @@ compile() {
         # A library's unit tests have an artifact of the same name, which is empty.
         file=$(grep -v '"test":true},"features"' "$work/artifacts.json" |
             grep -o "[^\"]*/lib$name-[0-9a-f]*\.rmeta" | tail -n 1) &&
-            externs+=(--extern "$name=$file" -L "$(dirname "$file")")
+            externs+=(--extern "$name=$file")
     done
+    # Cargo gives each crate a directory of its own.
+    while read -r file; do
+        externs+=(-L "dependency=${file%/*}")
+    done < <(grep -oE '[^"]+\.(rmeta|so|dylib)"' "$work/artifacts.json")
     python3 scripts/interface/api.py program "$@" >"$work/program.rs"
     if ! rustc --edition 2024 --crate-type lib --emit metadata --out-dir "$work" \
         --error-format short "${externs[@]}" "$work/program.rs" 2>"$work/errors.txt"; then
