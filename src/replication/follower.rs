@@ -1,8 +1,7 @@
 //! [`Follower`]: fetches a leader's batches, and writes them to a [`Replica`].
 //!
 //! 1. It acknowledges only the replica's durable position.
-//! 2. It removes records only when the histories prove a `truncate_after`. A leader from before
-//!    histories cannot prove one.
+//! 2. It removes records only when the histories, or its cursor, prove a `truncate_after`.
 //! 3. Nothing on disk changes before a whole, valid update has arrived.
 //! 4. It confirms an update within about a second, and at once if it has caught up; see [`phase`].
 //!
@@ -81,7 +80,7 @@ pub struct Progress {
 impl Progress {
     /// The number of the leader's written records that are not yet durable in the replica.
     pub fn lag_records(&self) -> u64 {
-        self.leader_seq.max(self.leader_written_seq).get().saturating_sub(self.durable_seq.get())
+        self.leader_written_seq.get().saturating_sub(self.durable_seq.get())
     }
 }
 
@@ -219,7 +218,7 @@ impl Follower {
         let is_inherited = self.replaces.is_some_and(|old| old.has_used_name);
         let hello = Request::Hello { name: self.name.clone(), is_known: is_known || is_inherited };
         let welcome = link.call(&hello)?;
-        let Reply::Welcome { identity: leader, is_private, origin, is_revised } = welcome else {
+        let Reply::Welcome { identity: leader, is_private, origin } = welcome else {
             return Err(unexpected());
         };
         link.offer_stream();
@@ -249,7 +248,7 @@ impl Follower {
             latest: Latest::default(),
             goal: Seq::new(u64::MAX),
             retention: Retention::default(),
-            telling: Telling::new(is_revised, self.replaces.is_some_and(|old| old.has_consumers)),
+            telling: Telling::new(self.replaces.is_some_and(|old| old.has_consumers)),
         };
         let result = if is_other_log {
             Err(ReplicationError::OtherLog.into())

@@ -9,17 +9,15 @@
 //! 2. Request ids increase. The leader ignores a request that is not the newest, and the follower
 //!    ignores a reply to another request, so a transport may repeat and delay messages.
 //! 3. Decoding checks all that a message says about itself, and allocates no more than its size.
-//! 4. The greeting has the request id 2, and the welcome has a byte of 1 after the log's identity.
-//!    A peer of 0.1.0 sends neither. It knows no histories, so it is refused.
+//! 4. The greeting has the request id 3, and the welcome has a byte of 2 after the log's identity.
+//!    A peer that sends less is older than 0.3.0, and is refused.
 //! 5. A follower on a duplex transport offers to take a *stream* by numbering its requests from
 //!    2^32, which a leader that cannot stream does not notice. A leader that can answers a fetch
 //!    with streamed updates, and the follower acknowledges them as it goes. A stream ends with any
 //!    other message. The leader sends one only in reply to the follower's, or once every update is
 //!    acknowledged, so neither end leaves while a message is on its way to it.
 //! 6. After the greeting, a message that cannot be read ends only the connection; see [`Stage`].
-//! 7. A follower offers *revision 2* with the id 3 for its greeting, which a leader up to 0.2.0
-//!    does not notice. A later one accepts with a 2 in place of the welcome's 1. The follower then
-//!    adds 64 to the type of each request while its replica has consumers of its own.
+//! 7. A follower adds 64 to the type of each request while its replica has consumers of its own.
 
 use std::time::Duration;
 
@@ -62,9 +60,9 @@ const STREAMED_UPDATE: u8 = 139;
 const CRC_BYTES: usize = 4;
 const TEXT_BYTES_MAX: usize = 2048;
 
-/// The lowest id of a greeting, and that of one which offers revision 2.
-pub(super) const HELLO_ID_MIN: u64 = 2;
+/// The id of a greeting, and the byte with which a welcome answers it: invariant 4.
 pub(super) const HELLO_ID: u64 = 3;
+const REVISION: u8 = 2;
 /// The lowest id of a fetch that asks for a stream.
 pub(super) const STREAM_ID: u64 = 1 << 32;
 pub(super) const REQUEST_BYTES_MAX: usize = 16 << 10;
@@ -144,8 +142,6 @@ pub(super) enum Reply {
         is_private: bool,
         /// The origin of the leader's history, if it has one.
         origin: Option<[u8; 16]>,
-        /// Whether the session has revision 2.
-        is_revised: bool,
     },
     /// `start` is the first record of the batches, or the next record if there are none.
     Update {
@@ -213,10 +209,9 @@ pub(super) fn violation(reason: impl Into<String>) -> Error {
     ReplicationError::Protocol { reason: reason.into() }.into()
 }
 
-/// The error for a `peer` of 0.1.0: invariant 4.
+/// The error for a `peer` that fails invariant 4.
 pub(super) fn too_old(peer: &str) -> Error {
-    let reason =
-        format!("the {peer} runs ringwal 0.1.0, which is too old to ship with; upgrade it");
+    let reason = format!("the {peer} runs a release of ringwal before 0.3.0; upgrade it");
     ReplicationError::Refused { reason }.into()
 }
 
@@ -299,8 +294,8 @@ impl Reply {
     pub(super) fn encode(&self, id: u64) -> Vec<u8> {
         let number = |seq: &Seq| seq.get().to_le_bytes();
         match self {
-            Reply::Welcome { identity, is_private, origin, is_revised } => {
-                let flags = [if *is_revised { 2 } else { 1 }, u8::from(*is_private)];
+            Reply::Welcome { identity, is_private, origin } => {
+                let flags = [REVISION, u8::from(*is_private)];
                 seal(WELCOME, id, &[&identity.to_bytes(), &flags, origin.as_slice().as_flattened()])
             }
             Reply::Update { start, update, news, is_streamed } => {
@@ -331,16 +326,11 @@ impl Reply {
         let reply = match kind {
             WELCOME => {
                 let identity = LogIdentity::from_bytes(fields.array()?);
-                let Some([revision @ (1 | 2), private]) = fields.more(Fields::array)? else {
+                let Some([REVISION, private]) = fields.more(Fields::array)? else {
                     return Err(too_old("leader"));
                 };
                 let origin = fields.more(Fields::array)?;
-                Reply::Welcome {
-                    identity,
-                    is_private: private == 1,
-                    origin,
-                    is_revised: revision == 2,
-                }
+                Reply::Welcome { identity, is_private: private == 1, origin }
             }
             UPDATE | STREAMED_UPDATE => {
                 return Ok((id, decode_update(message, kind)?));

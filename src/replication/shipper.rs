@@ -33,7 +33,6 @@ pub struct WalShipper {
     options: ConsumerOptions,
     timeout: Duration,
     confirmations: Arc<Confirmations>,
-    refusal_of_new: Option<String>,
 }
 
 impl WalShipper {
@@ -43,7 +42,7 @@ impl WalShipper {
         let options = ConsumerOptions::new();
         let timeout = TIMEOUT_DEFAULT;
         let confirmations = Arc::default();
-        WalShipper { consumers, options, timeout, confirmations, refusal_of_new: None }
+        WalShipper { consumers, options, timeout, confirmations }
     }
 
     /// The limits to store with each follower's consumer; 1 GiB and seven days for a new one by
@@ -59,19 +58,8 @@ impl WalShipper {
         WalShipper { timeout, ..self }
     }
 
-    /// Refuses, for this `reason`, a follower whose name is new both to the log and to its replica.
-    /// For `ringwal ship`; not stable.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn refuse_new_followers(self, reason: Option<String>) -> WalShipper {
-        WalShipper { refusal_of_new: reason, ..self }
-    }
-
     fn session(&self) -> Session {
-        let confirmations = Arc::clone(&self.confirmations);
-        let mut session = Session::new(self.consumers.clone(), self.options, confirmations);
-        session.refusal_of_new.clone_from(&self.refusal_of_new);
-        session
+        Session::new(self.consumers.clone(), self.options, Arc::clone(&self.confirmations))
     }
 
     /// Serves one follower until it ends the session. Call this on a thread for each connection.

@@ -95,8 +95,7 @@ impl<'a> Link<'a> {
                     self.count_streamed(id, bytes)?;
                     return Ok(reply);
                 }
-                // The greeting is the first request, so any reply is to that one.
-                (id, _) if id != self.id && self.stage == Stage::Greeted => patience.spend()?,
+                (id, _) if id != self.id => patience.spend()?,
                 (_, reply) => {
                     self.stage = Stage::Greeted;
                     self.expected = Expected::Nothing;

@@ -12,8 +12,6 @@ const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// When a session looks for consumers.
 pub(super) enum Telling {
-    /// The leader is of a release that would refuse the request.
-    Never,
     /// The replica is to replace one whose consumers it will keep.
     Always,
     /// It looks again at this time.
@@ -21,10 +19,8 @@ pub(super) enum Telling {
 }
 
 impl Telling {
-    pub(super) fn new(is_understood: bool, inherits_consumers: bool) -> Telling {
-        if !is_understood {
-            Telling::Never
-        } else if inherits_consumers {
+    pub(super) fn new(inherits_consumers: bool) -> Telling {
+        if inherits_consumers {
             Telling::Always
         } else {
             Telling::At(Instant::now() + LOOK_INTERVAL)
@@ -34,7 +30,6 @@ impl Telling {
     /// What the first fetch reports, which sets the follower's limits on the leader.
     pub(super) fn at_start(&self, replica: &Replica) -> Result<bool> {
         Ok(match self {
-            Telling::Never => false,
             Telling::Always => true,
             Telling::At(_) => replica.position().is_some() && replica.consumers().have_sink()?,
         })

@@ -92,23 +92,19 @@ fn the_shards_of_a_store_change_sides() {
 }
 
 #[test]
-fn without_a_shard_ship_refuses_a_new_follower_and_serves_a_known_one() {
+fn ship_needs_a_shard_if_the_directory_has_several() {
     let (_parent, leader) = new_dir();
     let replica = leader.with_extension("replica");
     for shard in [0, 3] {
         Log::builder(&leader).shard(ShardId::new(shard)).open().unwrap().append("one").unwrap();
     }
-    assert_says(&once(&replica, &leader), 1, "has shard 0, 3, and this command takes only one");
+    assert_says(&once(&replica, &leader), 2, "has shard 0, 3, and this command takes only one");
     assert_eq!(Log::builder(&leader).consumers().list().unwrap().len(), 0);
     assert!(!replica.join("state").exists());
     let mut named = follow_via(&replica, &["--once"], &[], &leader);
     assert_exit(&named.args(["--shard", "0"]).output().unwrap(), 0);
+    assert_says(&once(&replica, &leader), 2, "--shard N");
 
-    // As after an upgrade, the follower that exists continues, even without its consumer.
-    for _ in 0..2 {
-        assert_says(&once(&replica, &leader), 0, "left out: shard 3; follow each");
-        assert_exit(&run(&["consumers", "--remove", "standby", "--shard", "0"], &leader), 0);
-    }
     let mixed_up = follow_via(&replica, &[], &[], &leader).args(["--shard", "3"]).output().unwrap();
     assert_says(&mixed_up, 2, "another log");
     assert!(!stderr(&mixed_up).contains("connection"), "{}", stderr(&mixed_up));

@@ -115,22 +115,25 @@ fn only_garbage_in_place_of_the_greeting_and_an_intact_wrong_message_are_final()
     let message = |kind: u8, id: u64, fields: &[u8]| {
         signed(&[&[1, kind][..], &id.to_le_bytes(), fields].concat())
     };
-    let welcome = message(129, 2, &[&identity.to_bytes()[..], &[1, 0]].concat());
+    let welcome = |flags: &[u8]| message(129, 3, &[&identity.to_bytes()[..], flags].concat());
     let mut follower = Follower::open(replica, NAME).unwrap();
     let mut follow = |frames: &[&[u8]]| follower.catch_up(peer(&frames.concat()));
     assert_fails(follow(&[b"Welcome"]), "does not follow the shipping protocol");
-    assert_fails(follow(&[&welcome, &message(200, 3, b"")]), "does not follow the shipping");
-    let old_welcome = message(129, 2, &identity.to_bytes());
-    assert_fails(follow(&[&old_welcome]), "the leader runs ringwal 0.1.0");
+    assert_fails(follow(&[&welcome(&[2, 0]), &message(200, 4, b"")]), "does not follow the");
+    for flags in [&[][..], &[1, 0]] {
+        assert_fails(follow(&[&welcome(flags)]), "the leader runs a release of ringwal before");
+    }
 }
 
 #[test]
-fn a_follower_that_knows_no_histories_is_told_to_upgrade() {
+fn a_follower_of_a_release_before_0_3_0_is_told_to_upgrade() {
     let (_parent, leader, _) = dirs();
     let log = Log::open(leader).unwrap();
-    let hello = signed(&[&[1, 1][..], &1_u64.to_le_bytes(), &[0], NAME.as_bytes()].concat());
-    let served = WalShipper::new(log.consumers()).serve(peer(&hello));
-    assert_fails(served, "the follower runs ringwal 0.1.0");
+    let shipper = WalShipper::new(log.consumers());
+    for id in [1_u64, 2] {
+        let hello = signed(&[&[1, 1][..], &id.to_le_bytes(), &[0], NAME.as_bytes()].concat());
+        assert_fails(shipper.serve(peer(&hello)), "the follower runs a release of ringwal before");
+    }
     assert!(log.consumers().list().unwrap().is_empty());
 }
 

@@ -171,30 +171,25 @@ fn a_spool_frees_for_a_follower_only_once_its_replica_has_a_consumer() {
 
 #[test]
 #[cfg(feature = "sim")]
-fn a_session_has_revision_2_only_if_both_sides_know_it() {
-    // With the id 2, the leader sees a follower of 0.2.0, and answers as a leader of 0.2.0 does.
-    for (hello_id, revision, flag, expected) in [(3, 2, 64, NONE), (2, 1, 0, DEFAULTS)] {
-        let (_parent, leader, replica) = dirs();
-        let log = Log::open(leader).unwrap();
-        log.append("one").unwrap();
-        replicate(log.consumers(), &replica).unwrap();
-        drop(Log::builder(&replica).consumer("billing").unwrap());
-        let shipper = WalShipper::new(log.consumers());
-        let mut session = shipper.session_sim();
-        let wire = support::wire::Wire::perfect(|request: &[u8]| {
-            if request[1] != 1 {
-                assert_eq!(request[1] & 64, flag);
-                return session.reply(request);
-            }
-            let mut hello = request[..request.len() - 4].to_vec();
-            assert_eq!(std::mem::replace(&mut hello[2], hello_id), 3);
-            hello.extend(crc32c::crc32c(&hello).to_le_bytes());
-            let welcome = session.reply(&hello)?;
+fn a_session_has_the_marks_that_a_peer_of_the_last_release_expects() {
+    let (_parent, leader, replica) = dirs();
+    let log = Log::open(leader).unwrap();
+    log.append("one").unwrap();
+    replicate(log.consumers(), &replica).unwrap();
+    drop(Log::builder(&replica).consumer("billing").unwrap());
+    let mut session = WalShipper::new(log.consumers()).session_sim();
+    let wire = support::wire::Wire::perfect(|request: &[u8]| {
+        let reply = session.reply(request)?;
+        let is_greeting = request[1] == 1;
+        if is_greeting {
+            assert_eq!(request[2..10], 3_u64.to_le_bytes());
             let identity_end = 10 + log.consumers().identity().unwrap().to_bytes().len();
-            assert_eq!(welcome[identity_end], revision);
-            Some(welcome)
-        });
-        Follower::open(&replica, NAME).unwrap().catch_up(wire).unwrap();
-        assert_eq!(limits(&log), expected);
-    }
+            assert_eq!(reply[identity_end], 2);
+        } else {
+            assert_eq!(request[1] & 64, 64, "the replica has a consumer");
+        }
+        Some(reply)
+    });
+    Follower::open(&replica, NAME).unwrap().catch_up(wire).unwrap();
+    assert_eq!(limits(&log), NONE);
 }

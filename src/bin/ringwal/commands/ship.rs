@@ -6,16 +6,14 @@ use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
 
-use ringwal::cli_support::left_out::require_one_shard;
 use ringwal::cli_support::parse::parse_timeout;
 use ringwal::replication::{ShardId, StreamTransport, WalShipper};
-use ringwal::{ConsumerOptions, Error, Log, ReplicationError, TailFrom};
+use ringwal::{ConsumerOptions, Log, TailFrom};
 
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::output::exit::Failure;
 use crate::output::losses::{other_files, report_files};
-use crate::output::shards::name_other_shards;
 use crate::output::stdio::{say_also, stdin, stdout, stdout_is_terminal};
 
 /// The time between two searches for files that the follower does not get.
@@ -44,10 +42,9 @@ pub(crate) struct ShipArgs {
     /// The longest time for one message, 1s to 24h. A bare number is in seconds.
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_timeout)]
     timeout: Duration,
-    /// The shard. A new follower is refused without it if the directory holds several logs
-    /// [default: 0].
-    #[arg(long, value_name = "N")]
-    shard: Option<u16>,
+    /// The shard; required if the directory holds several. Give `follow` the same.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    shard: u16,
 }
 
 pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
@@ -61,26 +58,16 @@ pub(crate) fn run(args: &ShipArgs) -> Result<ExitCode, Failure> {
     let options = ConsumerOptions::new();
     let options = args.lag_bytes_max.map_or(options, |it| options.lag_bytes_max(it.0));
     let options = args.idle_max.map_or(options, |it| options.idle_max(it.0));
-    let (dir, shard) = (log_dir(&args.dir), args.shard.map_or(ShardId::SINGLE, ShardId::new));
-    // A standby that already runs must survive an upgrade of its leader, so it only gets a note.
-    let mut refusal = None;
-    if args.shard.is_none() && name_other_shards(&dir, false, "follow each with --shard") {
-        refusal = require_one_shard(&dir).err().map(|it| it + " for both follow and ship");
-    }
+    let dir = log_dir(&args.dir);
+    let shard = ShardId::new(args.shard);
     let consumers = Log::builder(&dir).shard(shard).consumers();
     let shipper = WalShipper::new(consumers).options(options).timeout(args.timeout);
-    let shipper = shipper.refuse_new_followers(refusal.clone());
     warn_of_withheld_records(&dir, shard);
     // Otherwise every file of a wrong directory would be named before the error.
     if require_log(&dir, shard).is_ok() {
         watch_other_files(args.dir.clone(), shard);
     }
     let served = shipper.serve(StreamTransport::from_halves(StandardStreams, StandardStreams)?);
-    if let Err(Error::Replication(ReplicationError::Refused { reason })) = &served
-        && let Some(refusal) = refusal.filter(|it| it == reason)
-    {
-        return Err(Failure::Request(refusal));
-    }
     // Checked after the session, which notifies the follower that there is no log.
     served.or_else(|error| require_log(&dir, shard).and(Err(error)))?;
     Ok(ExitCode::SUCCESS)

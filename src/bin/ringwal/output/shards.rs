@@ -30,32 +30,30 @@ pub(crate) fn check_default_shard(matches: &ArgMatches) -> Result<(), Failure> {
         return Ok(());
     }
     let next_step = match name {
-        "follow" | "ship" => "follow each with --shard",
+        "follow" => "follow each with --shard",
         _ => "select each with --shard",
     };
     let may_create =
         name == "append" || matches!(command.try_get_one::<bool>("must_exist"), Ok(Some(false)));
     let Ok(Some(dir)) = command.try_get_one::<PathBuf>("dir") else { return Ok(()) };
     let dir = log_dir(dir);
-    if matches!(name, "export" | "promote" | "demote" | "repair") {
+    if matches!(name, "export" | "promote" | "demote" | "repair" | "ship") {
         return require_one_shard(&dir).map_err(Failure::Request);
     }
     name_other_shards(&dir, may_create, next_step);
     Ok(())
 }
 
-/// Names the shards of `dir` other than 0, and returns whether it did.
-pub(crate) fn name_other_shards(dir: &Path, may_create: bool, next_step: &str) -> bool {
-    let Ok(shards) = ShardSet::of(dir) else { return false };
+/// Names the shards of `dir` other than 0.
+fn name_other_shards(dir: &Path, may_create: bool, next_step: &str) {
+    let Ok(shards) = ShardSet::of(dir) else { return };
     // Otherwise the command is refused, and the error names them.
     if (may_create || shards.has(ShardId::SINGLE))
         && let Some(note) = other_shards_note(&shards, ShardId::SINGLE, next_step)
     {
         set_shard(ShardId::SINGLE);
         say_also(note);
-        return true;
     }
-    false
 }
 
 /// Judges the shard that is `given`, or else every shard of `dirs`. `judge` prints its report, and
