@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::error::shortage::{self, Resource};
 use crate::error::{Error, calls};
-use crate::kind::ShowLabel;
+use crate::kind::{Kind, ShowLabel};
 
 /// The advice for [`Error::RecordTooLarge`]. Only its limit tells what was too large, and that of
 /// a record or a permit can equal the fixed one of a checkpoint or a vote.
@@ -198,13 +198,23 @@ impl fmt::Display for Error {
             Error::Option { name, value, expected } => {
                 write!(f, "option {name} is {value}, expected {expected}")
             }
-            Error::OtherKind { path, found, wanted } => write!(
-                f,
-                "{} is {found}, not {wanted}; open it with {}, or name another directory; nothing \
-                 was changed",
-                path.display(),
-                found.opener()
-            ),
+            Error::OtherKind { path, found, wanted } => {
+                write!(
+                    f,
+                    "{} is {found}, not {wanted}; open it with {}",
+                    path.display(),
+                    found.opener()
+                )?;
+                f.write_str(", or name another directory; nothing was changed")?;
+                if let (Kind::Raw, Kind::Kv | Kind::Streams) = (found, wanted) {
+                    f.write_str(
+                        "; an excerpt of an archive is a raw log, because it would open as an \
+                         incomplete state; to get a whole one, restore without --from-seq and \
+                         --from-time",
+                    )?;
+                }
+                Ok(())
+            }
             Error::OtherLabel { path, found, wanted } => write!(
                 f,
                 "{} has the label {}, not {}; use its label, or name another \

@@ -5,8 +5,9 @@
 //!
 //! 1. It has no checkpoint and no consumers.
 //! 2. It has an id and an origin of its own, with the mark of a salvage. Without the mark, its last
-//!    record would prove to an archiver or a follower that it is the archived log. Releases that
-//!    know nothing of excerpts honour the mark too.
+//!    record would prove to an archiver or a follower that it is the archived log.
+//! 3. That of a store or of streams is a raw log. Their records depend on earlier ones, so a part
+//!    of them would open as a state that lacks keys or entries, without any error.
 
 use ringwal::replication::{Batches, RetentionPoint};
 use ringwal::{Kind, Seq};
@@ -18,9 +19,13 @@ use crate::restore::Target;
 
 /// Where a restored log begins.
 ///
-/// Any start but [`Retained`](Self::Retained) makes an *excerpt*, which only a raw log or an event
-/// log allows. It is for reading: it has no checkpoint and no consumers, and no archiver or
-/// follower takes it for the archived log.
+/// Any start but [`Retained`](Self::Retained) makes an *excerpt*, which every kind of log allows
+/// except a state machine's. It is for reading: it has no checkpoint and no consumers, and no
+/// archiver or follower takes it for the archived log.
+///
+/// The excerpt of a key-value store or of streams is a raw log, which neither of them opens. Parse
+/// its records with [`KvRecord::parse`](ringwal::kv::KvRecord::parse) or
+/// [`Step::of`](ringwal::streams::Step::of).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Start {
@@ -35,11 +40,18 @@ pub enum Start {
     TimeNanos(u64),
 }
 
-/// Whether a log of this kind has excerpts. The records of the other kinds depend on earlier ones,
-/// so a part of them would open as a wrong state. For `ringwal-archive`; not stable.
+/// Whether a log of this kind has excerpts. For `ringwal-archive`; not stable.
 #[doc(hidden)]
 pub fn has_excerpts(kind: Option<Kind>) -> bool {
-    matches!(kind, None | Some(Kind::Raw | Kind::Events))
+    matches!(kind, None | Some(Kind::Raw | Kind::Events | Kind::Kv | Kind::Streams))
+}
+
+/// The kind of an excerpt of a log of this kind: invariant 3.
+pub(crate) fn kind_of_excerpt(kind: Option<Kind>) -> Option<Kind> {
+    match kind {
+        Some(Kind::Kv | Kind::Streams) => Some(Kind::Raw),
+        kind => kind,
+    }
 }
 
 /// The records of an excerpt.
@@ -62,10 +74,9 @@ impl Excerpt {
             Start::Retained => return Ok(None),
             _ if !has_excerpts(history.end.identity.kind) => {
                 return Err(Error::Excerpt {
-                    reason: "only a raw log or an event log can begin at a chosen record, because \
-                             a part of any other kind would open as a wrong state; leave out \
-                             --from-seq and --from-time, and select an earlier state with \
-                             --to-seq or --to-time",
+                    reason: "only a raw log, an event log, a key-value store or streams can begin \
+                             at a chosen record; leave out --from-seq and --from-time, and select \
+                             an earlier state with --to-seq or --to-time",
                 });
             }
             Start::Seq(Seq::NONE) => {

@@ -14,7 +14,7 @@ use crate::bounds::{End, end_at};
 use crate::clock::skew;
 use crate::download::Dated;
 use crate::error::{Error, Result};
-use crate::excerpt::{Excerpt, Start};
+use crate::excerpt::{Excerpt, Start, kind_of_excerpt};
 use crate::history::{History, Run};
 use crate::loader::Loader;
 use crate::store::Archive;
@@ -55,7 +55,7 @@ pub struct Restore {
 #[non_exhaustive]
 pub struct Plan {
     /// The archived log. The restored one gets a new id, unless a salvage or an import has marked
-    /// the archived one. An excerpt always gets a new one.
+    /// the archived one. An excerpt always gets a new one, and may get another [kind](Start).
     pub identity: LogIdentity,
     /// The timeline.
     pub timeline: u64,
@@ -323,7 +323,8 @@ impl Plan {
     /// plan's log in place. For `ringwal-archive`; not stable.
     #[doc(hidden)]
     pub fn done_by(&self, replacement: &Replacement) -> Result<Option<Replaced>> {
-        let Plan { identity, first_seq, last_seq, last_time_nanos, .. } = *self;
+        let Plan { first_seq, last_seq, last_time_nanos, .. } = *self;
+        let identity = self.restored_identity();
         let checkpoint = self.point.checkpoint.clone();
         let wanted = Contents::new(
             identity,
@@ -368,12 +369,21 @@ impl Plan {
             *written = Some(self.write(self.rebuild(&target)?, progress).await?);
             Ok::<_, Error>(true)
         };
-        let replaced = replacement.run(&NewLog::from(self.identity), make).await?;
+        let replaced = replacement.run(&NewLog::from(self.restored_identity()), make).await?;
         Ok(report.zip(replaced).expect("the log was made"))
     }
 
+    /// The archived log's identity, with the kind that the restored log gets.
+    fn restored_identity(&self) -> LogIdentity {
+        let mut identity = self.identity;
+        if self.is_excerpt {
+            identity.kind = kind_of_excerpt(identity.kind);
+        }
+        identity
+    }
+
     fn rebuild(&self, dir: &Path) -> ringwal::Result<Rebuild> {
-        let LogIdentity { shard, kind, label, .. } = self.identity;
+        let LogIdentity { shard, kind, label, .. } = self.restored_identity();
         if kind == Some(Kind::Events) {
             let builder = WalHandle::builder(WalConfig { dir: dir.into(), ..WalConfig::default() });
             builder.shard(shard).label(label).rebuild(self.first_seq)

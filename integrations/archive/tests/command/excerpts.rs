@@ -4,7 +4,9 @@ use std::assert_matches;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use ringwal::kv::DataWal;
 use ringwal::replication::{Follower, ShardId, ShardRouter, WalShipper};
+use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{Error as LogError, Kind, Log, ReplicationError, Seq};
 use ringwal_archive::object_store::local::LocalFileSystem;
@@ -218,20 +220,76 @@ fn an_excerpt_of_an_event_log_replays_all_of_its_events() {
 }
 
 #[test]
-fn the_other_kinds_of_log_have_no_excerpts() {
-    for kind in [Kind::Kv, Kind::Streams, Kind::Machine] {
-        let it = Fixture::local();
-        let mut log = it.log("log").kind(Some(kind)).rebuild(Seq::FIRST).unwrap();
-        log.push(1, ["a record"]).unwrap();
-        log.finish().unwrap();
-        it.json("run log URL --once");
-        for start in ["--from-seq 1", "--from-time @0"] {
-            let line = format!("restore URL new {start}");
-            it.refuses(2, &line, "leave out --from-seq and --from-time");
-        }
-        assert!(!it.exits(0, "status URL").0.contains("--from-seq"));
-        it.json("restore URL new --to-seq 1");
+fn an_excerpt_of_a_store_has_its_freed_records_and_does_not_open_as_a_store() {
+    let it = Fixture::local();
+    let open = |name| DataWal::builder(it.path(name)).compact_above_percent(None).open();
+    for value in ["one", "two", "three"] {
+        let store = open("log").unwrap();
+        store.put("key", value).unwrap();
+        store.close().unwrap();
     }
+    let written = it.contents("log");
+    it.json("run log URL --once");
+    let store = open("log").unwrap();
+    store.compact().unwrap();
+    store.close().unwrap();
+    it.json("run log URL --once");
+    assert!(!it.contents("log").contains(&written[1]));
+
+    assert_is_raw_excerpt(&it, "kv", &written);
+    assert_leads_to_a_plain_restore(open("excerpt").unwrap_err());
+    assert_leads_to_a_plain_restore(DataWal::builder(it.path("excerpt")).read_only().unwrap_err());
+    assert!(it.exits(0, "restore URL plain").1.contains("--from-seq 1"));
+    assert_eq!(open("plain").unwrap().get("key").unwrap().unwrap(), b"three");
+}
+
+#[test]
+fn an_excerpt_of_streams_does_not_open_as_streams() {
+    let it = Fixture::local();
+    let streams = Streams::open(it.path("log")).unwrap();
+    for entry in ["one", "two", "three"] {
+        streams.stream("orders").unwrap().append(entry).unwrap();
+    }
+    streams.close().unwrap();
+    it.json("run log URL --once");
+
+    assert_is_raw_excerpt(&it, "streams", &it.contents("log"));
+    assert_leads_to_a_plain_restore(Streams::open(it.path("excerpt")).unwrap_err());
+    it.json("restore URL plain");
+    let streams = Streams::open(it.path("plain")).unwrap();
+    assert_eq!(streams.stream("orders").unwrap().range().unwrap().count(), 3);
+}
+
+/// Restores `excerpt` with all but the first of the records that were `written`.
+fn assert_is_raw_excerpt(it: &Fixture, format: &str, written: &[Vec<u8>]) {
+    assert!(it.exits(0, "status URL").0.contains("--from-seq"));
+    let (_, said) =
+        it.exits(0, &format!("restore URL excerpt --from-seq 2 --to-seq {}", written.len()));
+    assert!(said.contains(&format!("--shard 0 --format {format}`")), "{said}");
+    assert_eq!(it.contents("excerpt"), written[1..]);
+    assert_eq!(it.log("excerpt").consumers().identity().unwrap().kind, Some(Kind::Raw));
+    it.refuses(2, "run excerpt URL --once --take-over", "different logs");
+}
+
+#[track_caller]
+fn assert_leads_to_a_plain_restore(error: LogError) {
+    assert_matches!(error, LogError::OtherKind { found: Kind::Raw, .. });
+    assert!(error.to_string().contains("restore without --from-seq"), "{error}");
+}
+
+#[test]
+fn a_state_machine_has_no_excerpts() {
+    let it = Fixture::local();
+    let mut log = it.log("log").kind(Some(Kind::Machine)).rebuild(Seq::FIRST).unwrap();
+    log.push(1, ["a record"]).unwrap();
+    log.finish().unwrap();
+    it.json("run log URL --once");
+    for start in ["--from-seq 1", "--from-time @0"] {
+        let line = format!("restore URL new {start}");
+        it.refuses(2, &line, "leave out --from-seq and --from-time");
+    }
+    assert!(!it.exits(0, "status URL").0.contains("--from-seq"));
+    it.json("restore URL new --to-seq 1");
 }
 
 #[test]

@@ -160,8 +160,9 @@ pub(crate) struct RestoreArgs {
     /// and shards stay. If the command is interrupted, repeat it.
     #[arg(long, conflicts_with = "follow")]
     pub(crate) replace: bool,
-    /// Begin at this record, even if the log had freed it. The result is an excerpt of a raw log or
-    /// an event log: it is only for reading, and has no checkpoint and no consumers.
+    /// Begin at this record, even if the log had freed it. The result is an excerpt: it is only
+    /// for reading, and has no checkpoint and no consumers. That of a key-value store or of streams
+    /// is a raw log, and a state machine has none.
     #[arg(long, value_name = "SEQ", conflicts_with = "from_time")]
     pub(crate) from_seq: Option<u64>,
     /// Begin an excerpt with the first batch that is not earlier than this time.

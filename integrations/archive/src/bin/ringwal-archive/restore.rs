@@ -9,7 +9,7 @@ use ringwal::cli_support::left_out::CREATE_CONSUMERS;
 use ringwal::cli_support::private::ModeBefore;
 use ringwal::cli_support::replaced::{after_restore, describe, old_dir};
 use ringwal::cli_support::{Maker, Replacement, absolute_word, argument_word, is_harmless, time};
-use ringwal::{Replaced, Seq};
+use ringwal::{Kind, Replaced, Seq};
 use ringwal_archive::{Archive, Error, Plan, Target, has_excerpts};
 use serde_json::json;
 
@@ -100,7 +100,7 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
     );
     output::report(args.json, json, &text)?;
     if options.is_excerpt() {
-        output::say("an excerpt is only for reading: it has no checkpoint and no consumers");
+        output::say(&note_on_excerpt(&plan, &options.dir));
         return Ok(());
     }
     if let Some(note) = note_on_earlier_records(archive, &plan).await {
@@ -118,6 +118,22 @@ pub(crate) async fn restore(args: &Args, options: &RestoreArgs) -> Result<(), Fa
         None => kept.iter().flat_map(|kept| kept.lines()).for_each(output::say_plain),
     }
     Ok(())
+}
+
+/// Says what the excerpt in `dir` lacks, and how to read it if it has lost its kind.
+fn note_on_excerpt(plan: &Plan, dir: &Path) -> String {
+    let note = "an excerpt is only for reading: it has no checkpoint and no consumers";
+    let format = match plan.identity.kind {
+        Some(Kind::Kv) => "kv",
+        Some(Kind::Streams) => "streams",
+        _ => return note.to_owned(),
+    };
+    let dir = absolute_word(dir);
+    let shard = plan.identity.shard;
+    format!(
+        "{note}; it is a raw log, so read it with `ringwal dump {dir} --shard {shard} --format \
+         {format}`"
+    )
 }
 
 /// The refusal of an excerpt with --follow or --replace.
