@@ -19,6 +19,7 @@
 //! | [`committer`] | seals and writes a batch, publishes the watermarks, wakes appenders |
 //! | [`ring_thread`] | the background thread that runs the committer when no appender does |
 //! | [`latch`], [`watermarks`] | what appenders wait on |
+//! | [`cache_mode`] | whether writes go through the page cache |
 //! | [`notifications`] | the wake-ups that wait until no lock is held |
 //! | [`shared_state`] | the state that any thread may lock, and the lock order |
 //!
@@ -39,6 +40,7 @@
 //! - A *spare* is a preallocated file. *Installing* it renames it durably to a segment, and
 //!   *sealing* a segment trims and closes it.
 
+pub(crate) mod cache_mode;
 pub(crate) mod committer;
 pub(crate) mod latch;
 pub(crate) mod notifications;

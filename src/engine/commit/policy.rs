@@ -1,8 +1,10 @@
 //! The commit policy: the heuristics, which answer only "when?".
 //!
-//! By default the log has one flush at a time, and starts the next as soon as that one ends. **A
-//! batch starts later or earlier than that only while doing so lowers the total waiting time of the
-//! appenders.** The log measures this as it runs, because it depends on the load and on the disk.
+//! By default the log has one flush at a time, and starts the next as soon as that one ends. A batch
+//! starts later or earlier than that where this is likely to pay. The delay and the overlap
+//! estimate the appenders' waiting time as the log runs, because it depends on the load and on the
+//! disk. Parts are judged by the rate of appends, and some rules are fixed. An estimate can be
+//! wrong, and a trial costs time until it has failed.
 //!
 //! | file | question |
 //! |---|---|
@@ -37,7 +39,7 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::policy::average::smoothed;
 use crate::engine::commit::policy::delay::{CommitDelay, Expected};
 use crate::engine::commit::policy::overlap::Overlap;
-pub(crate) use crate::engine::commit::policy::overlap::{Depth, FAST_FLUSH};
+pub(crate) use crate::engine::commit::policy::overlap::{Depth, SHORT_FLUSH};
 use crate::engine::commit::policy::parts::{Group, Split, Splitter};
 use crate::engine::commit::policy::yielding::{YieldPolicy, YieldTuner};
 
@@ -72,6 +74,8 @@ pub(super) struct CommitPolicy {
 pub(super) struct Observed {
     pub(super) batch: Load,
     pub(super) took: Duration,
+    /// It was written through the page cache.
+    pub(super) is_cached: bool,
     pub(super) in_flight: Load,
     pub(super) queued: Load,
     /// The number of appends since the log was opened.
@@ -97,7 +101,7 @@ impl CommitPolicy {
 
     /// Learns from a batch, and decides when the next one starts.
     pub(super) fn completed(&mut self, seen: &Observed, now: Instant) {
-        let Observed { batch, took, in_flight, queued, appends, has_backpressure } = *seen;
+        let Observed { batch, took, in_flight, queued, appends, has_backpressure, .. } = *seen;
         let threads = batch.threads + in_flight.threads + queued.threads;
         let latency = took + self.yielding.take_stall();
         let yields = self.tuner.completed(batch.threads.into(), threads.into(), now, latency);
@@ -109,11 +113,11 @@ impl CommitPolicy {
         self.typical_flush = smoothed(self.typical_flush, took);
 
         let had_company = queued.appends + in_flight.flushes > 0;
-        self.overlap.completed(took, self.typical_flush, had_company, now);
+        self.overlap.completed(took, self.typical_flush, had_company, seen.is_cached, now);
         self.flushes_since_confirmed = self.flushes_since_confirmed.saturating_add(1);
         let is_confirmed = self.flushes_since_confirmed < CONFIRMED_MEMORY;
         // No flush can overlap that of a thread that leads, and a follower needs whole groups.
-        let split = if self.overlap.is_disk_fast() && threads == 0 && !is_confirmed {
+        let split = if self.overlap.has_short_flushes() && threads == 0 && !is_confirmed {
             let appends = batch.appends + queued.appends + in_flight.appends;
             let group = Group { appends, returning: batch.appends, pace: self.delay.pace() };
             self.splitter.split(group, took, self.typical_flush, now)

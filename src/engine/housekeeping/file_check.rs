@@ -135,7 +135,7 @@ impl BatchCheck {
             first_seq.is_some_and(|first_seq| first_seq <= sample.segment)
                 && shared.truncations.left_since(cuts).is_none_or(|seq| sample.first_seq <= seq)
         };
-        self.samples.is_direct = shared.metrics().direct_io;
+        self.samples.is_direct = !shared.is_cached();
         self.samples.run(storage, newest, segments, is_live)
     }
 }

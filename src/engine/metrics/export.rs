@@ -19,6 +19,7 @@ pub(crate) struct Reading<'m> {
     pub(crate) in_flight: u64,
     pub(crate) spares: u64,
     pub(crate) failed: bool,
+    pub(crate) is_cached: bool,
 }
 
 /// The definition of one metric.
@@ -112,7 +113,7 @@ pub(crate) const GAUGES: [Named<u64>; 8] = [
     named("ringwal_in_flight_batches", "Batches in flight.", |r| r.in_flight),
     named("ringwal_queued_bytes", "Bytes of batch buffers in use.", |r| r.queued_bytes),
     named("ringwal_direct_io", "1 while writes bypass the page cache, else 0.", |r| {
-        u64::from(r.metrics.direct_io)
+        u64::from(!r.is_cached)
     }),
     named("ringwal_spares", "Spare segments that are ready.", |r| r.spares),
 ];

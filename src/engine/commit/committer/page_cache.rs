@@ -11,12 +11,11 @@
 use std::sync::Arc;
 
 use crate::engine::commit::committer::Committer;
-use crate::engine::commit::shared_state::SharedState;
 use crate::io::{CommitFile, FileId, IoQueue};
 
 impl Committer {
     pub(crate) fn want_cached(&mut self, is_cached: bool) {
-        self.next_is_cached = (is_cached != self.config.one_sync).then_some(is_cached);
+        self.next_is_cached = (is_cached != self.cache_mode().is_cached()).then_some(is_cached);
     }
 
     /// Whether the next batch must wait for a switch.
@@ -25,7 +24,7 @@ impl Committer {
     }
 
     /// Makes a switch that has begun, or requests the sync for which it waits.
-    pub(super) fn switch_if_settled(&mut self, shared: &SharedState) {
+    pub(super) fn switch_if_settled(&mut self) {
         if !self.is_switching() || !self.pipeline.settle() || self.replacement.is_some() {
             return;
         }
@@ -36,21 +35,19 @@ impl Committer {
         for file in self.files.values().filter_map(|file| file.commits.as_ref()) {
             is_cached |= file.set_direct(!wants_cached).is_err();
         }
-        self.config.one_sync = is_cached;
-        self.pipeline.set_one_sync(is_cached);
-        shared.set_cached(is_cached);
+        self.pipeline.set_cached(is_cached);
     }
-}
 
-/// The handle of a file that was just opened, which then writes as the others do.
-pub(super) fn commit_file(
-    shared: &SharedState,
-    file: FileId,
-    io: &impl IoQueue,
-) -> Option<Arc<dyn CommitFile>> {
-    let commits = io.commit_file(file)?;
-    if shared.is_cached() {
-        let _stays_direct = commits.set_direct(false);
+    /// The handle of a file that was just opened, which then writes as the others do.
+    pub(super) fn commit_file(
+        &self,
+        file: FileId,
+        io: &impl IoQueue,
+    ) -> Option<Arc<dyn CommitFile>> {
+        let commits = io.commit_file(file)?;
+        if self.config.opens_direct && self.cache_mode().is_cached() {
+            let _stays_direct = commits.set_direct(false);
+        }
+        Some(commits)
     }
-    Some(commits)
 }

@@ -16,9 +16,8 @@
 use crate::buf::{AlignedBuf, BUF_ALIGN};
 use crate::engine::commit::committer::Committer;
 use crate::engine::commit::committer::in_flight::{
-    BatchWrite, InFlightOp, Replacement, ReplacementStep, SegmentFile, WriteRequest,
+    BatchWrite, InFlightOp, SegmentFile, SpareReplacement, SpareStep, WriteRequest,
 };
-use crate::engine::commit::committer::page_cache::commit_file;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::metrics::trace::Event;
 use crate::error::Result;
@@ -65,31 +64,31 @@ impl Committer {
 
     pub(super) fn begin_replacement(&mut self, file: FileId, first_seq: u64) {
         assert!(self.replacement.is_none(), "P3: one segment is installed at a time");
-        self.replacement = Some(Replacement { file, first_seq, next: ReplacementStep::Close });
+        self.replacement = Some(SpareReplacement { file, first_seq, next: SpareStep::Close });
         self.notifications.trace(|| Event::SpareDeleted);
     }
 
     /// Starts the next step once no segment I/O is in flight.
-    pub(super) fn continue_replacement(&mut self, replacement: Replacement) {
+    pub(super) fn continue_replacement(&mut self, replacement: SpareReplacement) {
         if self.has_segment_io() {
             return;
         }
-        let Replacement { file, first_seq, next } = replacement;
+        let SpareReplacement { file, first_seq, next } = replacement;
         let segment = self.files.get_mut(&file).expect("a file stays until its seal");
         let name = spare_name(self.config.shard, file);
         let next = match next {
-            ReplacementStep::Close => {
+            SpareStep::Close => {
                 segment.commits = None;
                 self.submit(InFlightOp::Replace, FileOp::Discard { file, name });
-                Some(ReplacementStep::Prepare)
+                Some(SpareStep::Prepare)
             }
-            ReplacementStep::Prepare => {
+            SpareStep::Prepare => {
                 let SegmentFile { bytes, blocks, .. } = *segment;
                 let prepare = FileOp::Prepare { file, name, reuse: None, bytes, blocks };
                 self.submit(InFlightOp::Replace, prepare);
-                Some(ReplacementStep::Rewrite)
+                Some(SpareStep::Rewrite)
             }
-            ReplacementStep::Rewrite => {
+            SpareStep::Rewrite => {
                 let mut writes: Vec<_> =
                     self.retained.extract_if(.., |it| it.file == file).collect();
                 writes.sort_unstable_by_key(|write| write.offset);
@@ -102,18 +101,18 @@ impl Committer {
                     let WriteRequest { offset, len, .. } = write;
                     self.submit(InFlightOp::Rewrite { file, offset, len }, write);
                 }
-                Some(ReplacementStep::Sync)
+                Some(SpareStep::Sync)
             }
-            ReplacementStep::Sync => {
+            SpareStep::Sync => {
                 self.submit(InFlightOp::Replace, Op::Sync { file });
-                Some(ReplacementStep::Install)
+                Some(SpareStep::Install)
             }
-            ReplacementStep::Install => {
+            SpareStep::Install => {
                 self.install(file, first_seq);
                 None
             }
         };
-        self.replacement = next.map(|next| Replacement { next, ..replacement });
+        self.replacement = next.map(|next| SpareReplacement { next, ..replacement });
     }
 
     /// Handles the completion of the close, the prepare or the sync.
@@ -124,16 +123,16 @@ impl Committer {
         io: &impl IoQueue,
     ) {
         let replacement = self.replacement.as_mut().expect("a replacement outlasts its steps");
-        let was_prepare = replacement.next == ReplacementStep::Rewrite;
+        let was_prepare = replacement.next == SpareStep::Rewrite;
         match result {
             Ok(()) if was_prepare => {
                 let file = replacement.file;
-                let segment = self.files.get_mut(&file).expect("a file stays until its seal");
-                segment.commits = commit_file(shared, file, io);
+                let commits = self.commit_file(file, io);
+                self.files.get_mut(&file).expect("a file stays until its seal").commits = commits;
             }
             Ok(()) => {}
             Err(error) if was_prepare && FailureKind::of(&error) == FailureKind::Deleted => {
-                replacement.next = ReplacementStep::Prepare;
+                replacement.next = SpareStep::Prepare;
             }
             Err(error) => shared.poison(error),
         }

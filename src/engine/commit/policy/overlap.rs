@@ -27,10 +27,10 @@ use crate::engine::commit::owner::Due;
 use crate::engine::commit::policy::average::smoothed;
 use crate::engine::commit::policy::backoff::Backoff;
 
-/// A disk is *fast* if one of its last `FAST_MEMORY` flushes took less than `FAST_FLUSH`. The
-/// typical latency would not show that, because it includes waits for a contended CPU.
-pub(crate) const FAST_FLUSH: Duration = Duration::from_micros(300);
-const FAST_MEMORY: u32 = 64;
+/// A flush is *short* if it takes less than this.
+pub(crate) const SHORT_FLUSH: Duration = Duration::from_micros(300);
+/// The number of flushes for which a short one is remembered.
+const SHORT_MEMORY: u32 = 64;
 
 /// The sum of gains is capped at this many flushes, and one flush loses at most half of it. So a
 /// single slow flush does not end the overlap, and a disk that begins to throttle soon does.
@@ -64,8 +64,6 @@ pub(crate) struct Overlap {
     depth: u32,
     interval: Duration,
     is_suspended: bool,
-    /// The pipeline allows only one sync at a time for now.
-    has_one_flush: bool,
     /// The latency of a flush that starts alone: an estimate, the average and the last sample.
     alone: Duration,
     average_alone: Duration,
@@ -73,10 +71,10 @@ pub(crate) struct Overlap {
     /// The sum of the gains.
     credit: Duration,
     backoff: Backoff,
-    /// The number of consecutive flushes that started early, had no company, or were not fast.
+    /// The number of consecutive flushes that started early, had no company, or were not short.
     streak: u32,
     lone_flushes: u32,
-    slow_flushes: u32,
+    long_flushes: u32,
     /// The time between the last two starts.
     spacing: Duration,
     last_start: Option<Instant>,
@@ -90,7 +88,6 @@ impl Overlap {
             depth: 1,
             interval: Duration::ZERO,
             is_suspended: false,
-            has_one_flush: false,
             alone: Duration::ZERO,
             average_alone: Duration::ZERO,
             last_alone: Duration::ZERO,
@@ -98,7 +95,7 @@ impl Overlap {
             backoff: Backoff::default(),
             streak: 0,
             lone_flushes: LONE_FLUSHES,
-            slow_flushes: FAST_MEMORY,
+            long_flushes: SHORT_MEMORY,
             spacing: Duration::ZERO,
             last_start: None,
             last_end: None,
@@ -130,13 +127,13 @@ impl Overlap {
         self.depth > 1
     }
 
-    pub(super) fn is_disk_fast(&self) -> bool {
-        self.slow_flushes < FAST_MEMORY
-    }
-
-    pub(crate) fn set_one_flush(&mut self, has_one_flush: bool) {
-        self.has_one_flush = has_one_flush;
-        self.depth = 1;
+    /// Whether a recent flush was short. The typical latency would not show that, because it
+    /// includes waits for a contended CPU.
+    ///
+    /// This depends on the load as well as on the disk: large batches take long on a fast disk, and
+    /// unsynced ones can be short on a slow one.
+    pub(super) fn has_short_flushes(&self) -> bool {
+        self.long_flushes < SHORT_MEMORY
     }
 
     /// The time between the starts of two flushes in a log that is never idle.
@@ -160,20 +157,22 @@ impl Overlap {
         took: Duration,
         typical: Duration,
         had_company: bool,
+        is_cached: bool,
         now: Instant,
     ) {
         self.lone_flushes = if had_company { 0 } else { self.lone_flushes.saturating_add(1) };
-        self.slow_flushes = if took < FAST_FLUSH { 0 } else { self.slow_flushes.saturating_add(1) };
+        self.long_flushes =
+            if took < SHORT_FLUSH { 0 } else { self.long_flushes.saturating_add(1) };
         let was_early = self.last_end.replace(now).is_some_and(|last_end| now - last_end < took);
         if !was_early {
-            self.completed_alone(took);
+            self.completed_alone(took, is_cached);
         } else if self.pays() {
             self.completed_early(took);
         }
         self.interval = typical / self.depth;
     }
 
-    fn completed_alone(&mut self, took: Duration) {
+    fn completed_alone(&mut self, took: Duration, is_cached: bool) {
         // The estimate takes only flushes that started alone. The others may have queued, and by
         // their standard a disk that blocks or throttles would seem to overlap. So it would after
         // large batches, which is why the last two samples cap it; a single one is too often low.
@@ -182,8 +181,9 @@ impl Overlap {
         self.alone = self.average_alone.min(recent + recent / 8);
         self.streak = 0;
         let Depth::Measured(depth_max) = self.depth_max else { return };
-        if self.is_disk_fast() || self.has_one_flush {
-            // On a fast disk, the timer and the thread handoffs would cost what the overlap gains.
+        if self.has_short_flushes() || is_cached {
+            // With short flushes, the timer and the thread handoffs would cost what the overlap
+            // gains. Through the page cache, the pipeline allows only one sync at a time (P7).
             self.depth = 1;
         } else if !self.is_suspended && self.backoff.allows() {
             self.depth = depth_max;

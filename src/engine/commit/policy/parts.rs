@@ -1,4 +1,4 @@
-//! Parts: how a fast disk gets a group of appenders that is slow to return.
+//! Parts: how a log with short flushes writes a group of appenders that is slow to return.
 //!
 //! During a [delay](super::delay), the disk waits for the appenders, and then they wait for the
 //! disk. That costs little if they return at once. Otherwise it is better to write the first part
@@ -24,7 +24,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::commit::policy::average::smoothed;
 use crate::engine::commit::policy::backoff::Backoff;
-use crate::engine::commit::policy::overlap::FAST_FLUSH;
+use crate::engine::commit::policy::overlap::SHORT_FLUSH;
 
 /// A group that returns within this share of a flush is worth waiting for.
 const SHORT: f32 = 0.2;
@@ -84,7 +84,7 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// Decides after a flush that `took` this long and has ended `now`, on a fast disk.
+    /// Decides after a flush that `took` this long and has ended `now`, if a recent one was short.
     pub(super) fn split(
         &mut self,
         group: Group,
@@ -105,8 +105,8 @@ impl Splitter {
         if self.trial.flushes == TRIAL_FLUSHES {
             self.end_trial();
         }
-        // A disk that has stalled still counts as fast, but further flushes would only queue there.
-        if !self.trial.is_split || took >= 2 * FAST_FLUSH {
+        // On a disk that has just stalled, further flushes would only queue.
+        if !self.trial.is_split || took >= 2 * SHORT_FLUSH {
             return Split::Whole;
         }
         if time < typical { Split::Parts(group.appends / PARTS) } else { Split::Continuous }

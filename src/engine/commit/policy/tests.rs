@@ -11,11 +11,13 @@ struct Driver {
     policy: CommitPolicy,
     now: Instant,
     appends: u64,
+    is_cached: bool,
 }
 
 impl Driver {
     fn new(delay_max: Duration, depth: Depth) -> Driver {
-        Driver { policy: CommitPolicy::new(delay_max, depth), now: Instant::now(), appends: 0 }
+        let policy = CommitPolicy::new(delay_max, depth);
+        Driver { policy, now: Instant::now(), appends: 0, is_cached: false }
     }
 
     /// A log with one flush at a time, whose first batch has just completed.
@@ -30,6 +32,7 @@ impl Driver {
         let seen = Observed {
             batch: Load { appends, threads: 0, flushes: 1 },
             took,
+            is_cached: self.is_cached,
             in_flight: Load::default(),
             queued: Load { appends: queued, ..Load::default() },
             appends: self.appends,
@@ -211,12 +214,12 @@ fn a_stalled_disk_gets_no_parts() {
 }
 
 #[test]
-fn flushes_do_not_overlap_while_the_pipeline_allows_only_one() {
+fn flushes_do_not_overlap_through_the_page_cache() {
     let mut log = Driver::new(Duration::ZERO, Depth::DEFAULT);
-    for has_one_flush in [false, true, false] {
-        log.policy.overlap.set_one_flush(has_one_flush);
+    for is_cached in [false, true, false] {
+        log.is_cached = is_cached;
         log.flush(1, 1, FLUSH);
-        assert_eq!(log.policy.overlap.needs_ring(), !has_one_flush);
+        assert_eq!(log.policy.overlap.needs_ring(), !is_cached);
     }
 }
 

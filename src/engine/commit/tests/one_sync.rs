@@ -14,7 +14,7 @@ fn through_the_page_cache_no_two_syncs_of_a_file_are_in_flight() {
             (state >> 33) % bound
         };
         let mut pipeline = Pipeline::new(4, 0);
-        pipeline.set_one_sync(true);
+        pipeline.set_cached(true);
         let strategies = [None, LINKED, Some(Strategy::Dsync), Some(Strategy::WriteThenSync)];
         let mut file = 1;
         let mut seq = 0;
