@@ -12,8 +12,8 @@ use crate::download::Dated;
 use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::history::History;
-use crate::restore::Target;
 use crate::store::Archive;
+use crate::target::Target;
 
 /// The last record of a restore.
 pub(crate) struct End {

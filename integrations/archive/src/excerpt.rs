@@ -15,7 +15,7 @@ use ringwal::{Kind, Seq};
 use crate::bounds::{end_at, start_at_time};
 use crate::error::{Error, Result};
 use crate::history::{History, broken_chain};
-use crate::restore::Target;
+use crate::target::Target;
 
 /// Where a restored log begins.
 ///

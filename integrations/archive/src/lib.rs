@@ -5,6 +5,7 @@
 // store     the names of objects, and how they are created and listed
 // download  finds entries in packs or on their own, and downloads many at a time
 // history   finds entries by sequence number or time, across timelines
+// target    the end that a restore is asked for
 // bounds    finds the records at which a restore ends, or an excerpt begins
 // excerpt   a restore that begins at a chosen record
 // begin     decides how an archiver continues an archive; fencing
@@ -40,6 +41,7 @@ mod runtime;
 mod standby;
 mod status;
 mod store;
+mod target;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -52,8 +54,9 @@ pub use error::{Error, Result};
 pub use excerpt::{Start, has_excerpts};
 pub use object_store;
 pub use prune::Pruned;
-pub use restore::{Plan, Restore, Target};
+pub use restore::{Plan, Restore};
 pub use standby::Standby;
 pub use status::{Lag, Status, Timeline};
 pub use store::Archive;
+pub use target::Target;
 pub use verify::Verified;

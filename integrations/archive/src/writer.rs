@@ -406,7 +406,9 @@ fn notice_of(entry: &Header) -> Option<String> {
     let after = entry.after.seq();
     Some(match entry.missing_from {
         Seq::NONE => format!(
-            "timeline {timeline} begins after record {after} ({}); later records stay on timeline {}",
+            "the log's records from {} on are archived on the new timeline {timeline} ({}); this \
+             deletes nothing, and to get what was archived before, restore with --timeline {}",
+            after.next(),
             reason.name(),
             timeline - 1
         ),

@@ -148,7 +148,8 @@ fn a_log_that_lacks_archived_records_takes_over_or_is_restored() {
                 it.continues("db2", "URL", &[1, 2, 3]);
             } else {
                 it.advises(1, "run db2 URL --once", "start once with --take-over");
-                let old = it.advises(0, "run db2 URL --once --take-over", "stay on timeline");
+                let old =
+                    it.advises(0, "run db2 URL --once --take-over", "restore with --timeline");
                 it.continues("db2", "URL", &[1, 3]);
                 assert_eq!(it.restored(&format!("URL --timeline {old}")), [1, 2]);
             }
