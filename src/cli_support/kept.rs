@@ -56,7 +56,8 @@ pub fn kept_consumers(dir: &Path, shards: &[ShardId]) -> Option<String> {
     (!lines.is_empty()).then(|| lines.join("\n"))
 }
 
-/// Whether the log's directory `backup` is from a release whose backups leave the consumers out.
+/// Whether the log's directory `backup` is of a generation that has no consumers, even if its log
+/// had some.
 pub fn omits_consumers(backup: &Path, shard: ShardId) -> bool {
     let consumers = Log::builder(backup).shard(shard).consumers();
     let (Ok(state), Ok(history)) = (consumers.state(), consumers.history()) else { return false };

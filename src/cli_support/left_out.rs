@@ -8,8 +8,8 @@ use crate::shard::ShardId;
 /// The most files or shards that a message lists.
 const LISTED_MAX: usize = 8;
 
-/// What to do with a copy that an earlier release has made without its consumers. Its retention
-/// would free records that no consumer has had yet.
+/// What to do with a copy that lacks its log's consumers. Its retention would free records that no
+/// consumer has had yet.
 pub const CREATE_CONSUMERS: &str = "create each with its limits (`ringwal consumers NEWDIR --set \
     NAME`) before the service, an archiver or a follower starts";
 

@@ -33,18 +33,12 @@
 //! ```
 //!
 //! Role 3 with neither flag 1 nor flag 2 is a cursor of unknown owner that was reset, and may be an
-//! application's. Releases up to 0.3.0 did not always count that reset. With flag 4 and no reset,
-//! it is that of a copy of unknown kind.
+//! application's. Its number of resets may still be 0. With flag 4 and no reset, it is that of a
+//! copy of unknown kind.
 //!
-//! The first release with cursors reads and writes only the first 80 bytes. It ignores byte 5 and
-//! clears it, and the extension's fields then count as zeros.
-//!
-//! Releases up to 0.1.16 ignore the flags and the end of the first copy, and clear them when they
-//! write the cursor. They would take another version, role or length of a slot for damage, which is
-//! why these fields lie in bytes that were zeros, and why one is split.
-//!
-//! Release 0.2.0 treats revision 2 as revision 1, and so clears its fields in the same way. A slot
-//! has the lowest revision that holds its fields.
+//! A slot has the lowest revision that holds its fields. The fields of a higher revision count as
+//! zeros, whatever their bytes are. The flags and the end of the first copy may be zeros in any
+//! slot.
 
 mod owner;
 
@@ -378,7 +372,7 @@ impl Cursor {
             idle_nanos_max: u64_at(&slot, 64),
             ..extension
         };
-        // Releases up to 0.1.16 gave every owner the limits that only a follower has by default.
+        // For these owners, a follower's default limits count as none unless they were chosen.
         let had_defaults =
             matches!(cursor.owner, Owner::Application { .. } | Owner::Archiver { .. });
         Ok(if had_defaults { cursor.without_default_limits() } else { cursor })

@@ -12,7 +12,7 @@
 //!           zeros, up to a size of at least 8192
 //! ```
 //!
-//! Every release refuses a `state` of an unknown version, with every policy and in every command.
+//! A `state` of an unknown version is refused with every policy and in every command.
 //! A missing or invalid `state` would not do, because `TolerateTail` would then open whichever
 //! segments are there.
 

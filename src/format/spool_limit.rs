@@ -10,8 +10,8 @@
 //!  16    8  digest: first 8 bytes of BLAKE3 over bytes 0..16
 //! ```
 //!
-//! The limit serves only for warnings, so no content is an error. If the file is damaged or has
-//! another version, the limit is unknown. Releases up to 0.1.3 create it empty, and never read it.
+//! The limit serves only for warnings, so no content is an error. If the file is empty or damaged,
+//! or has another version, the limit is unknown.
 
 use super::cursor::{is_signed, sign};
 use super::u64_at;

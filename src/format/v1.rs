@@ -1,4 +1,4 @@
-//! Format 1, which the first release wrote. It differs from format 2 only as shown here.
+//! Format 1, which differs from format 2 only as shown here.
 //!
 //! ```text
 //! batch header

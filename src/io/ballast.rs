@@ -20,7 +20,7 @@ use crate::filesystem::free_bytes;
 use crate::io::{Access, BallastLock, Storage, StorageFile, remove_if_shared};
 use crate::sync::plain::Mutex;
 
-/// These are names of emergency segments that no log reaches, so earlier releases accept them.
+/// These are names of emergency segments that no log reaches.
 const BALLAST_NAME: &str = "spare-04000000000000000099.tmp";
 const PROBE_NAME: &str = "spare-04000000000000000098.tmp";
 

@@ -183,7 +183,7 @@ fn parse_spare(shard: ShardId, name: &str) -> Option<u64> {
     parse_number(own_part(shard, name)?.strip_prefix("spare-")?.strip_suffix(".tmp")?)
 }
 
-/// The spare numbers of emergency segments. Earlier releases remove them like any other spare.
+/// The spare numbers of emergency segments.
 const EMERGENCY: Range<u64> = 4_000_000_000_000_000_000..4_000_000_000_000_000_100;
 
 /// The names of the first `count` emergency segments of a shard.

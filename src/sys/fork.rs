@@ -3,7 +3,7 @@
 //! A file lock belongs to the open file, which a child shares. A child that unlocked it would admit
 //! a second writer, and one that kept it would lock the log after its parent's death. Closing the
 //! child's descriptor avoids both. Record locks are not inherited, but a process loses them when it
-//! closes any descriptor of the file, and they do not exclude earlier releases.
+//! closes any descriptor of the file.
 //!
 //! 1. A descriptor is in `OWNED` only while a [`ProcessFile`] of this process has it open.
 //! 2. A child closes these descriptors before `fork` returns, and never uses their numbers again.

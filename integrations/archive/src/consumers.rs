@@ -17,8 +17,8 @@ use crate::entry::Header;
 use crate::error::{Error, Result};
 use crate::store::Archive;
 
-/// The search for a table passes at most this many entries. An earlier release writes nothing but a
-/// begin entry for each start on an idle log, and each would cost a restore one request.
+/// The search for a table passes at most this many entries. An archive can end with any number of
+/// begin entries, one for each start on an idle log, and each would cost a restore one request.
 const PASSED_MAX: usize = 100;
 
 impl Source {
@@ -69,7 +69,7 @@ impl Archive {
     }
 
     /// The consumers as of the entry `end`, and the number of the entry that has them: invariant 4.
-    /// `None` if an earlier release wrote the newest data entry.
+    /// `None` if the newest data entry has no table.
     pub(crate) async fn newest_consumers(
         &self,
         end: &Header,

@@ -33,7 +33,7 @@
 //! 221    n  the newest retention point that is valid at the last record; empty if there is none
 //!       32  digest: BLAKE3 of the header so far
 //!
-//! start of the body of a data entry, unless release 0.1.16 or earlier wrote it: a skippable frame
+//! start of the body of a data entry, if it has a table of consumers: a skippable zstd frame
 //!        4  magic 0x184D2A51
 //!        4  m
 //!        m  a zstd frame with the table of the log's consumers, which has its own version
@@ -90,8 +90,8 @@ pub enum Reason {
     Resume,
     /// `truncate_after` removed archived records from the log.
     Truncation,
-    /// The log had earlier records than a timeline that was not complete yet. In an archive from
-    /// before histories, the log may also have lost archived records.
+    /// The log had earlier records than a timeline that was not complete yet. If the entries have
+    /// no history, the log may also have lost archived records.
     Rewind,
     /// The log had freed the archive's last record. Later ones may be missing.
     Gap,
@@ -230,8 +230,8 @@ fn skippable(magic: [u8; 4], content: &[u8]) -> Vec<u8> {
 
 /// Encodes a begin entry with the log's history, and sets the header's digest.
 pub(crate) fn encode_begin(header: &mut Header, history: &History, is_replica: bool) -> Vec<u8> {
-    // Earlier releases accept any random number, and nothing after the history. Their own entries
-    // lack the mark, which is right: those releases archived replicas too.
+    // The mark is in the nonce, because nothing may follow the history. An entry without it may be
+    // a replica's.
     let mark = if is_replica { 0 } else { LEADER_MARK };
     header.nonce = mark << 32 | header.nonce & u64::from(u32::MAX);
     seal(header, &[&skippable(HISTORY_MAGIC, &history.to_bytes())], 0)

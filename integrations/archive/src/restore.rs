@@ -50,7 +50,7 @@ pub struct Plan {
     pub entries: u64,
     /// The consumers that the log gets, at the newest positions on any timeline. One that has
     /// processed records which the log lacks gets [`ringwal::Error::Diverged`]. `None` for an
-    /// excerpt, and if release 0.1.16 or earlier wrote the archive last.
+    /// excerpt, and if the archive's newest entries have no consumers.
     pub consumers: Option<ConsumerTable>,
     is_excerpt: bool,
     pub(crate) point: RetentionPoint,

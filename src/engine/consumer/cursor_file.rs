@@ -8,8 +8,7 @@
 //!    because a lock file can be deleted.
 //! 4. The empty file `consumer-NAME.created` is made after the cursor file is durable, and durably
 //!    removed before it. If only it and the lock file are left, the cursor has vanished, which
-//!    counts as damage. A crash can leave the lock file alone, and an earlier release that removes
-//!    or demotes a consumer leaves the other file alone.
+//!    counts as damage. Either of those two files can be left over alone, and then means nothing.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
@@ -384,8 +383,8 @@ impl CursorFile {
         if self.dir.kind != ConsumerFile::Cursor {
             return Ok(());
         }
-        // Each owner does this, which covers a cursor that an earlier release wrote or an operator
-        // copied, and a mark that a power cut has undone.
+        // Each owner does this, which covers a cursor that was stored or copied without the mark,
+        // and a mark that a power cut has undone.
         self.create_empty(ConsumerFile::Created)
     }
 

@@ -53,7 +53,7 @@ impl Handover {
     pub(super) fn passed_on(&self) -> Result<Cursors> {
         // In this order, a promotion that renames the files meanwhile hides none of them.
         let mut of_leader = self.leader.cursors()?;
-        // An earlier release leaves these files behind when it promotes a replica.
+        // A promoted log may still have these files, which mean nothing there.
         if !of_leader.is_empty() && !self.consumed.stored().is_replica()? {
             of_leader.clear();
         }

@@ -101,8 +101,7 @@ impl ConsumerOptions {
 /// Gives `cursor` to a follower, with the defaults for each limit that nobody has chosen.
 ///
 /// A replica can be copied again, so its limits lose nothing, unless it has consumers: those would
-/// miss the records in between. The limits themselves change, and not only the flag, so that a
-/// writer of an earlier release keeps the records too.
+/// miss the records in between.
 pub(super) fn for_follower(cursor: Cursor, has_consumers: bool) -> Cursor {
     let defaults = |has_consumers: bool| {
         if has_consumers {

@@ -189,7 +189,7 @@ impl Consumers {
         let mut create = || {
             // A job that runs once more on a demoted log must not repeat all its work. Nor may it
             // continue here, because the new leader delivers the same records. The role is checked
-            // too, because an earlier release leaves the leader's cursors behind when it promotes.
+            // too, because a promoted log may still have its leader's cursors.
             if options.start.is_none() && self.is_replica()? && self.0.dir.of_leader().has(name)? {
                 return Err(ConsumerError::OnLeader { name: name.to_owned() }.into());
             }

@@ -6,7 +6,7 @@
 //! | an archiver's | is at the first record, and holds all records until an archiver connects |
 //! | a follower's, if its replica has consumers | the same; they would miss the freed records |
 //! | any other follower's | is left out: its replica can be copied again, and may never connect |
-//! | a copy's, of an earlier release | is at the first record, and holds records within limits |
+//! | a copy's, of unknown kind | is at the first record, and holds records within limits |
 //!
 //! The records that the copy has count against no limit. Otherwise an old backup's consumer would
 //! be idle for too long at the first open, and one that was moved back could be too far behind.

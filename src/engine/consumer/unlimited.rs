@@ -3,8 +3,7 @@
 //! A log does not store its retention, but other processes list and truncate the log too. The file
 //! tells them that its writer refuses appends instead of freeing uncommitted records.
 //!
-//! Followers have limits by default, and so do the consumers that earlier releases created, so a
-//! spool cannot rely on its cursors having none.
+//! Followers have limits by default, so a spool cannot rely on its cursors having none.
 //!
 //! Only the file's existence decides what is kept. Its [content](spool_limit) serves only for
 //! warnings.

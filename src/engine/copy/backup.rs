@@ -53,8 +53,8 @@ const CHUNK_BYTES: usize = 1 << 20;
 const TRIES_MAX: u32 = 100;
 /// The number of attempts before truncations are blocked, if the log is open in this process.
 const TRIES_UNLOCKED: u32 = 3;
-/// The generation of a backup's `state`. Releases up to 0.1.16 write 1, which tells a backup that
-/// has left its log's consumers out from that of a log without any.
+/// The generation of a backup's `state`. A backup of generation 1 has no consumers, even if its log
+/// had some.
 pub(crate) const GENERATION: u64 = 2;
 
 /// What a backup, a salvage or a rebuild wrote; see [`Log::backup_to`].

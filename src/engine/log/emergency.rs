@@ -25,7 +25,7 @@ impl OpenLog {
         let was_closed = state.clean && state.last_seq == self.recovery.last_seq.get();
         let cover = self.cover();
         unless_short(match found.is_empty() && was_closed {
-            // A copy, or a log of an earlier release.
+            // This log has never had the files, as a copy has not.
             true => files.fill(&*self.storage, cover, cover),
             false => files.resume(&*self.storage, cover),
         })

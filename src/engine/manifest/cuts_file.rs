@@ -4,8 +4,8 @@
 //! next segment lost, they would take the place of that segment's records.
 //!
 //! 1. The file is durable before a `state` relies on it, and is replaced in one step.
-//! 2. A `state` that does not name the file does not use it. An earlier release clears the name,
-//!    and can then undo the cuts in the file.
+//! 2. A `state` that does not name the file does not use it, because the cuts in the file may have
+//!    been undone since.
 //! 3. A missing, damaged or unreadable file stops nothing. The next open restores it from the
 //!    segments' salts.
 

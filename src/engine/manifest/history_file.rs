@@ -3,7 +3,7 @@
 //! 1. The current slot is the one whose newest epoch `state` names. A new history is synced to the
 //!    other slot before `state` names it, so an epoch and its cause take effect in one write.
 //! 2. If `state` names no slot, the history is empty, and the next epoch begins a new one. That
-//!    covers a missing or damaged file, and a writer from before histories, which clears the name.
+//!    covers a missing or damaged file, and a `state` that was written without a history.
 //! 3. A history that cannot be written is given up, so that a full log can be opened and truncated.
 //!    It must never claim the records of a writer that it does not list.
 //! 4. The exception is a lack of space for the copy of a hard-linked file, which is an error.
@@ -223,7 +223,7 @@ fn write_once(storage: &dyn Storage, state: &State, history: &History) -> Result
             return file.sync();
         }
         drop(file);
-        // Earlier releases left this name to the user.
+        // In a log that has had no history, a file of this name may be the user's.
         let is_blank = failure.is_none() && bytes.iter().all(|&byte| byte == 0);
         if History::has_magic(&bytes) || is_blank {
             storage.remove(&name)?;

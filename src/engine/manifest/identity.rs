@@ -85,7 +85,7 @@ impl Identity {
     /// Fills in the kind and label that `state` lacks. `state` must have passed the check.
     pub(crate) fn completed(&self, state: &State) -> State {
         let mut state = state.clone();
-        // Programs for the first release could open any log as a raw one.
+        // A log that began in format 1 may be of any kind, even if it is opened as a raw one.
         let was_v1 = state.cuts.v1_before() > 0;
         state.kind = state.kind.or(self.kind.filter(|&kind| kind != Kind::Raw || !was_v1));
         if state.label == NO_LABEL {

@@ -15,8 +15,7 @@
 //! 3. A writer locks the file before reading it, and holds the lock until the log closes. The
 //!    `lock` file can be deleted under an open log, but there is no log without `state`. A new file
 //!    is locked under its temporary name, and so is any file that it replaces.
-//! 4. An upgrade from format 1 is an ordinary write, so it is atomic and needs no space. The first
-//!    release refuses the log as soon as either slot has a newer version.
+//! 4. An upgrade from format 1 is an ordinary write, so it is atomic and needs no space.
 //! 5. A lock can fail, so no write replaces the state of [another writer](super::known_slots).
 
 use std::io;

@@ -71,7 +71,7 @@ impl Batches {
             first.seq().get(),
             first.time_nanos(),
             0,
-            // Every release ignores the watermark of a stand-alone batch. So this reaches a replica
+            // The watermark of a stand-alone batch has no other use. So this reaches a replica
             // through the protocol and through an archive, and changes neither.
             u64::from(is_dense),
         )

@@ -75,8 +75,8 @@ fn is_newer(state: &State, segment: u64, header: &BatchHeader) -> bool {
 
 /// Whether `state` lists the records of a batch as durable, and none of its cuts removes them.
 ///
-/// When releases up to 0.1.2 replaced a lost `state`, they counted the cuts from zero again. Such a
-/// log is healthy, and its watermark tells it from one with an older file.
+/// A `state` that has replaced a lost one may count the cuts from zero again. Such a log is
+/// healthy, and its watermark tells it from one with an older file.
 fn covers(state: &State, segment: u64, header: &BatchHeader) -> bool {
     let end = state.cuts.end_of(segment).unwrap_or(u64::MAX);
     state.cuts.allow(segment, header.salt) && header.last_seq() <= state.last_seq.min(end)

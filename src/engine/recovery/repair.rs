@@ -94,7 +94,7 @@ pub(crate) fn make_space(
         storage.remove(&spare)?;
     }
     ballast::release_if_needed(storage)?;
-    // A log of an earlier release has no ballast. An emergency file gets most of its space back
+    // The log may have no ballast. An emergency file gets most of its space back
     // when the log is open. The one for compaction has the first name, and goes last.
     let mut emergency = storage.list()?;
     emergency.retain(|name| is_emergency(shard, name) && !ballast::owns(name));
@@ -153,8 +153,8 @@ fn adopt(storage: &dyn Storage, file: &mut StateFile, plan: &RepairPlan) -> Resu
     file.settle()
 }
 
-/// Stores the cuts that the segments show and `state` lacks, because `state.cuts` was lost or an
-/// earlier release has forgotten them. On a full disk, the next open tries again.
+/// Stores the cuts that the segments show and `state` lacks, as when `state.cuts` is missing. On a
+/// full disk, the next open tries again.
 fn recall_cuts(
     storage: &dyn Storage,
     file: &mut StateFile,

@@ -138,8 +138,8 @@ pub struct Recovery {
     /// Whether this open could not read the file `history`, and has begun a new
     /// [`History`](crate::replication::History). No record is lost.
     pub history_lost: bool,
-    /// The version of the `state` file that recovery found, if there was one: 1 for a log of the
-    /// first release, 3 for such a log after its upgrade, 5 for one that may have dense segments,
+    /// The version of the `state` file that recovery found, if there was one: 1 for a log of
+    /// format 1, 3 for such a log after its upgrade, 5 for one that may have dense segments,
     /// and 2 for any other. Opening a log of version 1 for writing upgrades it.
     pub format_version: Option<u8>,
     /// The log's kind, if its `state` names one.

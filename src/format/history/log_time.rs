@@ -370,7 +370,7 @@ mod tests {
         time.encode(&mut bytes);
         assert!(LogTime::decode(&bytes) == time && time.period_count() <= PERIODS_MAX);
 
-        // An earlier release takes each stored period as it is.
+        // A reader may take each stored period as it is.
         let period = |[after, start_nanos, offset]: [u64; 3]| Period {
             after,
             start_nanos,

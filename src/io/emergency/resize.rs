@@ -103,8 +103,8 @@ impl EmergencyFiles {
     }
 }
 
-/// Allocates a file again, if the disk has space to spare. Releases without a ballast made it one
-/// extent of a full segment, all of which btrfs keeps however short the file has become.
+/// Allocates a file again, if the disk has space to spare. In a log without a ballast, it may be
+/// one extent of a full segment, all of which btrfs keeps however short the file has become.
 fn reallocate(storage: &dyn Storage, file: &dyn StorageFile, bytes: u64) -> Result<()> {
     match ballast::leaving_slack(storage, bytes, || file.set_bytes(0)) {
         Ok(()) if bytes > 0 => grow(storage, file, &mut 0, bytes).map(drop),

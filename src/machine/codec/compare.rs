@@ -247,8 +247,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     /// Whether a stored field that the decoded value does not declare is gone from its struct.
     ///
     /// Under `flatten`, it may only be skipped. The shape check refuses to store such a field, but
-    /// release 0.1.2 had no check, and a program can turn it off. So without the mark of a checked
-    /// value, it takes a second sign of a changed type: a new field beside it, as after a rename.
+    /// a value may have been stored without that check. So without the mark of a checked value, it
+    /// takes a second sign of a changed type: a new field beside it, as after a rename.
     fn is_gone(&self, field: Node, found: &[Found], is_checked: bool) -> bool {
         let is_new = |node: Node| self.decoded.at(node).written > 0 && found[node].count == 0;
         match self.outline.parent(field).fields {
@@ -261,8 +261,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     /// A stored field that the type surely neither reads nor writes.
     ///
     /// Unchanged types must never have one. So a field does not count if its struct is gone, as
-    /// when an entry expires. Nor does one in an untagged enum: release 0.1.2 stored a value that
-    /// fits an earlier variant, and loaded it without its other fields.
+    /// when an entry expires. Nor does one in an untagged enum: an unchecked value may fit an
+    /// earlier variant, and then loads without its other fields.
     fn lost_field(
         &mut self,
         stored: Stored<'_, '_>,

@@ -4,13 +4,13 @@
 //! also has the field `export_records`, which marks the export as complete. A separate trailer line
 //! would break programs that take every line after the header for a record.
 //!
-//! A new minor version adds fields that an earlier release may ignore. Version 2.1 has added
-//! `marked` and `consumers_b64` to the header, and `export_digest` to the last line. Version 2.2
-//! has added `log_id_b64`, `history_b64` and `first_seq` to the header, and the bounds of batches.
+//! A minor version only adds fields, which a reader may ignore. From 2.1 on, the header has
+//! `marked` and `consumers_b64`, and the last line `export_digest`. From 2.2 on, the header has
+//! `log_id_b64`, `history_b64` and `first_seq`, and records show the bounds of batches.
 //!
 //! Consecutive records with the same time are one batch. A record has `starts_batch` or
 //! `ends_batch` only where that rule would be wrong: between two batches of the same time, and
-//! where a range divides a batch. So nearly every line is what an earlier release expects.
+//! where a range divides a batch.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

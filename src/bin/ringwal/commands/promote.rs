@@ -109,8 +109,7 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
             }
         }
     }
-    // A standby of an archive, or a follower of an earlier release, has received no cursors.
-    // That looks the same as a leader without consumers.
+    // A replica may have received no cursors. That looks the same as a leader without consumers.
     let which = match (listed.is_empty(), of_leader.is_empty()) {
         (true, _) => "the replica has no cursors; if its leader had consumers, each",
         (false, true) => {

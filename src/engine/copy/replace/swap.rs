@@ -254,7 +254,7 @@ impl Swap {
     }
 
     /// The old files of the guarded shards that have kept their name in the log's directory as
-    /// well. Release 0.2.0 continues without removing those.
+    /// well.
     fn names_that_stayed(&self) -> Result<Vec<PathBuf>> {
         let mut stayed = Vec::new();
         for name in self.old_names(&self.guarded)? {

@@ -8,8 +8,7 @@
 //! 4104    8  first 8 bytes of BLAKE3 over that number and the id of the replica's newest epoch
 //! ```
 //!
-//! Either part may be missing, and counts as missing if it is not valid. Earlier releases read and
-//! write only the name.
+//! Either part may be missing, and counts as missing if it is not valid.
 //!
 //! The *leader's end* lets `ringwal promote` warn of a loss: if the leader had reported record 900
 //! and the replica ends at 850, a promotion gives up at least 50 records.
@@ -18,8 +17,8 @@
 //!    writing it is ignored. It has a block of its own, so that a torn write cannot damage the
 //!    name.
 //! 2. After a cut or a promotion, record 900 may no longer exist, and the warning would be false.
-//!    The checksum covers the epoch, so a new epoch voids the end, even if an earlier release adds
-//!    it. The end is carried over only those epochs that record a restart of the leader.
+//!    The checksum covers the epoch, so a new epoch voids the end. The end is carried over only
+//!    those epochs that record a restart of the leader.
 //! 3. Within an epoch, the end never decreases. A source that lags, such as an archive, would
 //!    otherwise hide what the leader had.
 //! 4. An end that the replica has reached causes no warning, and need not be current. So a follower

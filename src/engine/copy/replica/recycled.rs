@@ -8,8 +8,8 @@
 //!
 //! 1. Recovery cannot mistake the old batches of a file for new ones: their digests are bound to a
 //!    freed segment, and they lack the new segment's salt.
-//! 2. The files have the names of spares, which every release removes when it opens the replica. So
-//!    neither a crash nor a downgrade leaks their space.
+//! 2. The files have the names of spares, which an open of the replica removes. So a crash does not
+//!    leak their space.
 //!
 //! Threading: one owner.
 

@@ -135,7 +135,7 @@ impl Replica {
             let _announced = (!old.is_empty()).then(|| DirLock::for_truncation(storage));
             let mut freed = consumers.released(old, intent)?.segments;
             // A follower gets current cursors, and the leader frees only what those have passed.
-            // The archive of an earlier release brings none, so the cursors here may be old. A
+            // An archive's entry without a table brings none, so the cursors here may be old. A
             // promotion continues the consumers from them, and would find their records freed.
             if !open.gets_cursors {
                 freed = Handover::of(&consumers).released_by_leader(&old[..freed])?;
