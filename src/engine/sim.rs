@@ -14,6 +14,7 @@ use crate::engine::copy::backup::{BackupReport, copy_on};
 use crate::engine::copy::rebuild::Rebuild;
 use crate::engine::copy::replica::Replica;
 use crate::engine::copy::salvage::Salvage;
+use crate::engine::housekeeping::showing::ShownWatermark;
 use crate::engine::options::Builder;
 use crate::engine::read::replay::{OnRecord, Replayed, Restore, after_checkpoint, records_only};
 use crate::engine::read::tail::{Tail, TailFrom};
@@ -209,6 +210,15 @@ impl Log {
         if !done() {
             self.inner.settle_if_ended();
         }
+    }
+
+    /// The part of the housekeeping that shows a simulated log's watermark, as if another process
+    /// followed it. Unstable.
+    #[doc(hidden)]
+    pub fn showing_sim(&self) -> impl FnMut() + use<> {
+        let shared = Arc::clone(&self.inner.shared);
+        let mut shown = ShownWatermark::new(&self.inner.storage, self.options().shard);
+        move || shown.show(shared.shown_watermark())
     }
 
     /// Runs one step of the ring thread of a simulated log. Returns whether more work may remain,

@@ -23,6 +23,8 @@ mod page_cache;
 mod second_writer;
 #[cfg(not(ringwal_model))]
 mod shared_disk;
+#[cfg(all(target_os = "linux", target_pointer_width = "64", not(ringwal_model)))]
+mod shown;
 mod spares;
 mod state_machine;
 #[cfg(not(ringwal_model))]

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
-use crate::io::{Access, BallastLock, DirWatch, LockGuard, Storage, StorageFile};
+use crate::io::{Access, BallastLock, DirWatch, LockGuard, Storage, StorageFile, opens};
 use crate::shard::ShardId;
 
 /// A read-only [`Storage`] on top of another.
@@ -93,6 +93,10 @@ impl<V: StorageView> Storage for V {
 
     fn list(&self) -> Result<Vec<String>> {
         self.names()
+    }
+
+    fn has(&self, name: &str) -> Result<bool> {
+        opens(self, name)
     }
 
     fn list_recent(&self, _shard: ShardId) -> Result<Vec<String>> {

@@ -5,7 +5,8 @@
 //! 2. Everything else is polled: the cursor of any other copy, cuts, and the end of the log. One
 //!    thread polls for all waiters, and the cost of a poll does not depend on their number.
 //! 3. A copy that is not connected may be reading the log's files, so a wait for it asks the log
-//!    for proof that the record is durable. A wait for a connected copy writes nothing.
+//!    for proof that the record is durable. That costs a sync, unless the copy's shipper shows its
+//!    acknowledgements. A wait for a connected copy writes nothing.
 //! 4. The end of the log fails every wait, except while a session serves its copy. That session
 //!    takes the last acknowledgements, and then disconnects.
 //!
@@ -21,6 +22,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::consumer::confirmed::{Confirmed, SyncRequest};
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::for_readers::proof::Needs;
 use crate::error::{Error, Result};
 use crate::replication::protocol::check_name;
 use crate::seq::Seq;
@@ -104,8 +106,8 @@ impl Confirmations {
     /// Asks the log to prove the awaited records to a copy that is not connected (invariant 3). A
     /// record that is not appended yet is left to a later poll, because a request cannot be
     /// withdrawn.
-    fn request_proof(&self, log: &Consumers, name: &str) {
-        log.request_proof(|appended| {
+    fn request_proof(&self, log: &Consumers, name: &str, needs: Needs) {
+        log.request_proof(needs, |appended| {
             let table = &self.state.lock().table;
             if table.connected(name).is_some() {
                 return None;
@@ -117,11 +119,12 @@ impl Confirmations {
     /// Looks for whatever ends a wait for `name`, and returns the wakers to call.
     fn poll(&self, log: &Consumers, name: &str) -> Vec<Waker> {
         let Some(first) = self.first_awaited(name) else { return Vec::new() };
-        self.request_proof(log, name);
         // This comes first, so that a cut before the end is reported as such.
         let usable = log.check_open();
         // This may read files, so it comes before the lock.
         let found = self.of(log, name, first).and_then(|it| Ok((it, log.now()?)));
+        let is_shown = matches!(found, Ok((Some(Confirmed { is_shown: true, .. }), _)));
+        self.request_proof(log, name, if is_shown { Needs::AnyProof } else { Needs::StoredProof });
         let table = &mut self.state.lock().table;
         match found {
             Ok((confirmed, now)) => {
@@ -204,7 +207,7 @@ impl<'a> Wait<'a> {
             wake(wakers);
         } else {
             drop(state);
-            all.request_proof(log, name);
+            all.request_proof(log, name, Needs::AnyProof);
         }
         Ok(Wait { all, log, name, key, is_watched: false, _sync })
     }

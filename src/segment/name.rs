@@ -6,6 +6,7 @@
 //! spare        spare-00000000000000000003.tmp  s00007-spare-00000000000000000003.tmp
 //! state, lock  state, lock                     s00007-state, s00007-lock
 //! older cuts   state.cuts                      s00007-state.cuts
+//! watermark    state.durable                   s00007-state.durable
 //! history      history                         s00007-history
 //! lost         lost-{first}-{last}-{count}.bin s00007-lost-{first}-{last}-{count}.bin
 //! torn tail    torn-{time}-{segment}.bin       s00007-torn-{time}-{segment}.bin
@@ -111,6 +112,11 @@ pub(crate) fn state_temp_name(shard: ShardId) -> String {
 /// The name of the file with the cuts for which `state` has no space.
 pub(crate) fn cuts_name(shard: ShardId) -> String {
     format!("{}state.cuts", prefix(shard))
+}
+
+/// The name of the file in which a writer shows its durable watermark to other processes.
+pub(crate) fn shown_name(shard: ShardId) -> String {
+    format!("{}state.durable", prefix(shard))
 }
 
 /// The name of a shard's `history` file.
@@ -277,6 +283,8 @@ pub(crate) enum ConsumerFile {
     Leader,
     /// An empty file which records that the consumer has a cursor file.
     Created,
+    /// The last acknowledgement of a follower, which its cursor may not have yet.
+    Ack,
 }
 
 impl ConsumerFile {
@@ -287,6 +295,7 @@ impl ConsumerFile {
             ConsumerFile::Temp => ".tmp",
             ConsumerFile::Leader => ".leader",
             ConsumerFile::Created => ".created",
+            ConsumerFile::Ack => ".ack",
         }
     }
 
@@ -312,12 +321,13 @@ impl ConsumerFile {
 
 /// Whether `name` is a file of this shard other than a segment or a spare.
 pub(crate) fn is_auxiliary(shard: ShardId, name: &str) -> bool {
-    use ConsumerFile::{Created, Cursor, Leader, Lock, Temp};
-    let of_consumers = [Cursor, Lock, Temp, Leader, Created];
+    use ConsumerFile::{Ack, Created, Cursor, Leader, Lock, Temp};
+    let of_consumers = [Cursor, Lock, Temp, Leader, Created, Ack];
     let fixed = [
         state_name,
         state_temp_name,
         cuts_name,
+        shown_name,
         history_name,
         replaced_history_name,
         lock_name,

@@ -21,4 +21,5 @@ mod records;
 mod releases;
 mod replica;
 mod salvage;
+mod shown;
 mod spool_limit;

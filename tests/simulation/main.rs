@@ -23,6 +23,7 @@ mod repair;
 mod returned;
 mod seeds;
 mod shipping;
+mod shown;
 mod shutdown;
 mod space;
 mod steps;

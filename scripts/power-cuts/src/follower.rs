@@ -1,13 +1,15 @@
 //! A tail in another process that comes and goes, so that a log on a slow disk switches between
-//! direct I/O and the page cache.
+//! direct I/O and the page cache. It tells which records it has seen, and no power cut may undo one.
 
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use ringwal::{Log, TailFrom};
+use support::crash::record::Ident;
 use support::crash::workload::Witness;
 use support::rng::Rng;
 
@@ -19,7 +21,10 @@ pub(crate) const ARGUMENT: &str = "--tail";
 pub(crate) fn follow(dir: &Path) -> ! {
     loop {
         if let Ok(tail) = Log::builder(dir).tail(TailFrom::First) {
-            tail.map_while(Result::ok).for_each(drop);
+            for record in tail.map_while(Result::ok) {
+                let ident = Ident::of(record.data()).expect("a writer has made the record");
+                println!("saw {} {}", record.seq(), ident.print());
+            }
         }
         #[expect(clippy::disallowed_methods, reason = "the log may not exist yet")]
         std::thread::sleep(Duration::from_millis(1));
@@ -53,8 +58,15 @@ pub(crate) fn during(
         scope.spawn(move || {
             let program = std::env::current_exe().expect("the program exists");
             loop {
-                let tail = Command::new(&program).arg(ARGUMENT).arg(dir).spawn();
-                let mut tail = tail.expect("the program starts");
+                let mut command = Command::new(&program);
+                command.arg(ARGUMENT).arg(dir).stdout(Stdio::piped());
+                let mut tail = command.spawn().expect("the program starts");
+                let output = BufReader::new(tail.stdout.take().expect("the output is piped"));
+                scope.spawn(move || {
+                    for line in output.lines() {
+                        witness.tell(line.expect("a pipe can be read"));
+                    }
+                });
                 pause();
                 tail.kill().and_then(|()| tail.wait()).expect("a child can be killed");
                 if !pause() {

@@ -14,7 +14,8 @@
 //!   of everything else any part. `xfs-16k` and `xfs-64k` have blocks larger than a page.
 //! - `ext4-busy`, `xfs-busy`: the log recycles files as a busy one does, and the disk fills at
 //!   times.
-//! - `ext4-followed`, `xfs-followed`: the disk is slow, and a tail comes and goes.
+//! - `ext4-followed`, `xfs-followed`: the disk is slow, and a tail comes and goes. A record that it
+//!   has seen counts as acknowledged.
 //! - `ext4-restore`, `xfs-restore`, `btrfs-restore`: a restore runs in place of the writer.
 //!
 //! One recording gives many moments: half of them right at an acknowledgement, the others anywhere.
@@ -269,7 +270,7 @@ impl Run<'_> {
         let acks: Vec<usize> = recording
             .lines
             .iter()
-            .filter(|(_, line)| line.ends_with("synced"))
+            .filter(|(_, line)| line.ends_with("synced") || line.starts_with("saw"))
             .map(|(at, _)| *at)
             .collect();
         let at_ack = !acks.is_empty() && self.rng.percent(50);

@@ -104,6 +104,12 @@ impl StateWatch {
         self.last.lock().refresh()
     }
 
+    /// Whether the last check found a tail truncation. This reads nothing.
+    pub(crate) fn has_seen_cut(&self) -> bool {
+        let last = self.last.lock();
+        last.left.is_some() || last.state.cutting
+    }
+
     /// Whether the last check found that the log's `state` is gone, or is that of another log.
     pub(crate) fn is_detached(&self) -> bool {
         self.last.lock().is_detached

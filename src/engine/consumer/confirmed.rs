@@ -6,6 +6,7 @@ use crate::engine::Log;
 use crate::engine::append::flush::Target;
 use crate::engine::commit::latch::Latch;
 use crate::engine::consumer::registry::Consumers;
+use crate::engine::for_readers::proof::Needs;
 use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
@@ -29,6 +30,9 @@ pub(crate) struct Confirmed {
     pub(crate) start_seq: Seq,
     pub(crate) last_seq: Seq,
     pub(crate) at: Moment,
+    /// A shipper in another process has shown this, which it does only while it reads the log's
+    /// shown watermark.
+    pub(crate) is_shown: bool,
 }
 
 /// A request for a sync. Dropping it withdraws the request if the record has not been appended.
@@ -90,11 +94,11 @@ impl Consumers {
 
     /// Asks a log of this process to prove to other processes that a record is durable, as soon as
     /// it is. `choose` gets the last appended record, and selects one up to that.
-    pub(crate) fn request_proof(&self, choose: impl FnOnce(Seq) -> Option<Seq>) {
+    pub(crate) fn request_proof(&self, needs: Needs, choose: impl FnOnce(Seq) -> Option<Seq>) {
         if let Some(log) = self.0.log.as_ref().filter(|log| !log.shared().is_forked())
             && let Some(seq) = choose(log.appended_seq())
         {
-            log.shared().proof.request(seq.get(), log.durable_seq().get());
+            log.shared().proof.request(needs, seq.get(), log.durable_seq().get());
         }
     }
 
@@ -106,25 +110,32 @@ impl Consumers {
         log.shared().queue().expect_back(count as u32, now());
     }
 
-    /// What the cursor `name` confirms; `None` if there is no such consumer. A cursor before
-    /// `wanted` confirms nothing, which saves comparing it with the log.
+    /// What the cursor `name` confirms, or its owner shows; `None` if there is no such consumer. A
+    /// cursor before `wanted` confirms nothing, which saves comparing it with the log.
     pub(crate) fn confirmed(&self, name: &str, wanted: Seq) -> Result<Option<Confirmed>> {
         self.require_log()?;
         let at = self.now()?;
-        let Some(cursor) = self.cursor(name)? else { return Ok(None) };
+        let Some(stored) = self.cursor(name)? else { return Ok(None) };
+        let shown = self.0.dir.shown(name, &stored);
+        let cursor = shown.unwrap_or(stored);
+        let is_shown = shown.is_some();
         let Some(copy) = cursor.owner.copy() else {
-            return Ok(Some(Confirmed { start_seq: Seq::NONE, last_seq: Seq::NONE, at }));
+            return Ok(Some(Confirmed { start_seq: Seq::NONE, last_seq: Seq::NONE, at, is_shown }));
         };
         let last_seq = match copy.confirmation {
             Confirmation::Confirmed if cursor.seq >= wanted.get() => {
-                self.0.view(TailFrom::First)?.last_common(&cursor)
+                if crate::knob("VIEW", 1) == 0 {
+                    Seq::new(cursor.seq)
+                } else {
+                    self.0.view(TailFrom::First)?.last_common(&cursor)
+                }
             }
             Confirmation::Confirmed | Confirmation::Unconfirmed => Seq::NONE,
             Confirmation::Superseded => {
                 return Err(ReplicationError::Superseded { last_common: None }.into());
             }
         };
-        Ok(Some(Confirmed { start_seq: Seq::new(copy.start_seq), last_seq, at }))
+        Ok(Some(Confirmed { start_seq: Seq::new(copy.start_seq), last_seq, at, is_shown }))
     }
 
     /// Records that the copy `name`, which ends at `end`, was turned away with `error`. If that

@@ -9,6 +9,9 @@
 //! 4. The empty file `consumer-NAME.created` is made after the cursor file is durable, and durably
 //!    removed before it. If only it and the lock file are left, the cursor has vanished, which
 //!    counts as damage. Either of those two files can be left over alone, and then means nothing.
+//! 5. The owner may *show* a later position in `consumer-NAME.ack`, as one slot that is not synced.
+//!    That slot has the generation and the time of the cursor that it extends, and is void beside
+//!    any other. Only a wait for the copy reads it, so it frees nothing and proves nothing.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
@@ -16,12 +19,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use crate::clock::Clock;
+use crate::engine::manifest::unsynced_file::UnsyncedFile;
 use crate::engine::read::position::Position;
 use crate::engine::recovery::cursors::{open_cursor, read_cursor};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result, calls};
 use crate::format::{
-    CURSOR_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError, Owner, State, Trail,
-    is_consumer_name,
+    CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
+    Owner, State, Trail, is_consumer_name,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
 use crate::segment::name::ConsumerFile;
@@ -176,6 +180,17 @@ impl CursorDir {
         }
     }
 
+    /// What the owner of the `stored` cursor shows in its place, if that is valid: invariant 5.
+    pub(super) fn shown(&self, name: &str, stored: &Cursor) -> Option<Cursor> {
+        let name = ConsumerFile::Ack.name(self.shard, name);
+        let mut slot = [0; CURSOR_SLOT_BYTES];
+        let len = self.storage.open(&name, Access::Read).ok()?.peek_at(&mut slot, 0).ok()?;
+        let shown = Cursor::decode(&slot[..len]).ok()?;
+        // The generation alone begins anew when a consumer is removed and created again.
+        let mark = |cursor: &Cursor| (cursor.generation, cursor.committed_nanos);
+        (mark(&shown) == mark(stored)).then_some(shown)
+    }
+
     /// Makes `cursor`, which was read earlier, durable (C3). Fails if a failed commit has left it
     /// only in the page cache.
     pub(super) fn sync(&self, name: &str, cursor: &Cursor) -> Result<()> {
@@ -265,9 +280,17 @@ impl CursorDir {
             Err(error) if error.is_missing() => None,
             opened => Some(opened?),
         };
-        let dir = self.clone();
-        let name = name.to_owned();
-        Ok(CursorFile { dir, name, file, current: None, slot: 0, file_lock: None, lock: None })
+        let ack_name = ConsumerFile::Ack.name(self.shard, name);
+        Ok(CursorFile {
+            dir: self.clone(),
+            name: name.to_owned(),
+            file,
+            current: None,
+            slot: 0,
+            ack: UnsyncedFile::new(Arc::clone(&self.storage), ack_name),
+            file_lock: None,
+            lock: None,
+        })
     }
 }
 
@@ -281,6 +304,8 @@ pub(super) struct CursorFile {
     current: Option<Cursor>,
     /// The slot that is known to be durable.
     slot: usize,
+    /// Before the locks, so that it is removed while they are held.
+    ack: UnsyncedFile,
     file_lock: Option<Box<dyn LockGuard>>,
     lock: Option<Box<dyn LockGuard>>,
 }
@@ -340,6 +365,10 @@ impl CursorFile {
         // A full log can free only what its consumers have committed.
         ballast::retry(&*self.dir.storage, || file.write_at(&bytes, offset))?;
         crate::changes::note_change();
+        if self.ack.exists() {
+            // A wait that found only a void slot would have the log sync a proof for this copy.
+            self.ack.write(&bytes);
+        }
         file.sync()?;
         self.current = Some(cursor);
         self.slot = slot;
@@ -352,6 +381,20 @@ impl CursorFile {
         // The cursor is durable without its copy.
         let _copied = file.write_at(&bytes, ((1 - slot) * CURSOR_SLOT_DISTANCE) as u64);
         Ok(())
+    }
+
+    /// Shows `cursor` to other processes, until the next write: invariant 5.
+    pub(super) fn show(&mut self, cursor: Cursor) {
+        let Cursor { generation, committed_nanos, .. } = self.current();
+        self.ack.write(&Cursor { generation, committed_nanos, ..cursor }.encode());
+    }
+
+    pub(super) fn stop_showing(&mut self) {
+        self.ack.remove();
+    }
+
+    pub(super) fn is_showing(&self) -> bool {
+        self.ack.exists()
     }
 
     fn create(&mut self, cursor: Cursor) -> Result<()> {
@@ -451,6 +494,8 @@ impl CursorFile {
         self.dir.storage.sync_dir()?;
         let Some(lock) = self.lock.take() else { return Ok(()) };
         let CursorFile { dir, name, .. } = self;
+        // A killed owner may have left it. It is void without the cursor.
+        let _removed = dir.storage.remove(&ConsumerFile::Ack.name(dir.shard, name));
         // Windows cannot remove a locked file. Elsewhere the lock is held until the file is gone.
         let _held = (!cfg!(windows)).then_some(lock);
         // A leftover lock file is harmless.

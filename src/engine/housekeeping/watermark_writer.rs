@@ -4,7 +4,8 @@
 //! last batch of a log that was not closed, and a shortened or missing file takes the later batches
 //! with it. The log therefore stores the watermark in another file, and from then on recovery
 //! detects the loss of any record up to it. A tail in another process needs the same proof, so a
-//! caller that waits for a copy can request the write at once.
+//! caller that waits for a copy can request the write at once. That is not needed for a copy that
+//! reads the watermark which the log is [showing](super::showing).
 //!
 //! Each write costs one block and one sync, and no append waits for it. If it fails on a full disk
 //! or a file size limit, the log continues and tries again later.
@@ -14,6 +15,7 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use crate::engine::commit::shared_state::SharedState;
+use crate::engine::for_readers::proof::Needs;
 use crate::engine::manifest::state_file::StateFile;
 use crate::error::Error;
 use crate::format::State;
@@ -38,6 +40,8 @@ pub(super) struct WatermarkWriter {
     retry_at: Option<Instant>,
     /// Since when there are durable records that `state` does not cover.
     behind_since: Option<Instant>,
+    /// The log shows its watermark, which answers the requests for any proof.
+    pub(super) is_showing: bool,
 }
 
 impl WatermarkWriter {
@@ -46,7 +50,15 @@ impl WatermarkWriter {
         after: Option<Duration>,
         waker: Waker,
     ) -> WatermarkWriter {
-        WatermarkWriter { state, after, waker, is_over: false, retry_at: None, behind_since: None }
+        WatermarkWriter {
+            state,
+            after,
+            waker,
+            is_over: false,
+            retry_at: None,
+            behind_since: None,
+            is_showing: false,
+        }
     }
 
     /// Returns when to call again. The caller must also do so after a wake-up.
@@ -63,7 +75,7 @@ impl WatermarkWriter {
         }
         // While appends continue there is always a timer, so batches wake this thread only for a
         // request.
-        let is_requested = shared.proof.wanted_seq() > proven_seq(shared);
+        let is_requested = self.wanted_seq(shared) > shared.proof.proven_seq();
         if is_requested || due_at.is_none() && self.after.is_some() {
             shared.watermarks.follow(durable + 1, self.waker.clone());
             if shared.watermarks.durable() != durable {
@@ -71,6 +83,12 @@ impl WatermarkWriter {
             }
         }
         due_at
+    }
+
+    /// The last record for whose proof in a batch or in `state` a caller waits.
+    fn wanted_seq(&self, shared: &SharedState) -> u64 {
+        let stored = shared.proof.wanted_seq(Needs::StoredProof);
+        if self.is_showing { stored } else { stored.max(shared.proof.wanted_seq(Needs::AnyProof)) }
     }
 
     /// When `state` should get the watermark `durable`, if no further batch is written.
@@ -97,7 +115,7 @@ impl WatermarkWriter {
             // follow each other. So it does not make such a log write more often.
             idle_at.min(behind_since + after.max(STORE_INTERVAL))
         });
-        if shared.proof.wanted_seq().min(durable) <= proven_seq(shared) {
+        if self.wanted_seq(shared).min(durable) <= shared.proof.proven_seq() {
             return timer_at;
         }
         // The header of a later batch is proof too, so steady appends need no further write, whose
@@ -115,7 +133,7 @@ impl WatermarkWriter {
     /// Writes the watermark, unless another thread has locked `state`.
     fn write(&mut self, shared: &SharedState, now: Instant) {
         let Some(mut file) = self.state.try_lock() else {
-            let is_requested = shared.proof.wanted_seq() > shared.proof.stored_seq();
+            let is_requested = self.wanted_seq(shared) > shared.proof.stored_seq();
             self.retry_at = Some(now + if is_requested { REQUESTED_RETRY } else { RETRY_AFTER });
             return;
         };
@@ -146,11 +164,6 @@ impl WatermarkWriter {
         // Records may have become durable during the write.
         self.behind_since = Some(now);
     }
-}
-
-/// The last record that the log's files prove to be durable.
-fn proven_seq(shared: &SharedState) -> u64 {
-    shared.proof.stated_seq().max(shared.proof.stored_seq())
 }
 
 #[cfg(test)]
@@ -207,12 +220,24 @@ mod tests {
         let shared = log.shared();
         log.append("one").unwrap();
         log.append("two").unwrap();
-        shared.proof.request(1, 1);
+        shared.proof.request(Needs::AnyProof, 1, 1);
         assert_eq!(writer.write_if_due(shared, Instant::now()), None);
         assert_eq!(shared.watermarks.following(), 0);
-        shared.proof.request(2, 2);
+        shared.proof.request(Needs::AnyProof, 2, 2);
         writer.write_if_due(shared, Instant::now());
         assert_eq!(log.metrics().notes, 1);
+    }
+
+    #[test]
+    fn a_log_that_shows_its_watermark_stores_it_only_for_a_copy_that_cannot_read_that() {
+        let (log, mut writer) = open(None);
+        writer.is_showing = true;
+        log.append("one").unwrap();
+        for (needs, notes) in [(Needs::AnyProof, 0), (Needs::StoredProof, 1)] {
+            log.shared().proof.request(needs, 1, 1);
+            writer.write_if_due(log.shared(), Instant::now());
+            assert_eq!(log.metrics().notes, notes);
+        }
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::engine::housekeeping::followers::FollowerCheck;
-use crate::io::{BackendKind, Followers};
+use crate::engine::housekeeping::page_cache::CacheCheck;
+use crate::io::{BackendKind, TailLocks};
 use crate::segment::name::segment_filename;
 use crate::shard::ShardId;
 use crate::sys::resident::is_resident;
@@ -18,7 +18,7 @@ const BACKENDS: [BackendKind; 2] = [BackendKind::Auto, BackendKind::Std];
 /// A log whose looks for followers the test makes, in place of its housekeeping.
 struct Followed {
     log: Log,
-    check: FollowerCheck,
+    check: CacheCheck,
     now: Instant,
 }
 
@@ -31,7 +31,7 @@ impl Followed {
             skipped!("{}: no log switches on this file system", test.name().unwrap());
             return None;
         }
-        let check = FollowerCheck::new(&*log.inner.storage, log.options()).unwrap();
+        let check = CacheCheck::new(&*log.inner.storage, log.options()).unwrap();
         Some(Followed { log, check, now: Instant::now() })
     }
 
@@ -72,7 +72,7 @@ fn a_slow_disk_uses_the_cache_from_the_first_follower_until_the_last_has_gone() 
         assert!(it.look(true));
         assert!(!is_cached(dir.path(), it.append()));
 
-        let others = [(); 2].map(|()| Followers::of_another_process(dir.path()));
+        let others = [(); 2].map(|()| TailLocks::of_another_process(dir.path()));
         let [first, second] = others.each_ref().map(|it| it.announce(SHARD, Seq::FIRST).unwrap());
         assert!(it.look(false), "a fast disk stays with direct I/O");
         assert!(!it.look(true));
@@ -100,7 +100,7 @@ fn a_segment_stays_in_the_cache_until_every_follower_has_left_it() {
     for _ in 0..3 {
         let dir = tempfile::tempdir().unwrap();
         let Some(mut it) = Followed::open(Log::builder(dir.path())) else { return };
-        let others = [(); 2].map(|()| Followers::of_another_process(dir.path()));
+        let others = [(); 2].map(|()| TailLocks::of_another_process(dir.path()));
         let [mut fast, mut slow] =
             others.each_ref().map(|it| it.announce(SHARD, Seq::FIRST).unwrap());
         it.look(true);
@@ -133,19 +133,19 @@ fn followers_of_the_own_process_or_of_another_shard_change_nothing() {
     let seq = it.append();
     it.append();
     assert_eq!(tail.next().unwrap().unwrap().seq(), seq);
-    let other = Followers::of_another_process(dir.path());
+    let other = TailLocks::of_another_process(dir.path());
     assert_eq!(other.first_needed(SHARD).unwrap(), Some(seq));
     let _neighbour = other.announce(ShardId::from(1), Seq::NONE).unwrap();
     assert!(it.look(true));
 }
 
 #[test]
-fn only_a_log_with_default_options_looks_for_followers() {
+fn only_a_log_with_default_options_switches_for_a_tail() {
     let looks = |options: fn(Builder) -> Builder| {
         let dir = tempfile::tempdir().unwrap();
         let log = options(Log::builder(dir.path())).open().unwrap();
-        // The housekeeping of such a log shares the directory's followers.
-        let looks = Arc::strong_count(&Followers::of(&*log.inner.storage).unwrap()) > 1;
+        // Three share the directory's locks: this test, the shown watermark, and such a log's check.
+        let looks = Arc::strong_count(&TailLocks::of(&*log.inner.storage).unwrap()) > 2;
         (looks, log.backend().direct_io && log.backend().may_cache)
     };
     let (by_default, is_possible) = looks(|builder| builder);
@@ -167,7 +167,7 @@ fn a_tail_shows_its_segment_once_it_reads_new_records_and_a_copy_at_once() {
     };
     let (first, second) = (append(), append());
     log.checkpoint(second, []).unwrap();
-    let writer = Followers::of_another_process(dir.path());
+    let writer = TailLocks::of_another_process(dir.path());
     let needed = || writer.first_needed(SHARD).unwrap();
 
     let mut tail = builder().tail(TailFrom::First).unwrap();
@@ -191,7 +191,7 @@ fn a_tail_shows_its_segment_once_it_reads_new_records_and_a_copy_at_once() {
 #[test]
 fn tails_of_one_process_share_a_lock_and_any_record_of_any_shard_has_one() {
     let dir = tempfile::tempdir().unwrap();
-    let [reader, writer] = [(); 2].map(|()| Followers::of_another_process(dir.path()));
+    let [reader, writer] = [(); 2].map(|()| TailLocks::of_another_process(dir.path()));
     let [first, second] = [(); 2].map(|()| reader.announce(SHARD, Seq::FIRST).unwrap());
     drop(first);
     assert_eq!(writer.first_needed(SHARD).unwrap(), Some(Seq::FIRST));

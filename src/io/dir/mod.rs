@@ -14,9 +14,8 @@
 //! | `rights` | reads, combines and sets modes and access control lists | Unix |
 //! | `listing` | one recent listing for all shards | Unix |
 //! | `inotify` | reports the changes of another process | Linux |
-//! | `followers` | shows a writer the tails of other processes | Linux |
+//! | `tail_locks` | shows a writer the tails of other processes | Linux |
 
-pub(super) mod followers;
 pub(super) mod fs;
 #[cfg(unix)]
 pub(super) mod grant;
@@ -35,6 +34,7 @@ pub(super) mod process;
 pub(super) mod rights;
 #[cfg(unix)]
 pub(super) mod spares;
+pub(super) mod tail_locks;
 #[cfg(unix)]
 pub(super) mod writable;
 

@@ -256,6 +256,16 @@ impl Storage for StdStorage {
         names.map_err(|source| Error::io("list", self.dir.shown(), source))
     }
 
+    fn has(&self, name: &str) -> Result<bool> {
+        self.dir.require_own_process()?;
+        match self.dir.entry(name) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            found => {
+                found.map(|it| it.is_file).map_err(|it| Error::io("stat", self.path(name), it))
+            }
+        }
+    }
+
     fn open(&self, name: &str, access: Access) -> Result<Box<dyn StorageFile>> {
         let file = self.open_file(name, access)?;
         #[cfg(unix)]

@@ -89,7 +89,11 @@ fn an_acknowledgement_wakes_only_its_own_waits_and_reads_state_once() {
     assert_eq!(opened.try_iter().count(), 100);
     for (last, expected, reads) in [(10, 2..11, 1), (10, 0..0, 0), (12, 11..13, 1)] {
         let (last_seq, at) = (Seq::new(last), Moment::Stored(0));
-        all.acknowledge(&log, NAME, Confirmed { start_seq: Seq::NONE, last_seq, at });
+        all.acknowledge(
+            &log,
+            NAME,
+            Confirmed { start_seq: Seq::NONE, last_seq, at, is_shown: false },
+        );
         assert!(woken.try_iter().eq(expected));
         assert_eq!(opened.try_iter().count(), reads);
     }

@@ -47,7 +47,7 @@ pub(super) fn run(
             Step::Ignore => patience.spend()?,
             Step::Stream => {}
             Step::Reply { bytes, is_idle } => {
-                // A wait in another process sees only the cursor, which must not be that late.
+                // A wait in another process may see only the cursor, which must not be that late.
                 if bytes.len() >= LARGE_REPLY_BYTES {
                     server.run_timers(false)?;
                 }
@@ -162,7 +162,7 @@ impl Server<'_> {
 
 /// How long the cursor stays as it is, after a commit that `took` this time.
 fn pause_after_commit(feed: &Feed, took: Duration) -> Duration {
-    if feed.reads_files() {
+    if feed.confirms_by_cursor() {
         // The writer may be waiting for the cursor. But its next write takes three syncs before it
         // is acknowledged here: of the batch, of its proof, and on the follower. So this pause has
         // ended by then. Without one, a disk with slow syncs would delay all appends by a third,

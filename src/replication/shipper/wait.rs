@@ -24,7 +24,7 @@ impl WalShipper {
     ///
     /// The value is [`Seq::NONE`] while the replica is incomplete, after it has connected without
     /// the records that it once acknowledged, and for a consumer that is not a follower. If another
-    /// shipper serves the follower, the value may be about 100 ms old.
+    /// shipper serves the follower, the value may be up to about 100 ms old.
     ///
     /// # Errors
     ///
@@ -66,7 +66,8 @@ impl WalShipper {
     /// ```
     pub fn acknowledge(&self, name: &str, start_seq: Seq, last_seq: Seq, cuts: u64) -> Option<Seq> {
         self.consumers.require_own_process().ok()?;
-        let confirmed = Confirmed { start_seq, last_seq, at: Moment::Stored(cuts) };
+        let confirmed =
+            Confirmed { start_seq, last_seq, at: Moment::Stored(cuts), is_shown: false };
         self.confirmations.report(&self.consumers, name, confirmed);
         self.confirmations.first_awaited(name)
     }

@@ -16,6 +16,7 @@ use std::time::Instant;
 
 use crate::engine::copy::replica::recycled::RecycledFiles;
 use crate::engine::housekeeping::file_check::CHECK_INTERVAL;
+use crate::engine::housekeeping::showing::ShownWatermark;
 use crate::engine::options::LogOptions;
 use crate::engine::read::batches::Batches;
 use crate::engine::read::position::Position;
@@ -23,6 +24,7 @@ use crate::engine::read::tail::Span;
 use crate::error::{Error, Result};
 use crate::filesystem::Filesystem;
 use crate::format::layout::Layout;
+use crate::format::shown::Shown;
 use crate::format::{BatchHeader, CutHistory, HEADER_SIZE, Place, RECORD_HEAD_SIZE, State, seal};
 use crate::io::{Access, Storage, StorageFile, ballast};
 use crate::random::random_bytes;
@@ -54,6 +56,7 @@ pub(super) struct SegmentWriter {
     samples: SampleCheck,
     buffer: Vec<u8>,
     recycled: RecycledFiles,
+    shown: ShownWatermark,
 }
 
 #[derive(Debug)]
@@ -83,6 +86,7 @@ impl SegmentWriter {
         let shard = options.shard;
         SegmentWriter {
             recycled: RecycledFiles::new(Arc::clone(&storage), options, &filesystem),
+            shown: ShownWatermark::new(&storage, shard),
             storage,
             shard,
             unit: filesystem.cached_unit(),
@@ -290,8 +294,12 @@ impl SegmentWriter {
         // The next write must not touch the block that is now durable (invariant 2).
         active.layout.end_block();
         let is_packed = active.is_packed();
+        let salt = active.salt;
         self.check_files()?;
         self.durable = self.written;
+        if self.shown.look(Instant::now()) {
+            self.shown.show(Shown { salt, durable_seq: self.durable.seq.get() });
+        }
         if is_packed { self.end_segment() } else { Ok(()) }
     }
 

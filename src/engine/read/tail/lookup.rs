@@ -42,6 +42,11 @@ impl Tail {
         }
     }
 
+    /// Whether the writer is another process that is known to show its watermark.
+    pub(crate) fn is_shown(&self) -> bool {
+        matches!(&self.source, Source::Files { proof, .. } if proof.is_shown())
+    }
+
     /// Whether a cut in this process removes a record that the tail has returned. That is known
     /// before the cut reaches `state`.
     pub(crate) fn is_past_cut(&self) -> bool {

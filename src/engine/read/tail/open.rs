@@ -52,11 +52,9 @@ impl Builder {
     /// It never blocks the writer, and changes no file. Of the builder's options, only the shard
     /// applies.
     ///
-    /// The tail returns a record once the log's files prove that it is durable: when the writer has
-    /// synced it, and has then written another batch, been idle for
-    /// [`note_after`](Self::note_after) (one second by default), or closed the log. If the writer
-    /// is killed, its last records appear when the log is reopened. [`Tail::written_seq`] shows
-    /// whether records are waiting for that proof.
+    /// The tail returns a record once the log's files prove that it is durable. A writer that has
+    /// noticed the tail shows that at once; the [manual](crate::manual::consumers#following-a-log)
+    /// says when it cannot. [`Tail::written_seq`] shows whether records are waiting for that proof.
     ///
     /// If the log is deleted, moved, replaced or restored from a backup, the tail ends with
     /// [`Error::Io`].

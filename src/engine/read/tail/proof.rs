@@ -6,7 +6,9 @@
 //! 1. a later batch, whose header has the durable watermark at the time it was sealed;
 //! 2. the name of a later segment, which is given only when all earlier records are durable;
 //! 3. `state`, which records the watermark every second or when a caller waits for a copy, at
-//!    each checkpoint and truncation, and at close.
+//!    each checkpoint and truncation, and at close;
+//! 4. `state.durable`, which a writer keeps current while it notices a tail. It is not synced, so
+//!    it only selects among the batches that the scan has found, and never shows that one is lost.
 //!
 //! Invariants:
 //!
@@ -17,9 +19,6 @@
 //! - V3 A cut lowers the watermark. The writer records a cut in `state` before it changes any file,
 //!   and a reader checks `state` after each batch ([`StateWatch`]). After a cut, the tail discards
 //!   this proof and builds a new one.
-//!
-//! The last batch of a log has no witness until the next batch or the next watermark write
-//! ([`Builder::note_after`](crate::Builder::note_after)).
 //!
 //! Threading: one owner.
 
@@ -32,16 +31,21 @@ use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::anchor::{Anchor, BatchMark};
+use crate::engine::read::tail::shown::ShownReader;
 use crate::engine::recovery::live::{check_same_log, missed_segments, replaced};
 use crate::engine::recovery::{SegmentInfo, known, list, lost_state, older_state};
 use crate::error::{Error, Result};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::State;
-use crate::io::{Access, Storage};
+use crate::io::Storage;
 use crate::segment::name::{count_truncated, segment_filename, segments_among, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner, StopKind};
 use crate::seq::Seq;
 use crate::shard::ShardId;
+
+/// The most polls that find nothing between two batches of a steady writer: one before the tail
+/// waits, one for a notification that it has overtaken, and one with which a feed ends its update.
+const ROUTINE_POLLS: u32 = 3;
 
 /// The durable part of a log that another process writes.
 pub(super) struct Proof {
@@ -64,6 +68,9 @@ pub(super) struct Proof {
     conflict: Option<u64>,
     /// The newest state that [`check`](Self::check) has accepted.
     checked: State,
+    shown: ShownReader,
+    /// The polls since one has found a new batch or a new witness in the last segment.
+    quiet_polls: u32,
 }
 
 /// How far a scan of the last segment reads.
@@ -94,11 +101,14 @@ impl Proof {
             durable: 0,
             anchor: None,
             conflict: None,
+            shown: ShownReader::default(),
+            quiet_polls: ROUTINE_POLLS,
         };
         proof.refuse_older_state()?;
         proof.list()?;
         // Beginning at the scan's result saves a read for each batch of the last segment.
         let durable = proof.scan(Depth::PastDamage)?;
+        let durable = proof.read_shown().or(durable);
         proof.anchor = durable.map(|batch| Anchor::at(batch, &proof.state));
         proof.anchor = proof.next_anchor()?;
         Ok(proof)
@@ -173,16 +183,48 @@ impl Proof {
         self.watch.left()
     }
 
+    /// Whether the last look at `state` has found a cut since this proof was built.
+    pub(super) fn has_seen_cut(&self) -> bool {
+        self.watch.has_seen_cut()
+    }
+
+    /// Whether the writer is known to show its watermark.
+    pub(super) fn is_shown(&self) -> bool {
+        self.shown.has_shown
+    }
+
     /// Polls for further witnesses, for a tail that returns record `next` next. If nothing has
     /// changed, this costs a few small cached reads.
+    ///
+    /// Opening the last segment by its name asks for its times, and Linux then updates its inode at
+    /// the writer's next write, which adds a third to a lone append on a fast disk. So the anchor
+    /// is checked only when something other than that segment has changed, or the log is quiet.
     pub(super) fn poll(&mut self, next: Seq) -> Result<()> {
         let before = self.durable;
-        self.scan(Depth::ValidBatches)?;
-        if self.durable == before {
-            if self.has_lost_unproven_batch()? {
-                self.scanner = None;
+        let written = self.written();
+        let scanned = self.scan(Depth::ValidBatches)?;
+        let newest = self.read_shown().or(scanned);
+        let is_quiet = self.durable == before && self.written() == written;
+        self.quiet_polls = if is_quiet { self.quiet_polls.saturating_add(1) } else { 0 };
+        if self.durable > before {
+            // No writer continues another's segment, so the salt rules out a second history.
+            if let (Some(anchor), Some(batch)) = (self.anchor, newest)
+                && batch.header.salt != 0
+                && batch.header.salt == anchor.batch.header.salt
+                && batch.header.last_seq() == self.durable
+            {
+                self.anchor = Some(Anchor::at(batch, &self.state));
+                return Ok(());
             }
-            let (state, _) = self.watch.state()?;
+        } else {
+            let (state, left) = self.watch.state()?;
+            let is_routine = state == self.state && self.quiet_polls <= ROUTINE_POLLS;
+            if !is_routine {
+                self.shown.close();
+                if self.has_lost_unproven_batch()? {
+                    self.scanner = None;
+                }
+            }
             if state != self.state || self.may_have_more_segments(next) {
                 if self.continues_in_another_file()? {
                     return Err(replaced(self.storage.dir(), "its last segment is another file"));
@@ -190,7 +232,10 @@ impl Proof {
                 self.state = state;
                 self.list()?;
                 self.scan(Depth::ValidBatches)?;
+            } else if is_routine {
+                return self.check_state(state, left, None);
             }
+            self.read_shown();
         }
         // The old anchor is checked last, so that it vouches for the new one.
         let anchor = if self.durable > before { self.next_anchor()? } else { self.anchor };
@@ -199,18 +244,33 @@ impl Proof {
         Ok(())
     }
 
+    /// Takes the shown watermark, if a batch lacks a witness. Returns the last batch if this has
+    /// proved it.
+    fn read_shown(&mut self) -> Option<BatchMark> {
+        let last = self.last_batch.filter(|batch| batch.header.last_seq() > self.durable)?;
+        let last_seq = last.header.last_seq();
+        let shown = self.shown.durable_seq(&*self.storage, self.shard, last.header.salt);
+        // In a copy of the directory, the file can be newer than the segment.
+        self.durable = self.durable.max(shown.min(last_seq));
+        (shown >= last_seq).then_some(last)
+    }
+
     /// Fails if the log was deleted, replaced or rolled back. Success covers everything that was
     /// read before this call.
     pub(super) fn check(&mut self) -> Result<()> {
-        let storage = &*self.storage;
-        let shard = self.shard;
         let missing = match self.anchor {
-            Some(anchor) if !anchor.batch.exists(storage, shard)? => Some(anchor.seq),
+            Some(anchor) if !anchor.batch.exists(&*self.storage, self.shard)? => Some(anchor.seq),
             _ => None,
         };
         // Read after the anchor: a writer records a truncation before it changes a segment.
         let (state, left) = self.watch.state()?;
-        check_same_log(storage, shard, &self.checked, &state)?;
+        self.check_state(state, left, missing)
+    }
+
+    /// Checks what the watch has just returned. It must explain a record that is `missing`.
+    fn check_state(&mut self, state: State, left: Option<u64>, missing: Option<u64>) -> Result<()> {
+        let storage = &*self.storage;
+        check_same_log(storage, self.shard, &self.checked, &state)?;
         if self.watch.is_detached() {
             return Err(replaced(storage.dir(), "its `state` file is gone, or is another one"));
         }
@@ -280,7 +340,7 @@ impl Proof {
     /// file may then take its name.
     fn may_have_more_segments(&self, next: Seq) -> bool {
         let exists = |first_seq| {
-            self.storage.open(&segment_filename(self.shard, first_seq), Access::Read).is_ok()
+            matches!(self.storage.has(&segment_filename(self.shard, first_seq)), Ok(true))
         };
         if let Some(scanner) = self.scanner.as_ref().filter(|it| it.has_begun()) {
             // `state` changes before a freed file is removed, so the last listing may have had it.
@@ -367,7 +427,7 @@ impl Proof {
     }
 
     /// Continues the scan of the last segment, and takes the watermark from each batch. Returns
-    /// the last batch that was already known to be durable when it was read.
+    /// the last batch that was known to be durable when it or the next one was read.
     fn scan(&mut self, depth: Depth) -> Result<Option<BatchMark>> {
         let Some(scanner) = &mut self.scanner else { return Ok(None) };
         let mut durable_batch = None;
@@ -386,13 +446,13 @@ impl Proof {
                     break;
                 }
             };
-            self.last_batch = Some(BatchMark { segment, offset, header });
-            if header.last_seq() <= self.durable {
-                durable_batch = self.last_batch;
-            }
+            let batch = BatchMark { segment, offset, header };
+            let previous = self.last_batch.replace(batch);
             // A stand-alone batch can be forged, so it proves nothing.
             let stated = if header.salt == 0 { 0 } else { header.durable_seq };
             self.durable = self.durable.max(stated);
+            let is_durable = |it: &BatchMark| it.header.last_seq() <= self.durable;
+            durable_batch = [batch].into_iter().chain(previous).find(is_durable).or(durable_batch);
         }
         // Otherwise each new batch of a few KiB would cost the read of a whole window.
         scanner.expect_little();

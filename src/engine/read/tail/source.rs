@@ -62,8 +62,16 @@ impl Source {
         }
     }
 
+    /// Whether there was a cut since `reader` was created. This reads no file of another process.
+    pub(super) fn has_seen_cut(&self, reader: &Reader) -> Result<bool> {
+        match self {
+            Source::InProcess { .. } => Ok(self.left(reader)? < Seq::new(u64::MAX)),
+            Source::Files { proof, .. } => Ok(proof.has_seen_cut()),
+        }
+    }
+
     /// The last record that survives the cuts since `reader` was created.
-    pub(super) fn left(&self, reader: &Reader) -> Result<Seq> {
+    fn left(&self, reader: &Reader) -> Result<Seq> {
         match self {
             Source::InProcess { shared, .. } => {
                 Ok(left_in_process(shared, reader).min(left_after_close(reader)?))

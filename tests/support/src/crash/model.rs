@@ -49,6 +49,8 @@ pub struct Model {
     cuts: Vec<u64>,
     /// The writers of records that were cut off, which must never come back.
     gone: HashSet<Ident>,
+    /// The records that a tail has returned since the last check. Its lines can come late.
+    seen: Vec<(u64, Ident)>,
     /// Whether the writer was killed: it may have appended more than its lines say.
     maybe_more: bool,
     /// Writers from this one on may have appended records without a line.
@@ -142,6 +144,10 @@ impl Model {
                 let ident = Ident::parse(rest).ok_or(format!("not a line: {line:?}"))?;
                 self.sent.insert(number, ident);
             }
+            "saw" => {
+                let ident = Ident::parse(rest).ok_or(format!("not a line: {line:?}"))?;
+                self.seen.push((number, ident));
+            }
             "ok" if rest == "synced" => self.synced = self.synced.max(number),
             "ok" => self.written = self.written.max(number),
             "before" => self.maybe_first = Some(number),
@@ -194,6 +200,16 @@ impl Model {
         let floor = self.floor(death);
         let is_cut = self.maybe_cut == Some(last);
         ensure!(last >= floor || is_cut, "it ends at {last}, but {floor} was acknowledged");
+        for (seq, ident) in std::mem::take(&mut self.seen) {
+            let is_removed =
+                seq < found.first || is_cut && seq > last || self.gone.contains(&ident);
+            let is_there =
+                || found.records.get((seq - found.first) as usize) == Some(&ident.content());
+            ensure!(
+                is_removed || is_there(),
+                "a tail saw record {seq}, {ident:?}, which is undone"
+            );
+        }
         let known = found.checkpoint == self.checkpoint
             || self.maybe_checkpoint.is_some() && found.checkpoint == self.maybe_checkpoint;
         let was = &self.checkpoint;

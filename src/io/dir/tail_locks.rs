@@ -7,7 +7,7 @@
 //! All logs and tails of a process share one open file for each directory. The kernel does not
 //! report a lock to the file that holds it, so a writer sees only other processes.
 //!
-//! The locks only choose how the log writes, so no failure here is an error.
+//! The locks only make a writer serve its tails faster, so no failure here is an error.
 //!
 //! Threading: any thread.
 
@@ -27,30 +27,30 @@ use crate::sys::{PerProcess, ProcessFile};
 const SHARD_OFFSETS: u64 = 1 << 46;
 
 /// The open directories, by device and inode.
-type Directories = BTreeMap<(u64, u64), Weak<Followers>>;
+type Directories = BTreeMap<(u64, u64), Weak<TailLocks>>;
 
 static DIRECTORIES: PerProcess<Mutex<Directories>> = PerProcess::new();
 
-/// The followers of the logs in one directory.
+/// The locks of the tails of all logs in one directory.
 #[derive(Debug)]
-pub(crate) struct Followers {
+pub(crate) struct TailLocks {
     dir: ProcessFile,
     /// The number of this process's tails at each locked offset.
     own: Mutex<BTreeMap<u64, usize>>,
 }
 
-impl Followers {
+impl TailLocks {
     /// `None` if the storage has no directory that can be locked, or a descriptor is lacking.
-    pub(crate) fn of(storage: &dyn Storage) -> Option<Arc<Followers>> {
+    pub(crate) fn of(storage: &dyn Storage) -> Option<Arc<TailLocks>> {
         let (dir, identity) = open_again(storage.dir_file()?).ok()?;
         let mut directories = DIRECTORIES.get().lock();
-        if let Some(followers) = directories.get(&identity).and_then(Weak::upgrade) {
-            return Some(followers);
+        if let Some(locks) = directories.get(&identity).and_then(Weak::upgrade) {
+            return Some(locks);
         }
-        directories.retain(|_, followers| followers.strong_count() > 0);
-        let followers = Arc::new(Followers { dir: ProcessFile::new(dir), own: Mutex::default() });
-        directories.insert(identity, Arc::downgrade(&followers));
-        Some(followers)
+        directories.retain(|_, locks| locks.strong_count() > 0);
+        let locks = Arc::new(TailLocks { dir: ProcessFile::new(dir), own: Mutex::default() });
+        directories.insert(identity, Arc::downgrade(&locks));
+        Some(locks)
     }
 
     /// The first record that a tail of another process has yet to read; `None` without such a tail.
@@ -73,7 +73,7 @@ impl Followers {
         let mut own = self.own.lock();
         lock_byte(dir, offset).ok()?;
         *own.entry(offset).or_default() += 1;
-        Some(Announcement { followers: Arc::clone(self), shard, offset })
+        Some(Announcement { locks: Arc::clone(self), shard, offset })
     }
 }
 
@@ -84,7 +84,7 @@ fn offset(shard: ShardId, seq: Seq) -> u64 {
 /// The lock of one tail.
 #[derive(Debug)]
 pub(crate) struct Announcement {
-    followers: Arc<Followers>,
+    locks: Arc<TailLocks>,
     shard: ShardId,
     offset: u64,
 }
@@ -92,7 +92,7 @@ pub(crate) struct Announcement {
 impl Announcement {
     /// Takes the new lock before it releases the old one, so that the writer always sees the tail.
     pub(crate) fn move_to(&mut self, next: Seq) {
-        if let Some(moved) = self.followers.announce(self.shard, next) {
+        if let Some(moved) = self.locks.announce(self.shard, next) {
             *self = moved;
         }
     }
@@ -101,8 +101,8 @@ impl Announcement {
 impl Drop for Announcement {
     fn drop(&mut self) {
         // A forked child has no lock, and another thread may have held `own` at the fork.
-        let Ok(dir) = self.followers.dir.get() else { return };
-        let mut own = self.followers.own.lock();
+        let Ok(dir) = self.locks.dir.get() else { return };
+        let mut own = self.locks.own.lock();
         let Entry::Occupied(mut tails) = own.entry(self.offset) else {
             unreachable!("an announcement is counted");
         };
@@ -115,10 +115,10 @@ impl Drop for Announcement {
 }
 
 #[cfg(all(test, target_os = "linux", target_pointer_width = "64", not(ringwal_model)))]
-impl Followers {
-    /// The followers as another process has them.
-    pub(crate) fn of_another_process(dir: &std::path::Path) -> Arc<Followers> {
+impl TailLocks {
+    /// The locks as another process has them.
+    pub(crate) fn of_another_process(dir: &std::path::Path) -> Arc<TailLocks> {
         let dir = ProcessFile::new(std::fs::File::open(dir).expect("the directory exists"));
-        Arc::new(Followers { dir, own: Mutex::default() })
+        Arc::new(TailLocks { dir, own: Mutex::default() })
     }
 }

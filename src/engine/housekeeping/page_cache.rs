@@ -1,13 +1,13 @@
 //! Lets a log write through the page cache while another process follows it.
 //!
-//! Direct I/O leaves no copy in memory, so a follower reads each batch back from the disk. On a
+//! Direct I/O leaves no copy in memory, so a tail reads each batch back from the disk. On a
 //! network volume, those reads take the bandwidth of the appends. A fast disk has plenty, and there
 //! the copy into the cache would cost more than the reads. A disk that takes more than
 //! [`RATE_MAX`] may have plenty too, and the cost of the cache grows with the rate.
 //!
-//! A segment is dropped from the cache once every follower has left it, so that the next one gets
+//! A segment is dropped from the cache once every tail has left it, so that the next one gets
 //! its pages. Otherwise each segment would take fresh memory, whose first use is slow in a virtual
-//! machine. It is not dropped earlier, because a follower that lags can catch up only from memory.
+//! machine. It is not dropped earlier, because a tail that lags can catch up only from memory.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::commit::shared_state::SharedState;
 use crate::engine::options::LogOptions;
-use crate::io::{Access, Followers, Storage};
+use crate::io::{Access, Storage, TailLocks};
 use crate::seq::Seq;
 use crate::shard::ShardId;
 
@@ -29,8 +29,8 @@ const RATE_MAX: f64 = (128 << 20) as f64;
 const DROPS_MAX: usize = 8;
 
 #[derive(Clone, Debug)]
-pub(crate) struct FollowerCheck {
-    followers: Arc<Followers>,
+pub(crate) struct CacheCheck {
+    tails: Arc<TailLocks>,
     shard: ShardId,
     looked_at: Instant,
     due_at: Option<Instant>,
@@ -39,13 +39,13 @@ pub(crate) struct FollowerCheck {
     cached_from: Option<Seq>,
 }
 
-impl FollowerCheck {
-    pub(crate) fn new(storage: &dyn Storage, options: &LogOptions) -> Option<FollowerCheck> {
-        let followers = Followers::of(storage)?;
+impl CacheCheck {
+    pub(crate) fn new(storage: &dyn Storage, options: &LogOptions) -> Option<CacheCheck> {
+        let tails = TailLocks::of(storage)?;
         let rate =
             Rate { written_bytes: 0, excess_bytes: 0, burst_bytes: options.queue_bytes as u64 };
         let (shard, looked_at) = (options.shard, Instant::now());
-        Some(FollowerCheck { followers, shard, looked_at, due_at: None, rate, cached_from: None })
+        Some(CacheCheck { tails, shard, looked_at, due_at: None, rate, cached_from: None })
     }
 
     /// Returns when to call again, if the log's other timers are not enough.
@@ -67,8 +67,8 @@ impl FollowerCheck {
         self.due_at = (written_bytes > self.rate.written_bytes).then(|| now + INTERVAL);
         let elapsed = now - std::mem::replace(&mut self.looked_at, now);
         let may_cache = !self.rate.is_exceeded(written_bytes, elapsed) && is_slow;
-        // A failed look says nothing of the followers, so the log stays as it is.
-        let needed = self.followers.first_needed(self.shard).ok()?.filter(|_| may_cache);
+        // A failed look says nothing of the tails, so the log stays as it is.
+        let needed = self.tails.first_needed(self.shard).ok()?.filter(|_| may_cache);
         let wants_cached = needed.is_some();
         if wants_cached != is_cached {
             shared.control(Control::Cache(wants_cached));
@@ -78,7 +78,7 @@ impl FollowerCheck {
             let newest = Seq::new(shared.watermarks.written());
             self.cached_from = Some(self.cached_from.map_or(newest, |from| from.min(newest)));
         }
-        // Without followers, wait for the switch: it makes the last pages clean.
+        // Without tails, wait for the switch: it makes the last pages clean.
         if wants_cached || !is_cached {
             self.drop_segments(shared, storage, needed);
         }
