@@ -1,7 +1,7 @@
 //! The commit policy: the heuristics, which answer only "when?".
 //!
-//! By default the log has one flush at a time, and starts the next as soon as that one ends. A batch
-//! starts later or earlier than that where this is likely to pay. The delay and the overlap
+//! By default the log has one flush at a time, and starts the next as soon as that one ends. A
+//! batch starts later or earlier than that where this is likely to pay. The delay and the overlap
 //! estimate the appenders' waiting time as the log runs, because it depends on the load and on the
 //! disk. Parts are judged by the rate of appends, and some rules are fixed. An estimate can be
 //! wrong, and a trial costs time until it has failed.
