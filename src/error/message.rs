@@ -201,11 +201,11 @@ impl fmt::Display for Error {
             Error::OtherKind { path, found, wanted } => {
                 write!(
                     f,
-                    "{} is {found}, not {wanted}; open it with {}",
+                    "{} is {found}, not {wanted}; open it with {}, or name another directory; \
+                     nothing was changed",
                     path.display(),
                     found.opener()
                 )?;
-                f.write_str(", or name another directory; nothing was changed")?;
                 if let (Kind::Raw, Kind::Kv | Kind::Streams) = (found, wanted) {
                     f.write_str(
                         "; an excerpt of an archive is a raw log, because it would open as an \

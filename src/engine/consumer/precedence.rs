@@ -36,7 +36,8 @@ pub(super) fn is_ahead(stored: &Cursor, new: &Cursor) -> bool {
         // The table is from before a reset, unless the consumer was removed and created again.
         Ordering::Greater => is_later,
         // The time decides only for a consumer that is back at its start, because a cursor of
-        // revision 1 counts no resets. Any other may only have been moved to the archive's end.
+        // revision 1 counts no resets. Any other may just have been moved back to the
+        // archive's end.
         Ordering::Equal => {
             stored.placed_seq() == new.placed_seq()
                 && stored.seq > new.seq
