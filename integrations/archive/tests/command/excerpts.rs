@@ -1,6 +1,7 @@
 //! `restore --from-seq` and `--from-time`, and what other commands make of the result.
 
 use std::assert_matches;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -14,6 +15,7 @@ use ringwal_archive::{Archive, Error, Start};
 use support::wire::Wire;
 
 use crate::fixture::{Fixture, Running, records};
+use crate::service::find_ringwal;
 
 /// An archive of records 1 to 15. The log has freed the first ten, and has the consumer `billing`.
 fn with_freed_records() -> Fixture {
@@ -236,7 +238,7 @@ fn an_excerpt_of_a_store_has_its_freed_records_and_does_not_open_as_a_store() {
     it.json("run log URL --once");
     assert!(!it.contents("log").contains(&written[1]));
 
-    assert_is_raw_excerpt(&it, "kv", &written);
+    assert_is_raw_excerpt(&it, "kv", &written, r#""op":"put","key":"key","value":"three""#);
     assert_leads_to_a_plain_restore(open("excerpt").unwrap_err());
     assert_leads_to_a_plain_restore(DataWal::builder(it.path("excerpt")).read_only().unwrap_err());
     assert!(it.exits(0, "restore URL plain").1.contains("--from-seq 1"));
@@ -253,15 +255,16 @@ fn an_excerpt_of_streams_does_not_open_as_streams() {
     streams.close().unwrap();
     it.json("run log URL --once");
 
-    assert_is_raw_excerpt(&it, "streams", &it.contents("log"));
+    assert_is_raw_excerpt(&it, "streams", &it.contents("log"), r#""stream":"orders""#);
     assert_leads_to_a_plain_restore(Streams::open(it.path("excerpt")).unwrap_err());
     it.json("restore URL plain");
     let streams = Streams::open(it.path("plain")).unwrap();
     assert_eq!(streams.stream("orders").unwrap().range().unwrap().count(), 3);
 }
 
-/// Restores `excerpt` with all but the first of the records that were `written`.
-fn assert_is_raw_excerpt(it: &Fixture, format: &str, written: &[Vec<u8>]) {
+/// Restores `excerpt` with all but the first of the records that were `written`. Dumped in
+/// `format`, they include `printed`.
+fn assert_is_raw_excerpt(it: &Fixture, format: &str, written: &[Vec<u8>], printed: &str) {
     assert!(it.exits(0, "status URL").0.contains("--from-seq"));
     let (_, said) =
         it.exits(0, &format!("restore URL excerpt --from-seq 2 --to-seq {}", written.len()));
@@ -269,6 +272,12 @@ fn assert_is_raw_excerpt(it: &Fixture, format: &str, written: &[Vec<u8>]) {
     assert_eq!(it.contents("excerpt"), written[1..]);
     assert_eq!(it.log("excerpt").consumers().identity().unwrap().kind, Some(Kind::Raw));
     it.refuses(2, "run excerpt URL --once --take-over", "different logs");
+
+    let Some(ringwal) = find_ringwal("dump of an excerpt") else { return };
+    let mut dump = Command::new(ringwal);
+    dump.arg("dump").arg(it.path("excerpt")).args(["--shard", "0", "--format", format]);
+    let lines = String::from_utf8(dump.output().unwrap().stdout).unwrap();
+    assert!(lines.contains(printed) && lines.lines().count() == written.len() - 1, "{lines}");
 }
 
 #[track_caller]
