@@ -5,8 +5,9 @@
 #   scripts/releases/run.sh check [PART...]  runs these parts, or all of them:
 #       RELEASE   kills that release while it appends, then upgrades, extends and verifies its log
 #                 with the current command; tests the lock both ways
-#       mixed     upgrades a pair of the last release in both orders, and lets that release and this
-#                 one alternate as followers, consumers, writers, state machines and archivers
+#       mixed     upgrades a pair of the last release in both orders, and a store and streams with the
+#                 standby first; lets that release and this one alternate as followers, consumers,
+#                 writers, state machines and archivers
 #
 # RELEASES_DIR keeps the builds (default: target/releases). RINGWAL and RINGWAL_ARCHIVE name the
 # current commands, which are built otherwise. KILLS is the number of kills of each release
@@ -20,9 +21,9 @@ work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # docs/upgrading.md lists the formats.
 commits=(
     [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
-    [8]=3868c365 [19]=da767ce5 [20]=006ba312
+    [8]=3868c365 [19]=da767ce5 [20]=006ba312 [21]=51c0a373
 )
-last=20
+last=21
 export CARGO_PROFILE_DEV_DEBUG=0
 # Earlier releases deny lints that later compilers have extended.
 export RUSTFLAGS="${RUSTFLAGS:-} --cap-lints allow"
@@ -61,10 +62,12 @@ build() {
 # program NAME SOURCE OUTPUT OPTION...: builds scripts/releases/NAME.rs as $work/OUTPUT, with the
 # library in SOURCE. FEATURES names further features of the library.
 program() {
-    local features="" libraries=() file
+    local features="" libraries=() file target=$work/target
+    # This source may have the last release's version, and cargo would then take one for the other.
+    [ "$2" != . ] || target=${CARGO_TARGET_DIR:-target}
     if grep -q '^machine = ' "$2/Cargo.toml"; then features=machine,serde/derive; fi
     CARGO_INCREMENTAL=0 cargo build --quiet --locked --lib --no-default-features \
-        --features "$features ${FEATURES:-}" --manifest-path "$2/Cargo.toml" --target-dir "$work/target" \
+        --features "$features ${FEATURES:-}" --manifest-path "$2/Cargo.toml" --target-dir "$target" \
         --message-format json-render-diagnostics >"$scratch/artifacts"
     # Cargo gives each crate a directory of its own.
     while read -r file; do
@@ -137,10 +140,12 @@ golden() {
             golden_machines "$1" "$target/machine"
         fi
     fi
-    if [ "$1" = 19 ]; then
-        # Only its archives, whose entries have no consumers, differ in format from the next release's.
-        rm -r "$target"/{cut,demoted,kv,machine,promoted,raw}*
-    fi
+    # A later release has the formats of the other directories. The entries of release 19's archives
+    # have no consumers, and the cursor of release 20's archiver does not name its archive.
+    case $1 in
+        19) rm -r "$target"/{cut,demoted,kv,machine,promoted,raw}* ;;
+        20) rm -r "$target"/{cut,demoted,kv,machine,packed,promoted,raw}* ;;
+    esac
     # A lock file holds only a process id, and a spare of zeros says nothing.
     find "$target" \( -name '*lock' -o -name '*spare-0*' \) -delete
 }
@@ -218,7 +223,7 @@ same() {
 
 # follow FOLLOWER SHIPPER LOG: brings LOG-copy up to date.
 follow() {
-    "$1" follow "$3-copy" --name copy --once -- "$2" ship "$3" >/dev/null
+    "$1" follow "$3-copy" --name copy --once -- "$2" ship "$3" --shard 0 >/dev/null
 }
 
 # shipping FOLLOWER SHIPPER LOG: follows a log, and then truncates it after record 15.
@@ -326,8 +331,7 @@ machine_turns() {
 }
 
 # rolling_upgrade RELEASE leader|standby: upgrades that machine of a pair, then the other, and then
-# switches over. The leader has a consumer, an archiver and a second shard. As the changelog's upgrade
-# steps require, the archiver and `demote` name their shard, but the existing follower's `ship` need not.
+# switches over. The leader has a consumer, an archiver and a second shard.
 rolling_upgrade() {
     local log=$scratch/$2-first upgraded
     local leader=$work/ringwal-r$1 standby=$work/ringwal-r$1 archiver=$work/ringwal-archive-r$1
@@ -355,6 +359,30 @@ rolling_upgrade() {
     echo "mixed: a pair of release $1 is upgraded with the $2 first, and then switches over"
 }
 
+# rolling_compacted RELEASE kv|streams: upgrades the standby, which can then take over from either
+# release, and then the leader.
+rolling_compacted() {
+    local log=$scratch/$2 count=0 step program leader standby
+    local old=$work/ringwal-r$1 old_program=$work/compacted-r$1
+    for step in none standby leader; do
+        program=$old_program leader=$old standby=$RINGWAL
+        [ "$step" != none ] || standby=$old
+        [ "$step" != leader ] || program=$work/compacted leader=$RINGWAL
+        for _ in 1 2; do
+            "$program" "$log" "$2" "$count" $((count + 10))
+            count=$((count + 10))
+            follow "$standby" "$leader" "$log"
+        done
+        cp -r "$log-copy" "$log-$step"
+        "$standby" promote "$log-$step" >/dev/null
+        [ "$step" != none ] || "$old_program" "$log-$step" "$2" "$count" "$count"
+        "$work/compacted" "$log-$step" "$2" "$count" "$count"
+    done
+    # This is why the standby comes first.
+    refuses 'NotALog|UnsupportedVersion' "$old_program" "$log" "$2" "$count" "$count"
+    echo "mixed: $2 of release $1 is upgraded with the standby first, which can always take over"
+}
+
 mixed() {
     local appended=0 old=$work/ringwal-r$1
     if [ -z "${RINGWAL_ARCHIVE:-}" ]; then
@@ -366,6 +394,10 @@ mixed() {
     build "$1" ringwal-archive
     rolling_upgrade "$1" standby
     rolling_upgrade "$1" leader
+    [ -x "$work/compacted-r$1" ] || program compacted "$(source_of "$1")" "compacted-r$1"
+    program compacted . compacted
+    rolling_compacted "$1" kv
+    rolling_compacted "$1" streams
     mixed_writers "$1"
     mixed_archive "$1"
     mixed_streams "$old" "$RINGWAL" "old-follower-$1"

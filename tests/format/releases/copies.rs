@@ -13,7 +13,8 @@
 //! | `promoted` (from 4 on) | that replica, which has taken its place and its consumer `behind` |
 //!
 //! The archive's own tests use `archived`, `archive`, `standby`, `packed` and `packed-archive`.
-//! Release 19 has only those, because it is the last whose archives have no consumers.
+//! Release 19 has only those, because it is the last whose archives have no consumers. Release
+//! 20 has only the first three, for an archiver's cursor that does not name its archive.
 
 use std::assert_matches;
 use std::fmt::Write;
@@ -30,7 +31,7 @@ use support::releases::copies;
 use super::sample;
 
 /// The releases that store a history.
-const WITH_HISTORY: [u8; 6] = [4, 5, 6, 7, 8, 20];
+const WITH_HISTORY: [u8; 6] = [4, 5, 6, 7, 8, 21];
 
 /// The release and the name of each leader.
 fn logs() -> impl Iterator<Item = (u8, &'static str)> {

@@ -1,8 +1,8 @@
 //! The archive, its log and its standby as earlier releases of ringwal wrote them.
 //!
 //! The log was cut after record 3, so the archive has two timelines. The standby ends at record 5,
-//! the archive at 6 and the log at 7. All but release 3 also wrote `packed`, whose archive has a
-//! pack.
+//! the archive at 6 and the log at 7. All but releases 3 and 20 also have `packed`, whose archive
+//! has a pack.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ async fn restored(archive: &Archive, timeline: u64) -> Vec<u64> {
 
 #[tokio::test]
 async fn a_released_archive_is_restored_followed_and_continued() {
-    for release in (3..=8).chain([19, 20]) {
+    for release in (3..=8).chain(19..=21) {
         restore_follow_and_continue(release).await;
     }
 }
@@ -70,7 +70,7 @@ async fn restore_follow_and_continue(release: u8) {
 
 #[tokio::test]
 async fn a_released_archive_is_continued_from_the_files_of_its_closed_log() {
-    for release in (3..=8).chain([19, 20]) {
+    for release in (3..=8).chain(19..=21) {
         continue_from_files(release).await;
     }
 }
@@ -90,7 +90,7 @@ async fn continue_from_files(release: u8) {
 
 #[tokio::test]
 async fn a_released_pack_is_verified_restored_and_continued() {
-    for release in (4..=8).chain([19, 20]) {
+    for release in (4..=8).chain([19, 21]) {
         verify_restore_and_continue_pack(release).await;
     }
 }
