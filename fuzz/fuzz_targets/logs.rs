@@ -193,7 +193,8 @@ impl Case {
             bytes.extend(old);
         }
         let (first, last_seq) = (u64::from(self.first_seq).max(1), next - 1);
-        let mut state = State { generation: 1, ..State::new(LOG_ID, 0, first) };
+        let mut state = State::new(LOG_ID, 0, first);
+        state.generation = 1;
         state.last_seq = self.known.map_or(first - 1, |back| last_seq.saturating_sub(back.into()));
         state.checkpoint = self.checkpoint.map(|back| Checkpoint {
             seq: last_seq.saturating_sub(back.into()).max(first - 1),

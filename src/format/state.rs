@@ -90,20 +90,15 @@ pub struct State {
     pub label: [u8; LABEL_BYTES],
     /// Application metadata such as a Raft vote, at most [`VOTE_MAX`] bytes; empty if unset.
     pub vote: Vec<u8>,
-    // The remaining fields are not stable. A private one would forbid `State { clean, ..state }`
-    // outside the crate.
-    #[doc(hidden)]
-    pub epoch: u64,
-    #[doc(hidden)]
-    pub whole_from: WholeFrom,
-    #[doc(hidden)]
-    pub is_dense: bool,
+    pub(crate) epoch: u64,
+    pub(crate) whole_from: WholeFrom,
+    pub(crate) is_dense: bool,
 }
 
 /// A compacted log that begins at `first_seq` is whole from record `seq` on. This says nothing once
 /// the log has another first record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WholeFrom {
+pub(crate) struct WholeFrom {
     first_seq: u64,
     seq: u64,
 }

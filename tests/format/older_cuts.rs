@@ -9,7 +9,9 @@ const STATE: &[u8] = include_bytes!("golden_cuts/v1.state");
 #[test]
 fn the_golden_files_equal_what_this_version_writes() {
     let disk = SimDisk::new(1);
-    let first = state_file(&State { generation: 1, ..State::new([7; 16], 0, 1) }, None);
+    let mut state = State::new([7; 16], 0, 1);
+    state.generation = 1;
+    let first = state_file(&state, None);
     support::store_files(&disk, [("state", &first[..])].into_iter());
     let log = Log::builder("sim").segment_bytes(16 << 10).open_sim(&disk).unwrap();
     for kept in 1..=CUTS_MAX as u64 + 2 {

@@ -8,7 +8,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::Duration;
 
-use ringwal::format::{HEADER_SIZE, State, encode_stand_alone, newest};
+use ringwal::format::{HEADER_SIZE, encode_stand_alone, newest};
 use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
 use ringwal::{BackendKind, Batch, Durability, Error, Log, Seq};
@@ -115,8 +115,8 @@ fn a_state_that_cannot_be_counted_on_refuses_changes_before_they_begin() {
         log.close().unwrap();
         let path = dir.path().join("state");
         let mut bytes = std::fs::read(&path).unwrap();
-        let (state, _) = newest(&bytes).unwrap();
-        let late = State { generation: u64::MAX - 5, ..state };
+        let (mut late, _) = newest(&bytes).unwrap();
+        late.generation = u64::MAX - 5;
         let slot = late.encode();
         bytes[..slot.len()].copy_from_slice(slot.as_slice());
         std::fs::write(&path, bytes).unwrap();

@@ -2,7 +2,7 @@
 
 use std::assert_matches;
 
-use ringwal::format::{State, newest};
+use ringwal::format::newest;
 use ringwal::{BackendKind, Batch, Error, Log, Record, RecordRef, RecoveryPolicy, Seq};
 
 /// From the first slot of a `state` file to the second, in bytes; see `ringwal::format::State`.
@@ -68,8 +68,8 @@ fn records_that_state_says_were_truncated_are_shown_to_nobody() {
     }
     log.close().unwrap();
     let slots = std::fs::read(dir.path().join("state")).unwrap();
-    let (state, slot) = newest(&slots).unwrap();
-    let truncated = State { first_seq: 3, ..state };
+    let (mut truncated, slot) = newest(&slots).unwrap();
+    truncated.first_seq = 3;
     let mut slots = slots;
     let encoded = truncated.encode();
     slots[slot * SLOT_DISTANCE..][..encoded.len()].copy_from_slice(encoded.as_slice());

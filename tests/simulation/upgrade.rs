@@ -144,8 +144,10 @@ fn a_truncation_that_the_first_release_left_unfinished_is_completed() {
     let old = Old::read("raw");
     for at in support::rounds() {
         let disk = old.copy_to(SimDisk::new(at));
-        let (state, slot) = newest(&disk.content("state").unwrap()).unwrap();
-        let mut cutting = ringwal::format::State { last_seq: 8, clean: false, ..state }.encode();
+        let (mut state, slot) = newest(&disk.content("state").unwrap()).unwrap();
+        state.last_seq = 8;
+        state.clean = false;
+        let mut cutting = state.encode();
         // The flags for a cut and for its files, the cut, and the digest of format 1.
         (cutting[5], cutting[48]) = (cutting[5] | 0b110, 8);
         let digest = ringwal::format::digest(None, &cutting[..80], &cutting[96..]);

@@ -116,7 +116,9 @@ pub fn segment(input: &[u8]) {
     let (expected, next_seq) = plain_scan(&bytes);
     // After this many cuts, which remove nothing, no salt is newer than the `state`.
     static STATE: LazyLock<Vec<u8>> = LazyLock::new(|| {
-        let mut state = State { generation: 1, adopted: true, ..State::new(LOG_ID, 0, 1) };
+        let mut state = State::new(LOG_ID, 0, 1);
+        state.generation = 1;
+        state.adopted = true;
         for _ in 0..u16::MAX {
             state.cuts.add(u64::MAX - 1);
         }

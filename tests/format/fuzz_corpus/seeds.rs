@@ -69,7 +69,8 @@ fn read_all(dir: &Path, prefix: &str) -> Vec<(String, Vec<u8>)> {
 /// and two segments in a row.
 fn directories() -> Vec<(String, Vec<u8>)> {
     let mut found = vec![("empty".to_owned(), vec![0])];
-    let state = State { generation: 1, ..State::new(LOG_ID, 0, 1) };
+    let mut state = State::new(LOG_ID, 0, 1);
+    state.generation = 1;
     let new = ("new".to_owned(), state_file(&state, None));
     let states: Vec<_> = golden("state_").into_iter().chain([new]).collect();
     let batch = golden("batch_padded").remove(0).1;
