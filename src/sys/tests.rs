@@ -93,10 +93,17 @@ fn an_eventfd_counts() {
 #[test]
 fn a_futex_wait_ends_on_a_changed_word_a_timeout_and_a_wake() {
     use std::sync::atomic::{AtomicU32, Ordering};
-    use std::time::Duration;
+    use std::time::{Duration, Instant};
     let word = AtomicU32::new(1);
     futex_wait(&word, 0, None);
-    futex_wait(&word, 1, Some(Duration::from_millis(1)));
+    // A wait may end early, but not every time. Load only makes it longer.
+    let timeout = Duration::from_millis(20);
+    let lasts = |_| {
+        let started = Instant::now();
+        futex_wait(&word, 1, Some(timeout));
+        started.elapsed() >= timeout
+    };
+    assert!((0..10).any(lasts), "the thread never slept until the timeout");
     std::thread::scope(|scope| {
         scope.spawn(|| {
             while word.load(Ordering::Acquire) == 1 {

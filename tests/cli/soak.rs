@@ -290,12 +290,6 @@ fn a_run_that_cannot_begin_keeps_the_earlier_series_and_leaves_no_store() {
 }
 
 #[test]
-fn durations_and_sizes_take_the_units_of_all_commands() {
-    let args = ["--duration", "1.5d", "--progress-secs", "2m", "--segment-bytes", "1MB"];
-    Soak::new().run_clean(&[&args[..], &["--operations", "10"]].concat());
-}
-
-#[test]
 fn an_input_file_may_end_with_blank_lines() {
     let soak = Soak::new();
     let file = soak.records("records", 3, 10);

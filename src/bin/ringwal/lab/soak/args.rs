@@ -154,3 +154,29 @@ impl SoakArgs {
 /// The maximum number of rows in the time series, which stays in memory for the plot.
 const ROWS_MAX: u64 = 100_000;
 const DURATION_MAX: Duration = Duration::from_hours(366 * 24);
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Debug, Parser)]
+    struct SoakOnly {
+        #[command(flatten)]
+        args: SoakArgs,
+    }
+
+    #[test]
+    fn durations_and_sizes_take_the_units_of_all_commands() {
+        for line in [
+            "soak --duration 1.5d --progress-secs 2m --segment-bytes 1MB",
+            "soak --duration 129600 --progress-secs 120 --segment-bytes 1048576",
+        ] {
+            let args = SoakOnly::try_parse_from(line.split(' ')).unwrap().args;
+            assert_eq!(args.duration, Duration::from_hours(36));
+            assert_eq!(args.progress_secs, 120);
+            assert_eq!(args.store.segment_bytes, 1 << 20);
+        }
+    }
+}
