@@ -282,3 +282,28 @@ fn many_segments_need_few_descriptors() {
     let done = run_into(limited("-n 10", &["append"], &dir), Sink::File, Sink::File);
     assert!(done.code == Some(0) || done.stderr.contains("ulimit -n"), "{done:?}");
 }
+
+#[test]
+fn a_repair_shows_its_progress_only_on_a_terminal() {
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    let backup = parent.path().join("backup");
+    for _ in 0..3 {
+        assert_exit(&run_with(&["append", "--window", "1"], &dir, b"one\ntwo\nthree\n"), 0);
+    }
+    assert_exit(&run(&["backup", backup.to_str().unwrap()], &dir), 0);
+    for stderr in [Sink::Terminal, Sink::File] {
+        damage_the_middle(&dir);
+        let mut repair = ringwal(&["repair", "--from", backup.to_str().unwrap()], &dir);
+        repair.env("TERM", "xterm");
+        let done = run_into(repair, Sink::File, stderr);
+        assert_eq!(done.code, Some(0), "{done:?}");
+        assert_eq!(done.stdout.matches(".seg\n").count(), 1, "{done:?}");
+        if stderr == Sink::Terminal {
+            assert!(done.stderr.contains("100% of the segments searched"), "{done:?}");
+            assert!(!done.stderr.contains('\n'), "the bar stays on one line: {done:?}");
+        } else {
+            assert_eq!(done.stderr, "");
+        }
+    }
+}

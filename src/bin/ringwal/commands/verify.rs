@@ -285,7 +285,8 @@ fn unreadable_range(
 
 fn lost_range(dir: &Path, shard: ShardId) -> Option<ExportRange> {
     // The verdict stands without this advice.
-    let (first, last) = Log::builder(dir).shard(shard).begin_repair(true).ok()?.lost()?;
+    let (first, last) =
+        Log::builder(dir).shard(shard).begin_repair(true, &|_, _| ()).ok()?.lost()?;
     Some(ExportRange::around(dir, shard, first, last))
 }
 

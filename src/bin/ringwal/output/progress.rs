@@ -43,6 +43,11 @@ impl Progress {
         Progress::of(total, "{bar:30} {binary_bytes}/{binary_total_bytes}, {eta} left")
     }
 
+    /// Progress through segments, whose total comes with [`set`](Self::set).
+    pub(crate) fn of_segments() -> Progress {
+        Progress::of(1, "{bar:30} {percent}% of the segments searched")
+    }
+
     fn of(total: u64, template: &str) -> Progress {
         if !stderr_is_terminal() {
             return Progress(None);
@@ -58,6 +63,16 @@ impl Progress {
     pub(crate) fn add(&self, records: u64) {
         if let Some(bar) = &self.0 {
             bar.inc(records);
+        }
+    }
+
+    /// Shows `done` of `total`.
+    pub(crate) fn set(&self, done: u64, total: u64) {
+        if let Some(bar) = &self.0 {
+            bar.update(|state| {
+                state.set_len(total);
+                state.set_pos(done);
+            });
         }
     }
 

@@ -18,6 +18,7 @@ use crate::output::damage::{ExportRange, damage_to_json};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::export_file::ExportFile;
 use crate::output::json::exact;
+use crate::output::progress::Progress;
 use crate::output::stdio::print;
 use crate::output::view::warn_of_lost_history;
 
@@ -73,7 +74,9 @@ pub(crate) fn run(args: &RepairArgs) -> Result<ExitCode, Failure> {
         require_log(&log_dir(&args.from), shard)?;
     }
     warn_of_lost_history(&log_dir(&args.dir), shard);
-    let mut repair = Log::builder(&args.dir).shard(shard).begin_repair(args.dry_run)?;
+    let progress = Progress::of_segments();
+    let on_search = |searched, total| progress.set(searched as u64, total as u64);
+    let mut repair = Log::builder(&args.dir).shard(shard).begin_repair(args.dry_run, &on_search)?;
     let done = match input {
         Some(mut input) => {
             if repair.lost().is_some() {
@@ -83,6 +86,7 @@ pub(crate) fn run(args: &RepairArgs) -> Result<ExitCode, Failure> {
         }
         None => repair.finish_from_dir(&args.from)?,
     };
+    progress.clear();
     if args.json {
         print(format_args!("{}\n", to_json(&done, args)))?;
     } else {

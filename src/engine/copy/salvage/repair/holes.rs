@@ -12,6 +12,9 @@ use crate::error::Result;
 use crate::format::RecordHead;
 use crate::seq::Seq;
 
+/// Gets the number of segments that a search has read, and their total.
+pub(super) type OnSearch<'f> = &'f dyn Fn(usize, usize);
+
 /// Consecutive lost records that no segment's name divides.
 #[derive(Clone, Debug)]
 pub(super) struct Hole {
@@ -56,7 +59,11 @@ pub(super) struct Damage {
 impl Damage {
     /// Reads every live segment once, and a damaged one again. A consumer has committed the records
     /// up to `committed_seq`, so they were durable.
-    pub(super) fn of(files: &LogFiles, committed_seq: u64) -> Result<Damage> {
+    pub(super) fn of(
+        files: &LogFiles,
+        committed_seq: u64,
+        on_search: OnSearch<'_>,
+    ) -> Result<Damage> {
         let state = &files.state;
         let mut damage = Damage::default();
         let checkpoint_seq = state.checkpoint.as_ref().map_or(0, |it| it.seq);
@@ -64,8 +71,9 @@ impl Damage {
         let mut runs = Vec::new();
         let mut misnamed = Vec::new();
         let mut has_foreign = false;
-        for (segment, name) in &files.segments {
+        for (index, (segment, name)) in files.segments.iter().enumerate() {
             let content = files.content(*segment, name)?;
+            on_search(index + 1, files.segments.len());
             // A segment gets its name when all earlier records and its first batch are durable.
             let was_replaced = content.is_foreign || content.size.bytes == 0;
             let named_seq = if was_replaced { *segment } else { segment - 1 };

@@ -5,7 +5,7 @@
 //! | `files` | reads the intact batches of the log and of the copy |
 //! | `holes` | finds the lost records, and where they were |
 //! | `taken` | collects the copy's batches, and proves that they are the lost ones |
-//! | `spool` | holds them until then |
+//! | `temp` | holds them until then |
 //! | `place`, `gaps` | give each batch its segment and its offset |
 //! | `finish` | decides what to write, and reports what remains |
 //! | `locks` | keeps writers out |
@@ -26,8 +26,8 @@ mod holes;
 mod locks;
 mod place;
 mod report;
-mod spool;
 mod taken;
+mod temp;
 mod write;
 
 use std::path::Path;
@@ -36,10 +36,10 @@ use std::sync::Arc;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::salvage::bad_sectors::FailingDisk;
 use crate::engine::copy::salvage::repair::files::LogFiles;
-use crate::engine::copy::salvage::repair::holes::Damage;
+use crate::engine::copy::salvage::repair::holes::{Damage, OnSearch};
 use crate::engine::copy::salvage::repair::locks::Locks;
-use crate::engine::copy::salvage::repair::spool::Spool;
 use crate::engine::copy::salvage::repair::taken::{Source, Stored, Taken};
+use crate::engine::copy::salvage::repair::temp::Payloads;
 use crate::engine::dir::log_dir::log_dir;
 use crate::engine::manifest::history_file;
 use crate::engine::manifest::identity::{Identity, Mode};
@@ -103,7 +103,7 @@ impl Builder {
     /// These change no segment. After [`Error::NoSpace`] or [`Error::Io`], some segments may be
     /// repaired; call it again.
     pub fn repair_from(self, copy: impl AsRef<Path>) -> Result<Repair> {
-        self.begin_repair(false)?.finish_from_dir(copy.as_ref())
+        self.begin_repair(false, &|_, _| ())?.finish_from_dir(copy.as_ref())
     }
 
     /// What [`repair_from`](Self::repair_from) would do. Changes nothing and takes no lock.
@@ -112,7 +112,7 @@ impl Builder {
     ///
     /// As [`repair_from`](Self::repair_from).
     pub fn plan_repair_from(self, copy: impl AsRef<Path>) -> Result<Repair> {
-        self.begin_repair(true)?.finish_from_dir(copy.as_ref())
+        self.begin_repair(true, &|_, _| ())?.finish_from_dir(copy.as_ref())
     }
 
     /// [`repair_from`](Self::repair_from) for a log and a copy on simulated disks.
@@ -133,7 +133,7 @@ impl Builder {
     #[cfg(any(test, feature = "sim"))]
     #[doc(hidden)]
     pub fn begin_repair_sim(self, disk: &crate::io::SimDisk) -> Result<Repairing> {
-        Repairing::begin(Arc::new(disk.clone()), self.options, false)
+        Repairing::begin(Arc::new(disk.clone()), self.options, false, &|_, _| ())
     }
 
     /// [`plan_repair_from`](Self::plan_repair_from) on simulated disks. Unstable.
@@ -144,16 +144,16 @@ impl Builder {
         disk: &crate::io::SimDisk,
         copy: &crate::io::SimDisk,
     ) -> Result<Repair> {
-        Repairing::begin(Arc::new(disk.clone()), self.options, true)?
+        Repairing::begin(Arc::new(disk.clone()), self.options, true, &|_, _| ())?
             .finish_from(Arc::new(copy.clone()))
     }
 
     /// Finds the damage, for a repair whose records come from elsewhere than a directory. Only for
     /// the commands.
     #[doc(hidden)]
-    pub fn begin_repair(self, is_dry_run: bool) -> Result<Repairing> {
+    pub fn begin_repair(self, is_dry_run: bool, on_search: OnSearch<'_>) -> Result<Repairing> {
         let storage = Arc::new(StdStorage::new(log_dir(&self.options.dir)));
-        Repairing::begin(storage, self.options, is_dry_run)
+        Repairing::begin(storage, self.options, is_dry_run, on_search)
     }
 }
 
@@ -161,7 +161,7 @@ impl Builder {
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Repairing {
-    /// Before the locks, because its spool must be removed while they are held.
+    /// Before the locks, because its temporary file must be removed while they are held.
     taken: Option<Taken>,
     storage: Arc<dyn Storage>,
     options: LogOptions,
@@ -182,7 +182,12 @@ struct DamagedLog {
 }
 
 impl Repairing {
-    fn begin(storage: Arc<dyn Storage>, options: LogOptions, is_dry_run: bool) -> Result<Self> {
+    fn begin(
+        storage: Arc<dyn Storage>,
+        options: LogOptions,
+        is_dry_run: bool,
+        on_search: OnSearch<'_>,
+    ) -> Result<Self> {
         let shard = options.shard;
         require_log(&*storage, shard)?;
         let disk = FailingDisk::new(Arc::clone(&storage));
@@ -208,7 +213,8 @@ impl Repairing {
         if let Some(state) = state {
             repair.options.identity.check(view.dir(), &state, Mode::ReadOnly)?;
             let files = LogFiles::new(view, disk, &state)?;
-            let found = DamagedLog::find(&repair.storage, files, &state, &names, committed_max);
+            let found =
+                DamagedLog::find(&repair.storage, files, &state, &names, committed_max, on_search);
             repair.log = match found {
                 // A writer can free more segments than a snapshot holds open. Recovery keeps up.
                 Err(error) if is_dry_run && error.is_missing() => {
@@ -288,8 +294,8 @@ impl Repairing {
         }
         let copy = Source { path, history, has_same_id: log_id == own_id };
         let storage = self.locks.as_ref().map(|_| Arc::clone(&self.storage));
-        let spool = Spool::new(storage, self.options.shard);
-        let mut taken = Taken::new(copy, &log.damage, log.damage.witnesses(&log.files)?, spool);
+        let payloads = Payloads::new(storage, self.options.shard);
+        let mut taken = Taken::new(copy, &log.damage, log.damage.witnesses(&log.files)?, payloads);
         if log.damage.is_end_lost {
             taken.reach_past_end(&log.history, log.is_replica);
         }
@@ -381,6 +387,7 @@ impl DamagedLog {
         state: &State,
         names: &[String],
         committed_max: u64,
+        on_search: OnSearch<'_>,
     ) -> Result<Option<Self>> {
         let shard = ShardId(state.shard);
         if older_state(&*files.storage, state, &files.segments)?.is_some() {
@@ -390,13 +397,13 @@ impl DamagedLog {
         // to repair a lost end in full, and the log would then take nothing from a newer copy.
         let committed_seq = Consumers::of_files(Arc::clone(storage), shard).proven_seq(state)?;
         let committed_seq = committed_seq.min(committed_max);
-        let mut damage = Damage::of(&files, committed_seq)?;
+        let mut damage = Damage::of(&files, committed_seq, on_search)?;
         if damage.holes.is_empty() {
             // A scrub reads past the page cache, which may hide the damage that it has reported.
             for (_, name) in &files.segments {
                 files.storage.open(name, Access::Read)?.drop_cache();
             }
-            damage = Damage::of(&files, committed_seq)?;
+            damage = Damage::of(&files, committed_seq, on_search)?;
         }
         // The next open would remove an orphaned copy of a segment, which may have more records.
         let originals = names.iter().filter_map(|name| name.strip_suffix(UNSHARE_SUFFIX));

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 
 use crate::engine::copy::salvage::plan::merged;
 use crate::engine::copy::salvage::repair::holes::{Damage, Hole};
-use crate::engine::copy::salvage::repair::spool::Spool;
+use crate::engine::copy::salvage::repair::temp::Payloads;
 use crate::engine::read::position::Position;
 use crate::error::{Error, Result};
 use crate::format::{Comparison, History, RECORD_HEAD_SIZE, RecordHead};
@@ -51,8 +51,8 @@ pub(super) struct TakenBatch {
     pub(super) records: u32,
     pub(super) payload_bytes: u32,
     pub(super) time_nanos: u64,
-    /// The offset of the payload in the spool.
-    pub(super) spooled_at: u64,
+    /// The offset of the payload in [`Payloads`].
+    pub(super) payload_at: u64,
     pub(super) stored: Option<Stored>,
 }
 
@@ -95,7 +95,7 @@ pub(super) struct Taken {
     /// The batch whose last record has not come yet.
     open: Option<TakenBatch>,
     next_seq: u64,
-    pub(super) spool: Spool,
+    pub(super) payloads: Payloads,
 }
 
 /// A copy of the log.
@@ -110,7 +110,7 @@ impl Taken {
         copy: Source,
         damage: &Damage,
         witnesses: BTreeMap<u64, Position>,
-        spool: Spool,
+        payloads: Payloads,
     ) -> Taken {
         let wanted = damage.holes.iter().map(|hole| {
             let (first_seq, last_seq) = hole.seqs.clone().into_inner();
@@ -126,7 +126,7 @@ impl Taken {
             batches: Vec::new(),
             open: None,
             next_seq: 0,
-            spool,
+            payloads,
         }
     }
 
@@ -182,7 +182,7 @@ impl Taken {
                     records: 0,
                     payload_bytes: 0,
                     time_nanos,
-                    spooled_at: self.spool.bytes(),
+                    payload_at: self.payloads.bytes(),
                     stored: stored.filter(|_| starts_batch),
                 }
             }
@@ -193,8 +193,8 @@ impl Taken {
         batch.payload_bytes =
             bytes.try_into().map_err(|_| Error::BatchTooLarge { bytes, limit })?;
         batch.records += 1;
-        self.spool.push(&RecordHead::of(data).to_bytes())?;
-        self.spool.push(data)?;
+        self.payloads.push(&RecordHead::of(data).to_bytes())?;
+        self.payloads.push(data)?;
         if ends_batch || seq == wanted.last_seq {
             self.batches.push(batch);
         } else {

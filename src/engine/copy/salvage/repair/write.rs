@@ -14,7 +14,7 @@ use std::sync::Arc;
 use crate::engine::copy::salvage::repair::files::LogFiles;
 use crate::engine::copy::salvage::repair::holes::Damage;
 use crate::engine::copy::salvage::repair::place::{Patch, Placer};
-use crate::engine::copy::salvage::repair::spool::{CHUNK_BYTES, TempFile};
+use crate::engine::copy::salvage::repair::temp::{CHUNK_BYTES, TempFile};
 use crate::error::{Error, Result};
 use crate::format::{HEADER_SIZE, Heads, Place, dense, seal, v1};
 use crate::io::{Access, Storage};
@@ -84,7 +84,7 @@ impl Writer<'_> {
             bytes.resize(at + header.frame_bytes() as usize, 0);
             let frame = &mut bytes[at..];
             let payload = &mut frame[HEADER_SIZE..header.end_bytes() as usize];
-            placer.taken.spool.read_at(payload, batch.spooled_at)?;
+            placer.taken.payloads.read_at(payload, batch.payload_at)?;
             heads.clear();
             heads.extend(Heads::new(payload, header.records).flat_map(|(head, _)| head));
             seal(frame, (header.salt != 0).then_some(&place), &header, &heads);

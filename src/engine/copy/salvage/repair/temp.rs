@@ -1,4 +1,4 @@
-//! The temporary files of a repair, and the spool that holds the copy's records in one of them.
+//! The temporary files of a repair, one of which holds the payloads of the copy's batches.
 
 use std::sync::Arc;
 
@@ -83,7 +83,7 @@ fn require_rights(state: &std::path::Path, path: &std::path::Path) -> std::io::R
 
 /// Bytes that are appended, and then read. They stay in memory while they are few.
 #[derive(Debug)]
-pub(super) struct Spool {
+pub(super) struct Payloads {
     /// `None` in a dry run, which keeps no bytes.
     storage: Option<Arc<dyn Storage>>,
     shard: ShardId,
@@ -93,9 +93,9 @@ pub(super) struct Spool {
     buffer: Vec<u8>,
 }
 
-impl Spool {
-    pub(super) fn new(storage: Option<Arc<dyn Storage>>, shard: ShardId) -> Spool {
-        Spool { storage, shard, file: None, written_bytes: 0, buffer: Vec::new() }
+impl Payloads {
+    pub(super) fn new(storage: Option<Arc<dyn Storage>>, shard: ShardId) -> Payloads {
+        Payloads { storage, shard, file: None, written_bytes: 0, buffer: Vec::new() }
     }
 
     pub(super) fn bytes(&self) -> u64 {
