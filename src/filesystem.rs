@@ -99,6 +99,18 @@ pub(crate) fn is_nfs(file: &File) -> bool {
     matches!(platform::magic_and_block_bytes(file), Some((platform::NFS, _)))
 }
 
+/// Whether Linux reports a type of file system that is not known to have a server.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_local(file: &File) -> bool {
+    platform::magic_and_block_bytes(file)
+        .is_some_and(|(magic, _)| !platform::describe(magic, 0, "", "").is_remote)
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn is_local(_file: &File) -> bool {
+    false
+}
+
 /// Whether the file system of `dir` is copy-on-write. This is much cheaper than [`Filesystem::of`].
 pub(crate) fn copies_on_write(dir: &File) -> bool {
     platform::copies_on_write(dir)

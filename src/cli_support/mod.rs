@@ -24,12 +24,14 @@ pub mod time;
 
 // These need no feature: they have no dependencies, and the archive's library uses some.
 pub use crate::changes::{has_made_change, note_change};
+pub use crate::engine::consumer::activity::Activity;
 pub use crate::engine::copy::replace::maker::{Contents, Maker};
 pub use crate::engine::copy::replace::old_logs::{OldLog, old_logs};
 pub use crate::engine::copy::replace::{MakeError, NewLog, Replacement};
 pub use crate::engine::copy::shard_set::ShardSet;
 pub use crate::engine::dir::log_dir::log_dir;
 pub use crate::engine::dir::look::{exists, is_directory, names_in};
+pub use crate::engine::maintenance::disk_space::DiskSpace;
 pub use crate::engine::manifest::history_file::check_history;
 pub use crate::engine::manifest::state_file::state_bytes;
 pub use crate::engine::manifest::warnings::on_warning;

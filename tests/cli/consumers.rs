@@ -2,6 +2,8 @@
 
 #[cfg(unix)]
 mod copies;
+#[cfg(target_os = "linux")]
+mod health;
 mod owners;
 
 use std::io::{BufRead, Read};
@@ -66,7 +68,8 @@ fn a_lost_consumer_fails_until_it_is_reset() {
     let (_parent, dir) = new_dir();
     append("one\n", &dir);
     let set = json(0, "consumers --set audit --lag-bytes-max 0 --idle-max none", &dir);
-    let manual = include_str!("../../docs/command.md");
+    let manual =
+        concat!(include_str!("../../docs/command.md"), include_str!("../../docs/monitoring.md"));
     let fields = set["consumers"][0].as_object().unwrap();
     assert!(
         fields.keys().all(|field| manual.contains(field)) && fields["idle_seconds_max"].is_null()

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ::metrics::{describe_gauge, gauge};
 
 use crate::engine::Log;
-use crate::engine::consumer::registry::ConsumerInfo;
+use crate::engine::consumer::listing::ConsumerInfo;
 use crate::engine::consumer::view::View;
 use crate::engine::metrics::export::CONSUMER_GAUGES;
 use crate::error::{Error, Result};

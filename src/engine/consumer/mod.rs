@@ -2,7 +2,9 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `registry` | opens, lists, resets and removes the consumers of a log |
+//! | `registry` | opens, resets and removes the consumers of a log |
+//! | `listing` | lists them, with their lag and their limits |
+//! | `activity` | shows who runs each one, and how long its records have waited |
 //! | `handle` | an open consumer: reads and commits |
 //! | `sink` | opens a consumer after a bookmark |
 //! | `bookmark` | a cursor that a sink stores, and where its record is |
@@ -37,6 +39,7 @@
 //!   holds every record.
 //! - C8 A cursor that cannot be read holds every record. So does one whose file has vanished.
 
+pub(crate) mod activity;
 pub(crate) mod bookmark;
 pub(crate) mod confirmed;
 pub(crate) mod cursor_file;
@@ -48,6 +51,7 @@ pub(crate) mod gauges;
 pub(crate) mod handle;
 pub(crate) mod handover;
 pub(crate) mod hold;
+pub(crate) mod listing;
 pub(crate) mod options;
 pub(crate) mod owner;
 mod place;

@@ -9,8 +9,10 @@ use std::io;
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::OnceLock;
 
 use crate::filesystem::{has_mandatory_locks, is_linked_on_server, lock_error};
+use crate::io::dir::beacon;
 use crate::io::{Access, LockGuard};
 use crate::sys::{self, ProcessFile};
 
@@ -272,6 +274,8 @@ pub(crate) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<us
 #[derive(Debug)]
 pub(crate) struct FileLock {
     file: ProcessFile,
+    /// The offset of its [beacon].
+    shown: OnceLock<u64>,
 }
 
 impl FileLock {
@@ -282,7 +286,7 @@ impl FileLock {
 
     /// Wraps a file that is already locked.
     pub(crate) fn held(file: File) -> FileLock {
-        FileLock { file: ProcessFile::new(file) }
+        FileLock { file: ProcessFile::new(file), shown: OnceLock::new() }
     }
 
     /// Whether the file has another hard link, and so must not be written.
@@ -298,7 +302,13 @@ impl FileLock {
     }
 }
 
-impl LockGuard for FileLock {}
+impl LockGuard for FileLock {
+    fn show(&self, number: u64) {
+        if self.shown.get().is_none() && self.file().is_ok_and(|it| beacon::light(it, number)) {
+            self.shown.get_or_init(|| number);
+        }
+    }
+}
 
 impl Drop for FileLock {
     fn drop(&mut self) {
@@ -306,6 +316,9 @@ impl Drop for FileLock {
         if let Ok(file) = self.file.get() {
             // If unlocking fails, closing the file releases the lock.
             let _unlocked = file.unlock();
+            if let Some(&offset) = self.shown.get() {
+                let _unlocked = sys::byte_locks::unlock_byte(file, offset);
+            }
         }
     }
 }

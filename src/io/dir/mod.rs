@@ -5,6 +5,7 @@
 //! |---|---|---|
 //! | `handle` | opens the directory once, and finds out whether it is still in place | all |
 //! | `fs` | opens only regular files, identifies them, and locks them | all |
+//! | `beacon` | shows any reader that a file is locked | Linux |
 //! | `kept` | checks that files keep their names and their lengths | Unix |
 //! | `spares` | checks that the spare that is installed is the one that is written | Unix |
 //! | `writable` | replaces a file that has another hard link | Unix |
@@ -16,6 +17,7 @@
 //! | `inotify` | reports the changes of another process | Linux |
 //! | `followers` | shows a writer the tails of other processes | Linux |
 
+pub(super) mod beacon;
 pub(super) mod followers;
 pub(super) mod fs;
 #[cfg(unix)]

@@ -470,6 +470,10 @@ impl LockGuard for LockFile {
     fn sign(&self) -> Result<()> {
         if self.is_new { self.write_pid() } else { Ok(()) }
     }
+
+    fn show(&self, number: u64) {
+        self.lock.show(number);
+    }
 }
 
 fn read_pid(file: &File) -> Option<u32> {

@@ -73,7 +73,8 @@ pub(crate) fn knows_what_it_needs(kind: Kind) -> bool {
 #[cfg(target_os = "linux")]
 pub(crate) fn writer_of(dir: &Path, shard: ShardId) -> Option<u32> {
     // `lock` may have been deleted while the writer runs, so `state` is checked first.
-    crate::util::lock_holder::holder(&["state", "lock"].map(|name| dir.join(prefix(shard) + name)))
+    let paths = ["state", "lock"].map(|name| dir.join(prefix(shard) + name));
+    crate::util::lock_holder::holders(&paths).into_iter().flatten().next()
 }
 
 #[cfg(not(target_os = "linux"))]

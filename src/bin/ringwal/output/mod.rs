@@ -7,6 +7,7 @@ pub(crate) mod diverged;
 pub(crate) mod exit;
 pub(crate) mod export_file;
 pub(crate) mod export_line;
+pub(crate) mod health;
 pub(crate) mod json;
 pub(crate) mod losses;
 pub(crate) mod machine;

@@ -17,20 +17,24 @@ use crate::util::system::process_exists;
 /// The size of a read of `/proc/locks`. The kernel returns at most a page.
 const READ_BYTES: usize = 64 << 10;
 
-/// Returns the id of the process that has one of the files locked, if it is known. The files must
-/// be in one directory, and earlier ones take precedence.
-pub(crate) fn holder(paths: &[PathBuf]) -> Option<u32> {
+/// Returns the id of the process that has each file locked, if it is known. The files must be in
+/// one directory.
+pub(crate) fn holders(paths: &[PathBuf]) -> Vec<Option<u32>> {
+    let mut pids = vec![None; paths.len()];
     // The lookup reads the whole mount table, and thousands of locks can have one inode number.
     let mount = OnceCell::new();
     // Each read resumes at a line number, so it skips a line if an earlier lock has been released
     // since the last read. Large reads make that rare, and a second pass much rarer.
     for _ in 0..2 {
-        let locks = granted_locks().ok()?;
-        if let Some(pid) = paths.iter().find_map(|path| holder_among(&locks, path, &mount)) {
-            return Some(pid);
+        if pids.contains(&None)
+            && let Ok(locks) = granted_locks()
+        {
+            for (pid, path) in pids.iter_mut().zip(paths) {
+                *pid = pid.or_else(|| holder_among(&locks, path, &mount));
+            }
         }
     }
-    None
+    pids
 }
 
 /// A granted, exclusive `flock`.
@@ -145,17 +149,17 @@ mod tests {
     fn the_holder_of_a_lock_is_found_while_it_has_it() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let paths = [file.path().to_path_buf()];
-        assert_eq!(holder(&paths), None);
+        assert_eq!(holders(&paths), [None]);
         file.as_file().lock().unwrap();
         if std::fs::read_to_string("/proc/locks").is_ok_and(|locks| !locks.is_empty()) {
-            assert_eq!(holder(&paths), Some(std::process::id()));
+            assert_eq!(holders(&paths), [Some(std::process::id())]);
         } else {
             crate::output::stdio::say_also(format_args!(
                 "SKIPPED the_holder_of_a_lock_is_found: /proc/locks shows none here"
             ));
         }
         file.as_file().unlock().unwrap();
-        assert_eq!(holder(&paths), None);
+        assert_eq!(holders(&paths), [None]);
     }
 
     #[test]

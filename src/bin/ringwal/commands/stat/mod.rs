@@ -15,6 +15,7 @@ use ringwal::{Error, Kind, Log, LogStats};
 
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::output::exit::Failure;
+use crate::output::health::Health;
 use crate::output::machine::MachineStats;
 use crate::output::stdio::print;
 
@@ -22,7 +23,7 @@ use crate::output::stdio::print;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  # Size, times, batches and reclaimable space.
+  # Size, times, batches, consumers, and free and reclaimable space.
   ringwal stat /srv/log
   # Throughput, once a second.
   ringwal stat /srv/log --watch
@@ -93,17 +94,25 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
         let segments = segments.map(|it| (it.first_seq..=it.last_seq, it.bytes));
         Log::builder(&dir).shard(shard).consumers().holder_of(segments)
     };
+    let health = |stats: &LogStats| Health::of(&dir, shard, stats.is_replica);
     // A damaged log and an incomplete replica still have their other statistics.
     let is_machine = stats.kind == Some(Kind::Machine);
     let machine = || is_machine.then(|| MachineStats::of(&dir, shard));
     match (args.json, args.watch) {
         (true, None) => {
             let machine = machine().and_then(Result::ok);
-            print(show::to_json(&dir, &stats, writer(), machine, holder(&stats)?))?;
+            print(show::to_json(
+                &dir,
+                &stats,
+                writer(),
+                machine,
+                holder(&stats)?,
+                &health(&stats),
+            ))?;
         }
         (true, Some(every)) => {
             watch::each(&mut stats, every, |stats, _| {
-                show::to_json(&dir, stats, writer(), None, None)
+                show::to_json(&dir, stats, writer(), None, None, &Health::default())
             })?;
         }
         (false, watch) => {
@@ -113,6 +122,7 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
                 stats: &stats,
                 machine,
                 holder: holder(&stats)?,
+                health: health(&stats),
                 writer,
                 dir: &args.dir,
                 all: args.segments,

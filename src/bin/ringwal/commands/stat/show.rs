@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::options::log_dir::knows_what_it_needs;
 use crate::output::advice::log_arguments;
+use crate::output::health::{Consumer, Health};
 use crate::output::json::{exact, kind_name};
 use crate::output::machine::MachineStats;
 use crate::util::text::{count, span};
@@ -24,6 +25,7 @@ pub(super) struct Page<'a> {
     pub(super) writer: Option<u32>,
     /// The consumer that needs the oldest segment, and the bytes that it holds.
     pub(super) holder: Option<(String, u64)>,
+    pub(super) health: Health,
     /// The directory as the user named it.
     pub(super) dir: &'a Path,
     /// Whether every segment is listed.
@@ -43,6 +45,7 @@ impl fmt::Display for Page<'_> {
         writeln!(f, "{}: {replica}{kind}{open}", dir.display())?;
         self.fmt_records(f)?;
         self.fmt_state(f)?;
+        self.fmt_health(f)?;
         for OldLog { dir, bytes } in old_logs(&log_dir(dir)) {
             let (dir, bytes) = (dir.display(), BinaryBytes(bytes));
             writeln!(f, "replaced:   {bytes} in {dir}; delete it once you have checked the data")?;
@@ -162,6 +165,23 @@ impl Page<'_> {
         }
     }
 
+    fn fmt_health(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let health = &self.health;
+        writeln!(f, "disk:       {}", health.show_disk())?;
+        for (consumers, whose) in [(&health.consumers, ""), (&health.of_leader, " (of the leader)")]
+        {
+            let Some(consumers) = consumers else {
+                writeln!(f, "consumers:  unknown{whose}")?;
+                continue;
+            };
+            for it in consumers {
+                let name = &it.activity.name;
+                writeln!(f, "consumer:   {name}{whose}: {}, {}", it.show_owner(), it.show_lag())?;
+            }
+        }
+        Ok(())
+    }
+
     fn fmt_segments(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let segments = &self.stats.segments;
         let (spares, bytes) = self.stats.spares;
@@ -217,10 +237,12 @@ pub(super) fn to_json(
     writer: Option<u32>,
     machine: Option<MachineStats>,
     holder: Option<(String, u64)>,
+    health: &Health,
 ) -> String {
     let checkpoint = stats.checkpoint.as_ref();
     let (first_nanos, last_nanos) = times(stats);
-    let value = json!({
+    let list = |all: &Vec<Consumer>| all.iter().map(consumer_to_json).collect::<Vec<_>>();
+    let mut value = json!({
         "kind": stats.kind.and_then(kind_name),
         "writer_pid": writer,
         "records": stats.records(),
@@ -236,6 +258,8 @@ pub(super) fn to_json(
         }),
         "machine": machine.map(|machine| machine.to_json()),
         "held_by": holder.map(|(name, _)| name),
+        "consumers": health.consumers.as_ref().map(list),
+        "leader_consumers": health.of_leader.as_ref().map(list),
         "closed": stats.is_closed,
         "replica": stats.is_replica,
         "incomplete": stats.is_incomplete,
@@ -250,7 +274,14 @@ pub(super) fn to_json(
         "batch_bytes": histogram(&stats.batch_bytes),
         "segments": stats.segments.iter().map(segment_to_json).collect::<Vec<_>>(),
     });
+    health.add_disk_to(&mut value);
     format!("{}\n", exact(value))
+}
+
+fn consumer_to_json(consumer: &Consumer) -> Value {
+    let mut object = json!({ "name": consumer.activity.name });
+    consumer.add_to(&mut object);
+    object
 }
 
 fn histogram(histogram: &Histogram) -> Value {

@@ -1,29 +1,29 @@
 //! `ringwal consumers`: lists, creates, resets and removes the named consumers of a log.
 
-use std::fmt::Write;
+mod show;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use indicatif::{BinaryBytes, HumanDuration};
 use ringwal::cli_support::left_out::require_one_shard;
 use ringwal::cli_support::parse::parse_time;
 use ringwal::cli_support::time;
 use ringwal::replication::ShardId;
 use ringwal::{ConsumerError, ConsumerInfo, ConsumerOptions, Consumers, Error, Log, TailFrom};
-use serde_json::{Value, json};
+use serde_json::json;
 
+use self::show::Entry;
 use crate::options::consumer_limits::{Limit, parse_idle, parse_lag};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::parse_start;
 use crate::output::advice::shard_option;
-use crate::output::consumers::{problem, status};
 use crate::output::exit::{Failure, exit_code};
+use crate::output::health::Health;
 use crate::output::shards::{json_line, judge_shards};
 use crate::output::stdio::{print, say, say_also};
 use crate::output::times::start_at_time;
 use crate::output::view::View;
-use crate::util::text::count;
 
 /// `ringwal consumers`.
 #[derive(Debug, clap::Args)]
@@ -31,7 +31,7 @@ use crate::util::text::count;
 #[command(group = clap::ArgGroup::new("start").args(["from", "since"]))]
 #[command(after_help = "\
 Examples:
-  # List each consumer with its lag.
+  # List each consumer with its owner and its lag.
   ringwal consumers /srv/log
   # Create a consumer.
   ringwal consumers /srv/log --set billing
@@ -165,18 +165,23 @@ fn run_on(args: &ConsumersArgs, shard: ShardId, named: Option<ShardId>) -> Resul
     if listed.iter().any(|info| has_suspended_limit(args, info)) {
         say("ringwal: the limit is stored, but a log that refuses appends when full ignores it")?;
     }
+    let health = Health::of(&dir, shard, lists_leader);
+    let own = listed.iter().map(|info| Entry::new(info, &health, false));
+    let of_leader = of_leader.iter().map(|info| Entry::new(info, &health, true));
     print(match &args.remove {
         _ if args.json => {
-            let own: Vec<_> = listed.iter().map(|info| to_json(info, status(info))).collect();
-            let of_leader: Vec<_> = of_leader.iter().map(leader_json).collect();
-            json_line(json!({ "consumers": own, "leader_consumers": of_leader }), named)
+            let own: Vec<_> = own.map(|it| it.to_json()).collect();
+            let of_leader: Vec<_> = of_leader.map(|it| it.to_json()).collect();
+            let mut object = json!({ "consumers": own, "leader_consumers": of_leader });
+            health.add_disk_to(&mut object);
+            json_line(object, named)
         }
         Some(name) => format!("removed consumer {name}\n"),
-        None if listed.is_empty() && of_leader.is_empty() => {
-            "the log has no consumers\n".to_owned()
+        None if own.len() + of_leader.len() == 0 => "the log has no consumers\n".to_owned(),
+        None => {
+            let disk = changed.is_none().then(|| format!("disk:      {}\n", health.show_disk()));
+            Vec::from_iter(own.chain(of_leader).map(|it| it.to_string()).chain(disk)).join("\n")
         }
-        None => Vec::from_iter(listed.iter().map(show).chain(of_leader.iter().map(show_of_leader)))
-            .join("\n"),
     })?;
     Ok(listed.iter().all(|info| info.error.is_none()))
 }
@@ -203,64 +208,4 @@ fn has_suspended_limit(args: &ConsumersArgs, info: &ConsumerInfo) -> bool {
     let sets_lag = args.lag_bytes_max.is_some_and(|it| it.0.is_some_and(|max| max < u64::MAX));
     let sets_idle = args.idle_max.is_some_and(|it| it.0.is_some());
     sets_lag && info.lag_bytes_max.is_none() || sets_idle && info.idle_max.is_none()
-}
-
-fn show(info: &ConsumerInfo) -> String {
-    let mut text = format!("consumer:  {}\nstatus:    {}", info.name, status(info));
-    let _infallible = match problem(info) {
-        Some(problem) => writeln!(text, ": {problem}"),
-        None => writeln!(text),
-    };
-    text + &details(info)
-}
-
-/// Gives no advice, because only the leader can run or reset its consumers.
-fn show_of_leader(info: &ConsumerInfo) -> String {
-    let (name, status) = (&info.name, leader_status(info));
-    format!("consumer:  {name} (of the leader)\nstatus:    {status}\n{}", details(info))
-}
-
-/// The status that a consumer of the leader would have after a promotion.
-fn leader_status(info: &ConsumerInfo) -> &'static str {
-    match info.error {
-        // The replica may simply have yet to receive its records.
-        Some(Error::Diverged { .. }) if info.lag_records == 0 => "ahead",
-        _ => status(info),
-    }
-}
-
-fn leader_json(info: &ConsumerInfo) -> Value {
-    to_json(info, leader_status(info))
-}
-
-/// The lines with the position, the lag and the limits, if the cursor can be read.
-fn details(info: &ConsumerInfo) -> String {
-    let (Some(position), Some(nanos)) = (info.committed, info.committed_nanos) else {
-        return String::new();
-    };
-    let lag_max = info.lag_bytes_max.map_or("none".to_owned(), |it| BinaryBytes(it).to_string());
-    let idle_max = info.idle_max.map_or("none".to_owned(), |it| HumanDuration(it).to_string());
-    format!(
-        "next:      record {}, since {}\nlag:       {}, {}\nlimits:    lag {lag_max}, idle \
-         {idle_max}\n",
-        position.seq().next(),
-        time::show(nanos),
-        count(info.lag_records, "record"),
-        BinaryBytes(info.lag_bytes),
-    )
-}
-
-fn to_json(info: &ConsumerInfo, status: &str) -> Value {
-    json!({
-        "name": info.name,
-        "status": status,
-        "error": info.error.as_ref().map(Error::to_string),
-        "committed_seq": info.committed.map(|position| position.seq().get()),
-        "committed_nanos": info.committed_nanos,
-        "lag_records": info.lag_records,
-        "lag_bytes": info.lag_bytes,
-        "lag_bytes_max": info.lag_bytes_max,
-        "limit_used": info.limit_used,
-        "idle_seconds_max": info.idle_max.map(|idle| idle.as_secs_f64()),
-    })
 }
