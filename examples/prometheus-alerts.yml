@@ -71,3 +71,15 @@ groups:
         annotations:
           summary: "The state machine in {{ $labels.log }} cannot take a snapshot."
           description: Its log keeps growing. `snapshot_failure()` and tracing report the cause.
+
+      - alert: RingwalCompactionFailing
+        # A compaction is retried at least every five minutes.
+        expr: ringwal_compaction_failing == 1
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.log }} cannot be compacted."
+          description: >-
+            It keeps growing. `compaction_failure()` has the cause. Look for a full disk with
+            `ringwal stat`, and for damage with `ringwal verify`, before you restart the service.

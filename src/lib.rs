@@ -151,8 +151,9 @@ pub(crate) use engine::commit::shared_state::RecentWindow;
 pub(crate) use engine::dir::log_dir::create_all;
 pub(crate) use engine::dir::partial_dir::{PartialDir, with_temporary_name};
 pub(crate) use engine::dir::target_dir;
-#[cfg(all(feature = "metrics", feature = "machine"))]
-pub(crate) use engine::metrics::export::snapshot_gauge;
+#[cfg(feature = "machine")]
+pub(crate) use engine::metrics::export::SNAPSHOT_GAUGE;
+pub(crate) use engine::metrics::export::{COMPACTION_GAUGE, FailureGauge};
 #[cfg(feature = "machine")]
 pub(crate) use engine::metrics::trace::trace_snapshot_failure;
 pub(crate) use engine::options::between;

@@ -125,3 +125,20 @@ tests:
               summary: The state machine in /a cannot take a snapshot.
               description: Its log keeps growing. `snapshot_failure()` and tracing report the cause.
       - { eval_time: 14m, alertname: RingwalSnapshotsFailing }
+
+  - name: a compaction that keeps failing fires, and one that recovers does not
+    interval: 1m
+    input_series:
+      - { series: 'ringwal_compaction_failing{log="/a"}', values: 1+0x4 0 1+0x14 0 }
+    alert_rule_test:
+      - { eval_time: 15m, alertname: RingwalCompactionFailing }
+      - eval_time: 16m
+        alertname: RingwalCompactionFailing
+        exp_alerts:
+          - exp_labels: { log: /a, severity: critical }
+            exp_annotations:
+              summary: /a cannot be compacted.
+              description: >-
+                It keeps growing. `compaction_failure()` has the cause. Look for a full disk with
+                `ringwal stat`, and for damage with `ringwal verify`, before you restart the service.
+      - { eval_time: 21m, alertname: RingwalCompactionFailing }

@@ -15,7 +15,7 @@ use crate::compaction::scheduler::{Compact, Failure, LogVersion, Scheduler};
 use crate::compaction::throttle::Throttle;
 use crate::sync::plain::Mutex;
 use crate::wakers::{block_on, may_block};
-use crate::{Error, Log, Purpose, Result};
+use crate::{COMPACTION_GAUGE, Error, FailureGauge, Log, Purpose, Result};
 
 /// The most compactor rounds that one refused write waits for. Other writers can keep compaction
 /// running indefinitely while this write is too large for the disk.
@@ -71,6 +71,9 @@ impl Compactor {
         let runner = match mode {
             Mode::Off => Runner::Off,
             Mode::Thread => {
+                let log = &store.space().log;
+                scheduler.gauge =
+                    Some(FailureGauge::new(COMPACTION_GAUGE, log.dir(), log.options().shard));
                 let (wake, woken) = bounded(1);
                 let store = Arc::clone(store);
                 let thread = std::thread::Builder::new()

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crate::compaction::space::Space;
 use crate::compaction::throttle::Pressure;
 use crate::sync::plain::Mutex;
-use crate::{Error, Result, Seq};
+use crate::{Error, FailureGauge, Result, Seq};
 
 /// The backoff after the first attempt that fails or compacts nothing.
 const BACKOFF: Duration = Duration::from_secs(1);
@@ -63,6 +63,8 @@ struct Futile {
 #[derive(Debug, Default)]
 pub(super) struct Scheduler {
     pub(super) failure: Failure,
+    /// Only the background thread has one, so that it ends when the log is closed.
+    pub(super) gauge: Option<FailureGauge>,
     /// Compacts only if writers are throttled or space is short, and ignores the clock.
     pub(super) is_simulated: bool,
     futile: Option<Futile>,
@@ -101,6 +103,8 @@ impl Scheduler {
             {
                 self.attempt(store, pressure);
             } else {
+                // After the owner has mended the cause and compacted, no attempt may follow.
+                self.show_failing(false);
                 if space.has_held() && !store.is_due(pressure) {
                     // Compaction waits for a consumer, so the writers are not outpacing it.
                     space.excuse_garbage(store.live_bytes());
@@ -170,9 +174,16 @@ impl Scheduler {
             doublings,
         });
         let failure = outcome.err().filter(|error| !matches!(error, Error::Closed));
+        self.show_failing(failure.is_some());
         *self.failure.lock() = failure.map(Arc::new);
         if space.check_limit(store.live_bytes()) && is_futile {
             space.throttle.set_stalled(true);
+        }
+    }
+
+    fn show_failing(&self, is_failing: bool) {
+        if let Some(gauge) = &self.gauge {
+            gauge.set(is_failing);
         }
     }
 }

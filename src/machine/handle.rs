@@ -235,7 +235,6 @@ impl<S: StateMachine> Durable<S> {
             }
         });
         stop(snapshots, thread.take());
-        #[cfg(feature = "metrics")]
         snapshots.clear_gauge();
         let closed = self.log().close();
         taken.and(closed)

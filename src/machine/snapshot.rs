@@ -22,7 +22,9 @@ use crate::sync::thread::{self, Thread};
 use crate::sync::{Mutex, now, park_timeout};
 use crate::wakers::budget::cooperate;
 use crate::wakers::run_callback;
-use crate::{Error, MachineError, Result, Seq, trace_snapshot_failure};
+use crate::{
+    Error, FailureGauge, MachineError, Result, SNAPSHOT_GAUGE, Seq, trace_snapshot_failure,
+};
 
 /// The time between two rounds of the background thread.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +47,6 @@ pub(super) struct SnapshotOptions {
 pub(super) struct Snapshots<S> {
     /// `None` once the machine is closed, because the next open uses the same series. It is dropped
     /// before the machine, which releases the log.
-    #[cfg(feature = "metrics")]
     gauge: Mutex<Option<FailureGauge>>,
     pub(super) machine: Machine<S>,
     progress: Mutex<Progress<S>>,
@@ -55,17 +56,6 @@ pub(super) struct Snapshots<S> {
     failure: Mutex<Option<Arc<Error>>>,
     thread: OnceLock<Thread>,
     is_stopped: AtomicBool,
-}
-
-/// Becomes 0 when it is dropped, so that the alert ends for a machine that is not opened again.
-#[cfg(feature = "metrics")]
-struct FailureGauge(metrics::Gauge);
-
-#[cfg(feature = "metrics")]
-impl Drop for FailureGauge {
-    fn drop(&mut self) {
-        run_callback(|| self.0.set(0));
-    }
 }
 
 struct Progress<S> {
@@ -108,11 +98,10 @@ impl<S: StateMachine> Snapshots<S> {
             encoding,
             is_from_background: false,
         };
-        #[cfg(feature = "metrics")]
-        let gauge = crate::snapshot_gauge(machine.log.dir(), machine.log.options().shard);
+        let gauge =
+            FailureGauge::new(SNAPSHOT_GAUGE, machine.log.dir(), machine.log.options().shard);
         Snapshots {
-            #[cfg(feature = "metrics")]
-            gauge: Mutex::new(Some(FailureGauge(gauge))),
+            gauge: Mutex::new(Some(gauge)),
             machine,
             progress: Mutex::new(progress),
             options,
@@ -326,9 +315,8 @@ impl<S: StateMachine> Snapshots<S> {
     }
 
     fn report(&self, failure: Option<&Error>) {
-        #[cfg(feature = "metrics")]
-        if let Some(FailureGauge(gauge)) = &*self.gauge.lock() {
-            run_callback(|| gauge.set(u8::from(failure.is_some())));
+        if let Some(gauge) = &*self.gauge.lock() {
+            gauge.set(failure.is_some());
         }
         let before = std::mem::replace(&mut *self.failure.lock(), failure.cloned().map(Arc::new));
         if before.is_none()
@@ -338,7 +326,6 @@ impl<S: StateMachine> Snapshots<S> {
         }
     }
 
-    #[cfg(feature = "metrics")]
     pub(super) fn clear_gauge(&self) {
         *self.gauge.lock() = None;
     }

@@ -7,7 +7,10 @@
 //! opened. It reports after each round of the committer, once the waiters are woken, and when it
 //! fails or closes.
 
+use std::path::Path;
+
 use crate::engine::metrics::{Histogram, Metrics};
+use crate::shard::ShardId;
 
 /// The values that the metrics are computed from.
 pub(crate) struct Reading<'m> {
@@ -180,29 +183,64 @@ pub(crate) const STALL_GAUGE: (&str, &str) =
 
 /// Registers [`STALL_GAUGE`] for one log.
 #[cfg(feature = "metrics")]
-pub(crate) fn stall_gauge(dir: &std::path::Path, shard: crate::shard::ShardId) -> ::metrics::Gauge {
+pub(crate) fn stall_gauge(dir: &Path, shard: ShardId) -> ::metrics::Gauge {
     let (name, meaning) = STALL_GAUGE;
     ::metrics::describe_gauge!(name, ::metrics::Unit::Seconds, meaning);
-    ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard.get().to_string())
+    ::metrics::gauge!(name, &labels(dir, shard))
 }
 
 /// Only the log of a state machine has this gauge.
 #[cfg(any(test, feature = "machine"))]
-const SNAPSHOT_GAUGE: (&str, &str) =
+pub(crate) const SNAPSHOT_GAUGE: (&str, &str) =
     ("ringwal_snapshot_failing", "1 from a state machine's failed snapshot until one succeeds.");
 
-/// Registers [`SNAPSHOT_GAUGE`] for one log, and clears what an earlier open has left in it.
-#[cfg(all(feature = "metrics", feature = "machine"))]
-pub(crate) fn snapshot_gauge(
-    dir: &std::path::Path,
-    shard: crate::shard::ShardId,
-) -> ::metrics::Gauge {
-    let (name, meaning) = SNAPSHOT_GAUGE;
-    ::metrics::describe_gauge!(name, meaning);
-    let shard = shard.get().to_string();
-    let gauge = ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard);
-    gauge.set(0);
-    gauge
+/// Only a store or streams with background compaction have this gauge.
+pub(crate) const COMPACTION_GAUGE: (&str, &str) =
+    ("ringwal_compaction_failing", "1 from a failed compaction until one succeeds or none is due.");
+
+/// Shows whether a log's background work is failing. It becomes 0 when it is dropped, so that the
+/// alert ends for a log that is not opened again.
+#[derive(Debug)]
+pub(crate) struct FailureGauge {
+    #[cfg(feature = "metrics")]
+    gauge: ::metrics::Gauge,
+}
+
+#[cfg_attr(not(feature = "metrics"), allow(unused_variables, reason = "nothing is exported"))]
+impl FailureGauge {
+    /// Registers the gauge for one log, and clears what an earlier open has left in it.
+    pub(crate) fn new(
+        definition: (&'static str, &'static str),
+        dir: &Path,
+        shard: ShardId,
+    ) -> Self {
+        let gauge = FailureGauge {
+            #[cfg(feature = "metrics")]
+            gauge: {
+                let (name, meaning) = definition;
+                ::metrics::describe_gauge!(name, meaning);
+                ::metrics::gauge!(name, &labels(dir, shard))
+            },
+        };
+        gauge.set(false);
+        gauge
+    }
+
+    pub(crate) fn set(&self, is_failing: bool) {
+        #[cfg(feature = "metrics")]
+        crate::wakers::run_callback(|| self.gauge.set(u8::from(is_failing)));
+    }
+}
+
+impl Drop for FailureGauge {
+    fn drop(&mut self) {
+        self.set(false);
+    }
+}
+
+#[cfg(feature = "metrics")]
+fn labels(dir: &Path, shard: ShardId) -> [(&'static str, String); 2] {
+    [("log", dir.display().to_string()), ("shard", shard.get().to_string())]
 }
 
 fn totals(histogram: &Histogram) -> (u64, u64) {
@@ -255,7 +293,7 @@ mod facade {
                 let unit = if *factor == 1.0 { Unit::Count } else { Unit::Seconds };
                 describe_histogram!(it.name, unit, it.meaning);
             }
-            let labels = [("log", dir.display().to_string()), ("shard", shard.get().to_string())];
+            let labels = super::labels(dir, shard);
             Exporter {
                 reported: Mutex::default(),
                 is_stale: AtomicBool::new(false),
@@ -343,7 +381,7 @@ mod tests {
         let histograms = HISTOGRAMS.iter().map(|(it, _)| (it.name, it.meaning));
         let all = counters.chain(gauges).chain(CONSUMER_GAUGES).chain(histograms);
         let expected: Vec<_> = all
-            .chain([STALL_GAUGE, SNAPSHOT_GAUGE])
+            .chain([STALL_GAUGE, SNAPSHOT_GAUGE, COMPACTION_GAUGE])
             .map(|(name, meaning)| format!("| `{name}` | {meaning} |"))
             .collect();
         assert_eq!(listed, expected);

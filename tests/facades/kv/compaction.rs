@@ -411,6 +411,37 @@ fn a_background_compaction_that_fails_waits_before_it_tries_again() {
 }
 
 #[test]
+#[cfg(feature = "metrics")]
+fn a_gauge_is_set_until_a_failing_compaction_is_mended_or_closed() {
+    for is_mended in [true, false] {
+        let dir = tempfile::tempdir().unwrap();
+        let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+        let builder = DataWal::builder(dir.path()).segment_bytes(support::sixteen_units());
+        let store = metrics::with_local_recorder(&recorder, || builder.open()).unwrap();
+        let is_set = || {
+            let scraped = recorder.handle().render();
+            let line = scraped.lines().find(|it| it.starts_with("ringwal_compaction_failing{"));
+            line.unwrap().ends_with(" 1")
+        };
+        store.put("bad", "needle in the file").unwrap();
+        assert!(!is_set());
+        damage(dir.path(), b"needle", b"nEEdle");
+        support::repeat_while(|| {
+            store.put("good", [0; 4000]).unwrap();
+            !is_set()
+        });
+        if is_mended {
+            store.put("bad", "new").unwrap();
+            store.compact().unwrap();
+            support::poll_until(|| !is_set());
+        } else {
+            store.close().unwrap();
+            assert!(!is_set());
+        }
+    }
+}
+
+#[test]
 fn statistics_name_what_snapshots_hold_back() {
     let dir = tempfile::tempdir().unwrap();
     let store = DataWal::open(dir.path()).unwrap();
