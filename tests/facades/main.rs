@@ -14,6 +14,7 @@ mod copied_consumers;
 mod datawal;
 #[cfg(unix)]
 mod deleted;
+mod deleted_data;
 #[cfg(unix)]
 mod emptied;
 mod events;
