@@ -3,6 +3,7 @@
 //! Nothing here takes a lock, so a monitor cannot make a consumer's open fail. It reads two records
 //! for each consumer, however many segments that holds.
 
+use std::cell::LazyCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::View;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{Error, Result};
+use crate::filesystem::Filesystem;
 use crate::format::{Cursor, Owner};
 use crate::io::Beacon;
 
@@ -36,11 +38,13 @@ impl Consumers {
     pub fn activity(&self) -> Result<Vec<Activity>> {
         let mut all = self.lags()?;
         let dir = &self.0.dir;
+        // QEMU's 9p passes for its server's file system, except in the mount table.
+        let is_remote = LazyCell::new(|| Filesystem::of(dir.storage.dir_file()).is_remote);
         for activity in &mut all {
             match Beacon::of(&*dir.storage, &dir.kind.name(dir.shard, &activity.name)) {
                 Ok(Beacon::Lit(_)) => activity.is_open = Some(true),
-                Ok(Beacon::Dark) => activity.is_open = Some(false),
-                Ok(Beacon::Unknown) => {}
+                Ok(Beacon::Dark) if !*is_remote => activity.is_open = Some(false),
+                Ok(Beacon::Dark | Beacon::Unknown) => {}
                 Err(error) => activity.failure = Some(error),
             }
         }

@@ -3,19 +3,16 @@
 //! The only way to ask about a `flock` is to take it, and an owner that starts at that moment is
 //! then refused. `/proc/locks` hides the processes of other containers. So the holder also puts a
 //! read lock on one byte, the *beacon*, about which the kernel answers without locking anything.
-//! Its offset is a number of the holder's choice. It ends with the process, and writes nothing.
+//! Its offset is the number that the holder [shows](crate::io::LockGuard::show). It ends with the
+//! process, and writes nothing.
 //!
 //! Only local file systems have beacons. On the others, byte locks may share a table with `flock`,
 //! or may not reach another machine, so that a missing beacon would prove nothing.
 //!
 //! Threading: any thread.
 
-use std::fs::File;
-
 use crate::error::Result;
-use crate::filesystem::is_local;
 use crate::io::Storage;
-use crate::sys::byte_locks::lock_byte;
 
 /// What a look at a file has shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +25,6 @@ pub(crate) enum Beacon {
     Unknown,
 }
 
-/// Returns whether `file` now shows `number`. A beacon serves only monitoring, so it cannot fail.
-pub(super) fn light(file: &File, number: u64) -> bool {
-    is_local(file) && lock_byte(file, number).is_ok()
-}
-
 impl Beacon {
     /// Looks at the file `name`.
     #[cfg(target_os = "linux")]
@@ -40,13 +32,13 @@ impl Beacon {
         use std::io::ErrorKind::{NotFound, Unsupported};
 
         use crate::error::Error;
-        use crate::filesystem::Filesystem;
+        use crate::filesystem::is_local;
         use crate::io::{Access, OpenMode};
         use crate::sys::byte_locks::find_lock;
 
-        // Only the mount table reveals a 9p that has its server's magic number.
-        let is_shown = |dir: &&File| is_local(dir) && !Filesystem::of(Some(dir)).is_remote;
-        let Some(dir) = storage.dir_file().filter(is_shown) else { return Ok(Beacon::Unknown) };
+        let Some(dir) = storage.dir_file().filter(|dir| is_local(dir)) else {
+            return Ok(Beacon::Unknown);
+        };
         let opened = OpenMode::Buffered(Access::Read).open_at(dir, name, 0);
         match opened.and_then(|(file, _)| find_lock(&file, 0..i64::MAX.cast_unsigned())) {
             Ok(Some(number)) => Ok(Beacon::Lit(number)),

@@ -11,9 +11,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::OnceLock;
 
-use crate::filesystem::{has_mandatory_locks, is_linked_on_server, lock_error};
-use crate::io::dir::beacon;
+use crate::filesystem::{has_mandatory_locks, is_linked_on_server, is_local, lock_error};
 use crate::io::{Access, LockGuard};
+use crate::sys::byte_locks::{lock_byte, unlock_byte};
 use crate::sys::{self, ProcessFile};
 
 /// How to open a file. Only regular files open: symbolic links and FIFOs are rejected.
@@ -274,7 +274,7 @@ pub(crate) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<us
 #[derive(Debug)]
 pub(crate) struct FileLock {
     file: ProcessFile,
-    /// The offset of its [beacon].
+    /// The offset of its [beacon](super::beacon).
     shown: OnceLock<u64>,
 }
 
@@ -304,7 +304,12 @@ impl FileLock {
 
 impl LockGuard for FileLock {
     fn show(&self, number: u64) {
-        if self.shown.get().is_none() && self.file().is_ok_and(|it| beacon::light(it, number)) {
+        // A beacon serves only monitoring, so its failure must not stop the holder.
+        if self.shown.get().is_none()
+            && let Ok(file) = self.file()
+            && is_local(file)
+            && lock_byte(file, number).is_ok()
+        {
             self.shown.get_or_init(|| number);
         }
     }
@@ -317,7 +322,7 @@ impl Drop for FileLock {
             // If unlocking fails, closing the file releases the lock.
             let _unlocked = file.unlock();
             if let Some(&offset) = self.shown.get() {
-                let _unlocked = sys::byte_locks::unlock_byte(file, offset);
+                let _unlocked = unlock_byte(file, offset);
             }
         }
     }

@@ -17,6 +17,10 @@ fn reset(since: &str, dir: &Path) -> (u64, String) {
     (json(&output)["consumers"][0]["committed_seq"].as_u64().unwrap() + 1, stderr(&output))
 }
 
+fn cursor(dir: &Path) -> Vec<u8> {
+    fs::read(dir.join("consumer-billing.cursor")).unwrap()
+}
+
 #[test]
 fn a_consumer_moves_back_to_a_time_while_the_log_is_open() {
     let dir = memory_dir();
@@ -78,7 +82,7 @@ fn a_refused_reset_leaves_the_consumer_where_it_is() {
     nine_records(dir);
     printed("consumers --set billing --from 8", dir);
     let fifth = time_of(dir, 5);
-    let before = printed("consumers", dir);
+    let before = cursor(dir);
     for options in [
         "--since 1h",
         "--set billing --since 1h",
@@ -89,7 +93,7 @@ fn a_refused_reset_leaves_the_consumer_where_it_is() {
     ] {
         assert_exit(&run_line(&format!("consumers {options}"), dir), 2);
     }
-    assert_eq!(printed("consumers", dir), before);
+    assert!(cursor(dir) == before);
 
     fs::remove_file(&segments(dir)[1]).unwrap();
     assert_exit(&run_line(&format!("consumers --reset billing --since {fifth}"), dir), 1);
@@ -102,13 +106,13 @@ fn a_consumer_that_is_behind_the_time_keeps_its_place_unless_it_cannot_resume() 
     let dir = dir.path();
     nine_records(dir);
     printed("consumers --set billing --from 2 --lag-bytes-max 0", dir);
-    let before = printed("consumers", dir);
+    let before = cursor(dir);
     let eighth = time_of(dir, 8);
     for (since, from) in [(eighth.as_str(), 8), ("2200-01-01", 10)] {
         let (next, said) = reset(since, dir);
         assert!(next == 2 && said.contains(&format!("--reset billing --from {from})")), "{said}");
         assert!(!said.contains("end of the log"), "{said}");
-        assert_eq!(printed("consumers", dir), before);
+        assert!(cursor(dir) == before);
     }
     Log::open(dir).unwrap().truncate_before(Seq::new(4)).unwrap();
     assert_eq!(reset(&eighth, dir), (8, String::new()));
