@@ -152,8 +152,8 @@ pub(crate) use engine::dir::log_dir::create_all;
 pub(crate) use engine::dir::partial_dir::{PartialDir, with_temporary_name};
 pub(crate) use engine::dir::target_dir;
 #[cfg(feature = "machine")]
-pub(crate) use engine::metrics::export::SNAPSHOT_GAUGE;
-pub(crate) use engine::metrics::export::{COMPACTION_GAUGE, FailureGauge};
+pub(crate) use engine::metrics::failure_gauge::SNAPSHOT_GAUGE;
+pub(crate) use engine::metrics::failure_gauge::{COMPACTION_GAUGE, FailureGauge};
 #[cfg(feature = "machine")]
 pub(crate) use engine::metrics::trace::trace_snapshot_failure;
 pub(crate) use engine::options::between;

@@ -65,7 +65,7 @@ impl Consumers {
     ///
     /// # Errors
     ///
-    /// As [`Log::tail`] and [`Builder::tail`].
+    /// As [`Log::tail`](crate::Log::tail) and [`Builder::tail`](crate::Builder::tail).
     pub fn list(&self) -> Result<Vec<ConsumerInfo>> {
         self.list_checking(View::check)
     }

@@ -1,4 +1,4 @@
-//! The exported metrics: every name, unit and description, in one table.
+//! The exported metrics: their names, units and descriptions.
 //!
 //! The names follow the Prometheus conventions: base units (seconds, bytes), and `_total` for
 //! counters. Each metric has the labels `log` (the directory) and `shard`.
@@ -7,9 +7,11 @@
 //! opened. It reports after each round of the committer, once the waiters are woken, and when it
 //! fails or closes.
 
+#[cfg(feature = "metrics")]
 use std::path::Path;
 
 use crate::engine::metrics::{Histogram, Metrics};
+#[cfg(feature = "metrics")]
 use crate::shard::ShardId;
 
 /// The values that the metrics are computed from.
@@ -189,57 +191,8 @@ pub(crate) fn stall_gauge(dir: &Path, shard: ShardId) -> ::metrics::Gauge {
     ::metrics::gauge!(name, &labels(dir, shard))
 }
 
-/// Only the log of a state machine has this gauge.
-#[cfg(any(test, feature = "machine"))]
-pub(crate) const SNAPSHOT_GAUGE: (&str, &str) =
-    ("ringwal_snapshot_failing", "1 from a state machine's failed snapshot until one succeeds.");
-
-/// Only a store or streams with background compaction have this gauge.
-pub(crate) const COMPACTION_GAUGE: (&str, &str) =
-    ("ringwal_compaction_failing", "1 from a failed compaction until one succeeds or none is due.");
-
-/// Shows whether a log's background work is failing. It becomes 0 when it is dropped, so that the
-/// alert ends for a log that is not opened again.
-#[derive(Debug)]
-pub(crate) struct FailureGauge {
-    #[cfg(feature = "metrics")]
-    gauge: ::metrics::Gauge,
-}
-
-#[cfg_attr(not(feature = "metrics"), allow(unused_variables, reason = "nothing is exported"))]
-impl FailureGauge {
-    /// Registers the gauge for one log, and clears what an earlier open has left in it.
-    pub(crate) fn new(
-        definition: (&'static str, &'static str),
-        dir: &Path,
-        shard: ShardId,
-    ) -> Self {
-        let gauge = FailureGauge {
-            #[cfg(feature = "metrics")]
-            gauge: {
-                let (name, meaning) = definition;
-                ::metrics::describe_gauge!(name, meaning);
-                ::metrics::gauge!(name, &labels(dir, shard))
-            },
-        };
-        gauge.set(false);
-        gauge
-    }
-
-    pub(crate) fn set(&self, is_failing: bool) {
-        #[cfg(feature = "metrics")]
-        crate::wakers::run_callback(|| self.gauge.set(u8::from(is_failing)));
-    }
-}
-
-impl Drop for FailureGauge {
-    fn drop(&mut self) {
-        self.set(false);
-    }
-}
-
 #[cfg(feature = "metrics")]
-fn labels(dir: &Path, shard: ShardId) -> [(&'static str, String); 2] {
+pub(super) fn labels(dir: &Path, shard: ShardId) -> [(&'static str, String); 2] {
     [("log", dir.display().to_string()), ("shard", shard.get().to_string())]
 }
 
@@ -371,6 +324,7 @@ impl Numbers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::metrics::failure_gauge::{COMPACTION_GAUGE, SNAPSHOT_GAUGE};
 
     #[test]
     fn the_manual_lists_every_name_with_its_meaning() {

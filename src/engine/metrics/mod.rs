@@ -5,6 +5,7 @@
 //! | `slow` | detects slow commits and records their context |
 //! | `stall` | detects a write or sync that hangs |
 //! | `export` | metric names, and the `metrics` feature |
+//! | `failure_gauge` | shows that snapshots or compactions keep failing |
 //! | `trace` | events, and the `tracing` feature |
 
 #[cfg(any(test, feature = "metrics"))]
@@ -13,6 +14,7 @@
     allow(dead_code, reason = "a test compares the names with the manual")
 )]
 pub(crate) mod export;
+pub(crate) mod failure_gauge;
 pub(crate) mod slow;
 pub(crate) mod stall;
 pub(crate) mod trace;
