@@ -97,8 +97,9 @@ pub use engine::append::records::{Pieces, Records};
 pub use engine::append::ticket::Commit;
 pub use engine::consumer::bookmark::Bookmark;
 pub use engine::consumer::handle::Consumer;
+pub use engine::consumer::listing::ConsumerInfo;
 pub use engine::consumer::options::ConsumerOptions;
-pub use engine::consumer::registry::{ConsumerInfo, Consumers};
+pub use engine::consumer::registry::Consumers;
 pub use engine::consumer::replaced::DisplacedCursor;
 pub use engine::copy::backup::BackupReport;
 pub use engine::copy::rebuild::Rebuild;
@@ -150,8 +151,9 @@ pub(crate) use engine::commit::shared_state::RecentWindow;
 pub(crate) use engine::dir::log_dir::create_all;
 pub(crate) use engine::dir::partial_dir::{PartialDir, with_temporary_name};
 pub(crate) use engine::dir::target_dir;
-#[cfg(all(feature = "metrics", feature = "machine"))]
-pub(crate) use engine::metrics::export::snapshot_gauge;
+#[cfg(feature = "machine")]
+pub(crate) use engine::metrics::failure_gauge::SNAPSHOT_GAUGE;
+pub(crate) use engine::metrics::failure_gauge::{COMPACTION_GAUGE, FailureGauge};
 #[cfg(feature = "machine")]
 pub(crate) use engine::metrics::trace::trace_snapshot_failure;
 pub(crate) use engine::options::between;

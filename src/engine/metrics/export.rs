@@ -1,4 +1,4 @@
-//! The exported metrics: every name, unit and description, in one table.
+//! The exported metrics: their names, units and descriptions.
 //!
 //! The names follow the Prometheus conventions: base units (seconds, bytes), and `_total` for
 //! counters. Each metric has the labels `log` (the directory) and `shard`.
@@ -7,7 +7,12 @@
 //! opened. It reports after each round of the committer, once the waiters are woken, and when it
 //! fails or closes.
 
+#[cfg(feature = "metrics")]
+use std::path::Path;
+
 use crate::engine::metrics::{Histogram, Metrics};
+#[cfg(feature = "metrics")]
+use crate::shard::ShardId;
 
 /// The values that the metrics are computed from.
 pub(crate) struct Reading<'m> {
@@ -181,29 +186,15 @@ pub(crate) const STALL_GAUGE: (&str, &str) =
 
 /// Registers [`STALL_GAUGE`] for one log.
 #[cfg(feature = "metrics")]
-pub(crate) fn stall_gauge(dir: &std::path::Path, shard: crate::shard::ShardId) -> ::metrics::Gauge {
+pub(crate) fn stall_gauge(dir: &Path, shard: ShardId) -> ::metrics::Gauge {
     let (name, meaning) = STALL_GAUGE;
     ::metrics::describe_gauge!(name, ::metrics::Unit::Seconds, meaning);
-    ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard.get().to_string())
+    ::metrics::gauge!(name, &labels(dir, shard))
 }
 
-/// Only the log of a state machine has this gauge.
-#[cfg(any(test, feature = "machine"))]
-const SNAPSHOT_GAUGE: (&str, &str) =
-    ("ringwal_snapshot_failing", "1 from a state machine's failed snapshot until one succeeds.");
-
-/// Registers [`SNAPSHOT_GAUGE`] for one log, and clears what an earlier open has left in it.
-#[cfg(all(feature = "metrics", feature = "machine"))]
-pub(crate) fn snapshot_gauge(
-    dir: &std::path::Path,
-    shard: crate::shard::ShardId,
-) -> ::metrics::Gauge {
-    let (name, meaning) = SNAPSHOT_GAUGE;
-    ::metrics::describe_gauge!(name, meaning);
-    let shard = shard.get().to_string();
-    let gauge = ::metrics::gauge!(name, "log" => dir.display().to_string(), "shard" => shard);
-    gauge.set(0);
-    gauge
+#[cfg(feature = "metrics")]
+pub(super) fn labels(dir: &Path, shard: ShardId) -> [(&'static str, String); 2] {
+    [("log", dir.display().to_string()), ("shard", shard.get().to_string())]
 }
 
 fn totals(histogram: &Histogram) -> (u64, u64) {
@@ -256,7 +247,7 @@ mod facade {
                 let unit = if *factor == 1.0 { Unit::Count } else { Unit::Seconds };
                 describe_histogram!(it.name, unit, it.meaning);
             }
-            let labels = [("log", dir.display().to_string()), ("shard", shard.get().to_string())];
+            let labels = super::labels(dir, shard);
             Exporter {
                 reported: Mutex::default(),
                 is_stale: AtomicBool::new(false),
@@ -334,6 +325,7 @@ impl Numbers {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::engine::metrics::failure_gauge::{COMPACTION_GAUGE, SNAPSHOT_GAUGE};
 
     #[test]
     fn the_manual_lists_every_name_with_its_meaning() {
@@ -344,7 +336,7 @@ mod tests {
         let histograms = HISTOGRAMS.iter().map(|(it, _)| (it.name, it.meaning));
         let all = counters.chain(gauges).chain(CONSUMER_GAUGES).chain(histograms);
         let expected: Vec<_> = all
-            .chain([STALL_GAUGE, SNAPSHOT_GAUGE])
+            .chain([STALL_GAUGE, SNAPSHOT_GAUGE, COMPACTION_GAUGE])
             .map(|(name, meaning)| format!("| `{name}` | {meaning} |"))
             .collect();
         assert_eq!(listed, expected);
