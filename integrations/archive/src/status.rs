@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use ringwal::cli_support::Lineage;
 use ringwal::replication::{Batches, Comparison, LogIdentity};
-use ringwal::{ConsumerError, Consumers, Position, Seq};
+use ringwal::{Consumers, Position, Seq};
 
 use crate::begin::{is_same_log, refusal_of_copy};
 use crate::clock::skew;
@@ -180,9 +180,10 @@ impl Status {
     ///
     /// [`Error::Log`] if the log cannot be read.
     pub fn lag_of(&self, consumers: &Consumers, name: &str) -> Result<Lag> {
-        let is_running = match consumers.is_open(name) {
-            Err(ringwal::Error::Consumer(ConsumerError::NotFound { .. })) => false,
-            is_open => is_open?,
+        let is_running = match consumers.activity()?.iter().find(|it| it.name == name) {
+            // Where the system cannot show that, only taking the consumer's lock tells.
+            Some(consumer) => consumer.is_open.map_or_else(|| consumers.is_open(name), Ok)?,
+            None => false,
         };
         let seq = self.last.seq();
         let first_seq = Seq::new(consumers.state()?.first_seq);
