@@ -11,7 +11,7 @@
 //! | `directory` | what a copy must know about the log |
 //! | `handover` | moves cursors between a leader and its replica |
 //! | `table` | reads the consumers for a copy of the log, and writes them into it |
-//! | `replaced` | locks and keeps the consumers of a log that is being replaced |
+//! | `replaced` | keeps the consumers of a log that is being replaced |
 //! | `owner` | decides who may move a cursor, and which consumers count as a sink |
 //! | `place` | moves a cursor, for everything but a commit |
 //! | `precedence` | decides between two cursors of one name |

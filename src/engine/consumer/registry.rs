@@ -505,8 +505,9 @@ impl Log {
     ///
     /// # Errors
     ///
-    /// [`Error::Diverged`] if the log has another record at that position, or ends before it.
-    /// Otherwise as [`tail`](Self::tail).
+    /// If the log has another record at that position, or ends before it: [`Error::Diverged`] if
+    /// its history shows where the two part, as after a cut, and [`Error::Unmatched`] if not, as
+    /// after a restore or a failover. Otherwise as [`tail`](Self::tail).
     pub fn tail_after(&self, position: Position) -> Result<Tail> {
         self.require_own_process()?;
         self.consumers().tail_after(position)
