@@ -6,7 +6,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Child, ExitStatus};
+use std::process::{Child, ExitStatus, Stdio};
 
 use ringwal::{Batch, Log};
 use support::poll_until;
@@ -60,7 +60,8 @@ impl Tail {
         };
         let shared_writer = writer.try_clone().unwrap();
         let mut command = ringwal(&["tail", "--consumer", "sink"], &dir);
-        let child = command.args(follows.then_some("--follow")).stdout(writer).spawn().unwrap();
+        command.args(follows.then_some("--follow")).stderr(Stdio::piped());
+        let child = command.stdout(writer).spawn().unwrap();
         Tail {
             _parent: parent,
             dir,
@@ -86,6 +87,18 @@ impl Tail {
         self.child.wait().unwrap()
     }
 
+    /// Checks that the ended run has named the records that it has committed.
+    #[track_caller]
+    fn assert_warns(&mut self) {
+        let said = std::io::read_to_string(self.child.stderr.take().unwrap()).unwrap();
+        let records = match self.committed() {
+            0 => "committed no record;".to_owned(),
+            1 => "committed record 1;".to_owned(),
+            last => format!("committed records 1 to {last};"),
+        };
+        assert!(said.contains(&records) && said.contains("use --acks"), "{said}");
+    }
+
     /// Checks that the next run continues after `read` records, or earlier with a socket, which
     /// does not count single bytes.
     #[track_caller]
@@ -97,6 +110,7 @@ impl Tail {
         );
         let again = run(&["tail", "--consumer", "sink"], &self.dir);
         assert_exit(&again, 0);
+        assert!(committed == self.records || again.stderr.is_empty());
         assert!(again.stdout == lines(committed..self.records).as_bytes());
     }
 }
@@ -115,6 +129,7 @@ fn a_reader_that_closes_gets_again_what_it_has_not_read_whole() {
             tail.read(read * LINE_BYTES + 1);
             tail.reader = None;
             assert!(tail.wait().success(), "{case:?}");
+            tail.assert_warns();
             tail.assert_continues_after(read);
         }
     }
@@ -156,6 +171,7 @@ fn a_tail_of_an_idle_log_ends_when_its_reader_has_gone() {
         poll_until(|| tail.committed() == FEW);
         tail.reader = None;
         assert!(tail.wait().success(), "{stream:?}");
+        tail.assert_warns();
     }
 }
 

@@ -44,6 +44,7 @@ mod restarts;
 mod round_trip;
 mod shards;
 mod shipping;
+mod sinks;
 mod soak;
 #[cfg(target_os = "linux")]
 mod space;

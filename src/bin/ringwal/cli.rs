@@ -47,7 +47,8 @@ Values:
 
 Exit codes, the same for every command:
   0  Success. This includes a torn tail (an incomplete write with no evidence that it was
-     acknowledged), append or soak stopped by a signal, and output closed by its reader.
+     acknowledged), append, soak or tail --acks stopped by a signal, and output closed by its
+     reader.
   1  Failure: a damaged log; a failing or full disk; an unavailable backend; a log in use;
      unreadable, malformed or oversized input; a write error on standard output or error; the
      reader of --acks exited; soak found a violated invariant; a signal stopped probe or bench;

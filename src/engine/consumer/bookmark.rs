@@ -101,6 +101,18 @@ impl Bookmark {
         Ok(cursor)
     }
 
+    /// Whether the record is known to be one of the log of `view`, which has reached its number.
+    /// `trail` is the log's.
+    pub(super) fn is_in(&self, view: &View, trail: Trail) -> Result<bool> {
+        let cursor = &self.0.cursor;
+        // Epochs have random ids, so this needs no read until the writer opens the log again.
+        if cursor.trail == trail && !trail.links().is_empty() {
+            return Ok(true);
+        }
+        // All logs have the place before their first record in common.
+        Ok(cursor.seq > 0 && view.common(cursor)? == Some(Seq::new(cursor.seq)))
+    }
+
     /// The position that the record has in the log of `view`, if reading can continue after it.
     pub(super) fn find_in(&self, name: &str, view: &View) -> Result<Position> {
         let position = self.position();

@@ -4,7 +4,7 @@ use clap::ValueEnum;
 use ringwal::Kind;
 
 /// The options of the commands that print records.
-#[derive(Debug, clap::Args)]
+#[derive(Clone, Debug, clap::Args)]
 pub(crate) struct StyleArgs {
     /// Output format [default: by the kind of log; raw with --framing].
     #[arg(long, value_enum)]
@@ -27,6 +27,11 @@ impl StyleArgs {
             return Err(told.to_owned());
         }
         Ok(())
+    }
+
+    /// Whether the options ask for nothing but JSON.
+    pub(crate) fn may_be_json(&self) -> bool {
+        self.framing.is_none() && self.format.is_none_or(Format::is_json)
     }
 
     /// The style for a log of this kind.
@@ -80,6 +85,10 @@ pub(crate) enum Format {
 }
 
 impl Format {
+    pub(crate) fn is_json(self) -> bool {
+        !matches!(self, Format::Raw | Format::Text | Format::Digest)
+    }
+
     /// Returns the requested format. Without one, a framing implies raw output, and otherwise the
     /// kind of log decides.
     pub(crate) fn chosen(

@@ -98,9 +98,8 @@ pub(crate) fn write_formatted(
     dir: &Path,
     style: Style,
 ) -> Result<io::Result<()>, Failure> {
-    let is_json = !matches!(style.format, Format::Raw | Format::Text | Format::Digest);
     if style.has_times
-        && !is_json
+        && !style.format.is_json()
         && let Err(error) = write!(out, "{} ", time::show(record.time_nanos()))
     {
         return Ok(Err(error));

@@ -20,8 +20,9 @@ use ringwal::cli_support::escape::Escaped;
 use ringwal::cli_support::printer::Printer;
 
 use crate::output::exit::Failure;
+use crate::util::system;
 #[cfg(unix)]
-use crate::util::system::{self, Ready};
+use crate::util::system::Ready;
 use crate::util::text::count;
 
 /// The most messages that are kept while standard error is blocked.
@@ -113,6 +114,22 @@ fn is_unix(socket: std::os::fd::BorrowedFd<'_>) -> bool {
     socket.is_ok_and(|it| it.local_addr().is_ok())
 }
 
+/// Whether another program can answer this one through standard input, as far as is known.
+pub(crate) fn stdin_is_stream() -> bool {
+    #[cfg(unix)]
+    if let Ok(found) = stdin_metadata() {
+        use std::os::unix::fs::FileTypeExt;
+
+        return found.file_type().is_fifo() || found.file_type().is_socket();
+    }
+    !io::IsTerminal::is_terminal(&io::stdin())
+}
+
+#[cfg(unix)]
+fn stdin_metadata() -> io::Result<std::fs::Metadata> {
+    std::fs::File::from(std::os::fd::AsFd::as_fd(&io::stdin()).try_clone_to_owned()?).metadata()
+}
+
 fn stdout_file() -> io::Result<std::fs::File> {
     #[cfg(unix)]
     let handle = std::os::fd::AsFd::as_fd(&io::stdout()).try_clone_to_owned();
@@ -148,6 +165,17 @@ pub(crate) fn sync_stdout() -> Result<(), Failure> {
     let file = stdout_file().map_err(Failure::Output)?;
     let is_file = file.metadata().is_ok_and(|it| it.is_file());
     if is_file { file.sync_all().map_err(Failure::Output) } else { Ok(()) }
+}
+
+/// Shows the reader of standard output its end. Nothing may be printed afterwards.
+pub(crate) fn close_stdout() -> Result<(), Failure> {
+    #[cfg(unix)]
+    if stdout_sink() == Sink::Socket {
+        use nix::sys::socket::{Shutdown, shutdown};
+        // Standard input may be the same socket, and would keep it open.
+        let _disconnected = shutdown(libc::STDOUT_FILENO, Shutdown::Write);
+    }
+    system::close_stdout().map_err(Failure::Output)
 }
 
 /// Prints a message line to standard error.
@@ -337,8 +365,7 @@ impl Peek for RawStdin {
 
     #[cfg(unix)]
     fn is_file(&self) -> bool {
-        let copy = std::os::fd::AsFd::as_fd(&self.0).try_clone_to_owned();
-        copy.and_then(|fd| std::fs::File::from(fd).metadata()).is_ok_and(|found| found.is_file())
+        stdin_metadata().is_ok_and(|found| found.is_file())
     }
 }
 

@@ -32,6 +32,8 @@ static IS_INSIDE: AtomicBool = AtomicBool::new(false);
 static IS_DELAYED: AtomicBool = AtomicBool::new(false);
 /// Set when a signal has waited long enough for the end of a record.
 static MAY_TEAR: AtomicBool = AtomicBool::new(false);
+/// Whether a first signal ends the process with exit code 0.
+static SUCCEEDS: AtomicBool = AtomicBool::new(false);
 static WRITTEN_BYTES: AtomicU64 = AtomicU64::new(0);
 static SINK: OnceLock<Sink> = OnceLock::new();
 
@@ -54,10 +56,18 @@ fn whole_write_bytes() -> usize {
 
 /// Runs `print`. Meanwhile, a first signal ends the process at the end of a record.
 pub(crate) fn end_between_records<T>(print: impl FnOnce() -> T) -> T {
-    let work = || {
-        SINK.get_or_init(stdout_sink);
-        system::interruptible(print)
-    };
+    with_signals_deferred(|| system::interruptible(print))
+}
+
+/// Like [`end_between_records`], but the signal ends the process with exit code 0. Any one thread
+/// may print, inside [`system::interruptible`].
+pub(crate) fn succeed_on_signal<T>(work: impl FnOnce() -> T) -> T {
+    SUCCEEDS.store(true, SeqCst);
+    with_signals_deferred(work)
+}
+
+fn with_signals_deferred<T>(work: impl FnOnce() -> T) -> T {
+    SINK.get_or_init(stdout_sink);
     #[cfg(unix)]
     let result = defer_signals(&SIGNAL, wait_for_writer, work);
     #[cfg(not(unix))]
@@ -120,13 +130,21 @@ fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
     for _ in (0..STOP_TICKS_MAX).take_while(|_| IS_DELAYED.load(SeqCst)) {
         tick();
     }
+    end_after(signal)
+}
+
+#[cfg(unix)]
+fn end_after(signal: i32) -> ! {
+    if SUCCEEDS.load(SeqCst) {
+        signal_hook::low_level::exit(0);
+    }
     die_of(signal)
 }
 
 fn end_if_signalled() {
     #[cfg(unix)]
     if let signal @ 1.. = SIGNAL.load(SeqCst) {
-        die_of(signal as i32);
+        end_after(signal as i32);
     }
 }
 

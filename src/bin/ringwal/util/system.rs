@@ -101,6 +101,38 @@ pub(crate) fn process_exists(pid: u32) -> bool {
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), None) != Err(Errno::ESRCH)
 }
 
+/// Closes standard output. A copy of standard input takes its number, which the next file that is
+/// opened would otherwise get.
+#[cfg(unix)]
+pub(crate) fn close_stdout() -> std::io::Result<()> {
+    nix::unistd::dup2_stdout(std::io::stdin()).map_err(ringwal::cli_support::os_error)
+}
+
+/// Closes standard output.
+#[cfg(windows)]
+pub(crate) fn close_stdout() -> std::io::Result<()> {
+    use std::os::windows::io::{AsRawHandle, FromRawHandle, OwnedHandle};
+
+    #[link(name = "kernel32")]
+    unsafe extern "system" {
+        safe fn SetStdHandle(stream: u32, handle: usize) -> i32;
+    }
+    const STD_OUTPUT_HANDLE: u32 = -11_i32 as u32;
+
+    // No write is in progress while this is held.
+    let locked = std::io::stdout().lock();
+    let handle = locked.as_raw_handle();
+    if SetStdHandle(STD_OUTPUT_HANDLE, 0) == 0 {
+        return Err(std::io::Error::last_os_error());
+    }
+    if !handle.is_null() {
+        // SAFETY: the handle is open, and the standard library, which asks for it before each
+        // write, no longer finds it.
+        drop(unsafe { OwnedHandle::from_raw_handle(handle) });
+    }
+    Ok(())
+}
+
 /// The capacity of standard output, if it is a pipe.
 #[cfg(target_os = "linux")]
 fn stdout_pipe_bytes() -> Option<i32> {

@@ -67,6 +67,11 @@ impl Tail {
         }
     }
 
+    /// Whether the batch of the last returned record has more.
+    pub(crate) fn is_inside_batch(&self) -> bool {
+        self.reader.left_in_batch() > 0
+    }
+
     /// Returns `first`, the record that the tail has just returned, and the rest of its batch.
     pub(crate) fn batch_from(&mut self, first: Record) -> Vec<Record> {
         let rest = self.reader.left_in_batch();

@@ -4,118 +4,42 @@
 //! that is in use or whose writer was killed.
 //!
 //! The records are its work, so it waits for their reader. A signal ends it at the end of a
-//! record. A consumer commits only what that reader has taken ([`delivery`]).
+//! record. A consumer commits only what that reader has taken ([`delivery`]), or with `--acks`,
+//! what it has acknowledged ([`acks`]).
 
+mod acks;
+mod args;
+mod bookmark;
 mod delivery;
+mod silence;
 mod since;
 mod source;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use ringwal::cli_support::parse::parse_time;
 use ringwal::replication::ShardId;
 use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
+pub(crate) use crate::commands::tail::args::TailArgs;
 use crate::commands::tail::delivery::{Delivery, has_reader_gone, require_stream};
+use crate::commands::tail::silence::{EXPLAIN_AFTER, Explainer};
 use crate::commands::tail::since::Since;
 use crate::commands::tail::source::{Printed, Source};
-use crate::options::format::{Format, StyleArgs};
+use crate::options::format::Format;
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
-use crate::options::range::parse_start;
 use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::write_formatted;
 use crate::output::stdio::{say, say_also};
-use crate::output::whole_records::{RecordWriter, delay_signals, end_between_records};
+use crate::output::whole_records::{
+    RecordWriter, delay_signals, end_between_records, succeed_on_signal,
+};
 use crate::util::signal::STOP_TICK;
-
-/// How long `--follow` waits before it explains why. An idle writer confirms its last sync within
-/// a second.
-const EXPLAIN_AFTER: Duration = Duration::from_secs(2);
 
 /// The time between two attempts to continue after a lack of descriptors.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
-
-const EXAMPLES: &str = "\
-Examples:
-  # The last ten records.
-  ringwal tail /var/lib/app/log
-  # The last hundred, with their times.
-  ringwal tail /var/lib/app/log -n 100 --timestamps
-  # The last 15 minutes, and what follows.
-  ringwal tail /var/lib/app/log --since 15m --follow
-  # What comes from now on.
-  ringwal tail /var/lib/app/log --from end --follow
-  # From record 4711 on.
-  ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
-  # What is new since the last such call.
-  ringwal tail /var/lib/app/log --consumer audit
-
-Only durable records are printed. A record appears once the writer has synced it and has then
-written another batch, been idle for a second, or closed the log. By default, that takes about a
-second at most. Standard error names the records that are withheld; `ringwal dump` prints them.
-
-Without --follow, tail ends with the records that were written when it began. With --since, standard
-error says if records of that time may have been freed.
-
-If the writer overtakes the output and frees its next record, the exit code is 1. To keep those
-records, use a consumer (see `ringwal help consumers`).
-
-With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. A lack of
-threads or descriptors only delays the records.
-
-With --consumer, a record is committed once it is synced to a file, or has been read from a pipe or
-a Unix socket. Before it exits, tail waits until all are read, the reader closes its end, or a
-signal arrives. What a program such as `head` reads and discards is committed too. Outside Linux, so
-is all that was written to a pipe or a socket. After a crash, or if the reader of a socket closes
-first, some records may be printed again. A datagram socket is refused.
-
-A consumer stops at a record that contains a newline, unless you pass --format or --framing.
-
-SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
-for 2 seconds or a second signal arrives over 50 ms later. A kill or a crash can tear the last
-record.";
-
-/// `ringwal tail`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = EXAMPLES)]
-pub(crate) struct TailArgs {
-    /// The log's directory, or the base directory of an event log.
-    dir: PathBuf,
-    /// Start at this record, at the first one, after the last checkpoint, or after the last record.
-    #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start)]
-    from: Option<TailFrom>,
-    /// Start at the last N records. Damage among them is reported and skipped.
-    #[arg(long, short = 'n', value_name = "N", default_value_t = 10)]
-    #[arg(conflicts_with_all = ["from", "consumer"])]
-    last: u64,
-    /// Only records written at or after this time: 2026-12-18, "2026-12-18 03:00",
-    /// 2026-12-18T03:00:00+01:00, or an age such as 15m. A time without an offset is UTC.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
-    #[arg(conflicts_with_all = ["from", "last", "consumer"])]
-    since: Option<u64>,
-    /// Print the records that this consumer has not committed, and commit them. A missing consumer
-    /// is created at the first record.
-    #[arg(long, value_name = "NAME", conflicts_with = "from")]
-    consumer: Option<String>,
-    /// Keep running, and print each new record once it is durable.
-    #[arg(long, short)]
-    pub(crate) follow: bool,
-    #[command(flatten)]
-    style: StyleArgs,
-    /// The shard, if the directory holds several logs.
-    #[arg(long, value_name = "N", default_value_t = 0)]
-    shard: u16,
-}
-
-impl TailArgs {
-    /// Whether `--last` says where the output starts.
-    fn starts_at_last(&self) -> bool {
-        self.from.is_none() && self.since.is_none() && self.consumer.is_none()
-    }
-}
 
 /// Which records of a source are printed.
 #[derive(Clone, Copy)]
@@ -143,9 +67,12 @@ impl Bounds<'_> {
 }
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
-    args.style.check().map_err(Failure::Request)?;
+    args.check().map_err(Failure::Request)?;
     if args.consumer.is_some() {
         require_stream()?;
+    }
+    if args.has_acks() {
+        return succeed_on_signal(|| print_log(args));
     }
     end_between_records(|| print_log(args))
 }
@@ -163,6 +90,9 @@ fn print_log(args: &TailArgs) -> Result<ExitCode, Failure> {
     }
     let log = Log::builder(&dir).shard(shard);
     let (source, since) = match (&args.consumer, args.from, args.since) {
+        (Some(name), ..) if args.has_acks() => {
+            return acks::serve(args, &dir, &log, name).map(|()| ExitCode::SUCCESS);
+        }
         (Some(name), ..) => (Source::open_consumer(&log, name)?, None),
         (_, Some(from), _) => (Source::open_tail(&log, from)?, None),
         (.., Some(nanos)) => {
@@ -258,7 +188,7 @@ fn print_tail(
                 // A second sync of a file could succeed although its records are lost.
                 Err(failure @ Failure::Output(_)) => Err(failure),
                 Err(failure) if is_temporary(&failure) => Err(failure),
-                ended => ended.and(source.finish(&mut printed.delivery)),
+                ended => ended.and(source.finish(&mut printed)),
             }
         });
         let failure = match ended {
@@ -266,6 +196,10 @@ fn print_tail(
             // No consumer would have kept the records that a cut removes.
             Err(Failure::Log(error @ Error::Truncated { seq, first_seq })) if seq < first_seq => {
                 return Err(overtaken(&error, &args.dir));
+            }
+            Ok(()) if args.consumer.is_some() && printed.delivery.is_over() => {
+                warn_of_early_close(start, printed.committed);
+                return Ok(());
             }
             ended => return ended,
         };
@@ -278,6 +212,20 @@ fn print_tail(
         std::thread::park_timeout(RETRY_INTERVAL);
         opened = reopen(args, dir, start, &mut printed);
     }
+}
+
+/// The reader may be `head`, or a program that has failed with records in its own buffer.
+fn warn_of_early_close(start: Seq, committed: Option<Seq>) {
+    let records = match committed {
+        None => "no record".to_owned(),
+        Some(last) if last == start => format!("record {last}"),
+        Some(last) => format!("records {start} to {last}"),
+    };
+    say_also(format_args!(
+        "ringwal: the reader closed the output before its end, and this run has committed \
+         {records}; a record counts once it is read, so to commit only what a program has \
+         processed, use --acks"
+    ));
 }
 
 /// Adds the next step to `error`.
@@ -319,7 +267,7 @@ fn print_source(
         }
         write_formatted(out, record, dir, style)
     };
-    let mut has_explained = None;
+    let mut explainer = Explainer::new(start);
     loop {
         if !tail.print_available(bounds.last, printed, show)? {
             return Ok(());
@@ -332,54 +280,13 @@ fn print_source(
         if args.follow && tail.wait(EXPLAIN_AFTER) {
             continue;
         }
-        let next = tail.next_seq();
-        let written = tail.written_seq().min(bounds.written);
-        // Each reason is given once, so a long run does not fill standard error.
-        if let Some(reason) = Silence::of(start, next, written)
-            && Some(reason) > has_explained
-        {
-            say_also(format_args!("ringwal: {}", reason.explain(args, next, written)));
-            has_explained = Some(reason);
-        }
-        if !args.follow || tail.is_over() || has_reader_gone() {
+        explainer.explain(args, tail.next_seq(), tail.written_seq().min(bounds.written));
+        if !args.follow || tail.is_over() {
             return Ok(());
         }
-    }
-}
-
-/// Why nothing is printed, in the order in which the reasons can arise.
-#[derive(Clone, Copy, PartialEq, PartialOrd)]
-enum Silence {
-    /// The log ends before the first requested record.
-    NoRecords,
-    /// The next record is written, but not known to be durable.
-    NotDurable,
-}
-
-impl Silence {
-    fn of(start: Seq, next: Seq, written: Seq) -> Option<Silence> {
-        if next <= written {
-            return Some(Silence::NotDurable);
-        }
-        (next == start).then_some(Silence::NoRecords)
-    }
-
-    fn explain(self, args: &TailArgs, next: Seq, last: Seq) -> String {
-        if self == Silence::NotDurable {
-            let records = match next == last {
-                true => format!("record {next} is"),
-                false => format!("records {next} to {last} are"),
-            };
-            return format!(
-                "{records} written but not known to be durable yet; `ringwal dump` prints such \
-                 records, tail waits until the writer confirms a sync, by default within about a \
-                 second. If the writer has crashed, open the log again"
-            );
-        }
-        let action = if args.follow { "waiting for" } else { "nothing to print from" };
-        match last == Seq::NONE || args.starts_at_last() && args.last > 0 {
-            true => format!("{action} record {next}: the log has no records"),
-            false => format!("{action} record {next}: the log ends at record {last}"),
+        if has_reader_gone() {
+            printed.delivery.end();
+            return Ok(());
         }
     }
 }

@@ -31,6 +31,8 @@ pub(super) struct Printed {
     pub(super) last: Option<Position>,
     /// Empty without a consumer.
     pub(super) delivery: Delivery,
+    /// The last record that this run has committed.
+    pub(super) committed: Option<Seq>,
 }
 
 enum Handle {
@@ -82,30 +84,11 @@ impl Source {
     }
 
     pub(super) fn open_consumer(log: &Builder, name: &str) -> Result<Source, Failure> {
-        let consumers = log.clone().consumers();
-        let is_new = consumers.list()?.iter().all(|info| info.name != name);
-        let open = || {
-            let mut source = Source::new(Handle::Consumer(Box::new(consumers.open(name)?)));
+        open_or_create(log, name, |consumer| {
+            let mut source = Source::new(Handle::Consumer(Box::new(consumer)));
             source.ahead.take_if(|read| is_lost(read)).transpose()?;
             Ok(source)
-        };
-        let mut opened = open();
-        // In a log that exceeds its lag limit, a new consumer holds nothing. It has missed no
-        // record yet, so it can begin later. Any other consumer must learn of its loss.
-        for _ in 0..RESTARTS_MAX {
-            if !is_new || !is_lost(&opened) {
-                break;
-            }
-            consumers.reset(name, TailFrom::First)?;
-            opened = open();
-        }
-        let source = opened?;
-        // A mistyped name or a removed consumer must not look like a consumer that missed nothing.
-        let next = source.next_seq();
-        if is_new && next > Seq::FIRST {
-            say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
-        }
-        Ok(source)
+        })
     }
 
     /// The next record to print.
@@ -142,20 +125,22 @@ impl Source {
     }
 
     /// Commits the records that have reached their reader.
-    fn commit(&mut self, delivery: &mut Delivery) -> Result<(), Failure> {
+    fn commit(&mut self, printed: &mut Printed) -> Result<(), Failure> {
         let Handle::Consumer(consumer) = &mut self.handle else { return Ok(()) };
-        delivery.commit(|read| {
+        printed.delivery.commit(|read| {
             sync_stdout()?;
-            Ok(consumer.commit(read)?)
+            consumer.commit(read)?;
+            printed.committed = Some(read.seq());
+            Ok(())
         })
     }
 
     /// Waits until the reader has taken every record or has gone, and commits what it has taken.
-    pub(super) fn finish(&mut self, delivery: &mut Delivery) -> Result<(), Failure> {
+    pub(super) fn finish(&mut self, printed: &mut Printed) -> Result<(), Failure> {
         let mut pause = FIRST_PAUSE;
         loop {
-            self.commit(delivery)?;
-            if !delivery.is_awaited() {
+            self.commit(printed)?;
+            if !printed.delivery.is_awaited() {
                 return Ok(());
             }
             // The kernel wakes no writer when a pipe becomes empty.
@@ -206,7 +191,7 @@ impl Source {
                 return Ok(false);
             }
             printed.last = last.map(|it| it.position()).or(printed.last);
-            self.commit(&mut printed.delivery)?;
+            self.commit(printed)?;
             if printed.delivery.is_over() {
                 return Ok(false);
             }
@@ -220,6 +205,36 @@ impl Source {
     }
 }
 
-fn is_lost<T>(result: &ringwal::Result<T>) -> bool {
+/// Opens a consumer, and passes it to `begin`.
+pub(super) fn open_or_create<T>(
+    log: &Builder,
+    name: &str,
+    begin: impl Fn(Consumer) -> ringwal::Result<T>,
+) -> Result<T, Failure> {
+    let consumers = log.clone().consumers();
+    let is_new = consumers.list()?.iter().all(|info| info.name != name);
+    let open = || {
+        let consumer = consumers.open(name)?;
+        Ok((consumer.next_seq(), begin(consumer)?))
+    };
+    let mut opened = open();
+    // In a log that exceeds its lag limit, a new consumer holds nothing. It has missed no record
+    // yet, so it can begin later. Any other consumer must learn of its loss.
+    for _ in 0..RESTARTS_MAX {
+        if !is_new || !is_lost(&opened) {
+            break;
+        }
+        consumers.reset(name, TailFrom::First)?;
+        opened = open();
+    }
+    let (next, begun) = opened?;
+    // A mistyped name or a removed consumer must not look like a consumer that missed nothing.
+    if is_new && next > Seq::FIRST {
+        say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
+    }
+    Ok(begun)
+}
+
+pub(super) fn is_lost<T>(result: &ringwal::Result<T>) -> bool {
     matches!(result, Err(Error::Consumer(ConsumerError::Lost { .. })))
 }

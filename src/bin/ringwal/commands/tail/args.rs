@@ -1,0 +1,134 @@
+//! The options and the help of `ringwal tail`.
+
+use std::path::PathBuf;
+
+use ringwal::TailFrom;
+use ringwal::cli_support::parse::parse_time;
+
+use crate::commands::tail::bookmark::{Stored, parse_stored};
+use crate::options::format::StyleArgs;
+use crate::options::range::parse_start;
+
+const EXAMPLES: &str = "\
+Examples:
+  # The last ten records.
+  ringwal tail /var/lib/app/log
+  # The last hundred, with their times.
+  ringwal tail /var/lib/app/log -n 100 --timestamps
+  # The last 15 minutes, and what follows.
+  ringwal tail /var/lib/app/log --since 15m --follow
+  # What comes from now on.
+  ringwal tail /var/lib/app/log --from end --follow
+  # From record 4711 on.
+  ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
+  # What is new since the last such call.
+  ringwal tail /var/lib/app/log --consumer audit
+  # The same for a program, which writes back each bookmark once it has processed the records.
+  mkfifo acks && ringwal tail /var/lib/app/log --consumer billing --acks < acks | my-sink > acks
+
+Only durable records are printed. A record appears once the writer has synced it and has then
+written another batch, been idle for a second, or closed the log. By default, that takes about a
+second at most. Standard error names the records that are withheld; `ringwal dump` prints them.
+
+Without --follow, tail ends with the records that were written when it began. With --since, standard
+error says if records of that time may have been freed.
+
+If the writer overtakes the output and frees its next record, the exit code is 1. To keep those
+records, use a consumer (see `ringwal help consumers`).
+
+With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. Without
+--acks, a lack of threads or descriptors only delays the records.
+
+With --consumer alone, a record is committed once it is synced to a file, or has been read from a
+pipe or a Unix socket, even by a program that then discards it or fails. Outside Linux, so is all
+that was written to a pipe or a socket. Before it exits, tail waits until all are read, the reader
+closes its end, or a signal arrives. After a crash, or if the reader of a socket closes first, some
+records may be printed again. A datagram socket is refused. The output stops at a record that
+contains a newline, unless you pass --format or --framing.
+
+With --acks, a line {\"bookmark\":\"...\"} follows whenever no more records are ready, and after
+about each MiB, but never inside an atomic batch. Once the program has processed the records before
+it, it writes the bare string as a line to tail's standard input, a pipe or a socket, and flushes
+it. A later bookmark covers the earlier ones. Without --follow, tail closes its output after the
+last bookmark, and waits for that one. The exit code is 1 if the program goes away first or writes
+any other line, and 0 after a signal.
+
+With --bookmark, the program stores each bookmark in one transaction with the effects of the records
+before it, and then writes it back. If a restore or a failover has lost some of those records, the
+first lines are {\"undo_after\":SEQ} and a bookmark: the program undoes the records after SEQ in
+that bookmark's transaction.
+
+SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
+for 2 seconds or a second signal arrives over 50 ms later. A kill or a crash can tear the last
+record.";
+
+/// `ringwal tail`.
+#[derive(Clone, Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub(crate) struct TailArgs {
+    /// The log's directory, or the base directory of an event log.
+    pub(super) dir: PathBuf,
+    /// Start at this record, at the first one, after the last checkpoint, or after the last record.
+    #[arg(long, value_name = "SEQ|first|checkpoint|end", value_parser = parse_start)]
+    pub(super) from: Option<TailFrom>,
+    /// Start at the last N records. Damage among them is reported and skipped.
+    #[arg(long, short = 'n', value_name = "N", default_value_t = 10)]
+    #[arg(conflicts_with_all = ["from", "consumer"])]
+    pub(super) last: u64,
+    /// Only records written at or after this time: 2026-12-18, "2026-12-18 03:00",
+    /// 2026-12-18T03:00:00+01:00, or an age such as 15m. A time without an offset is UTC.
+    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(conflicts_with_all = ["from", "last", "consumer"])]
+    pub(super) since: Option<u64>,
+    /// Print the records that this consumer has not committed, and commit them. A missing consumer
+    /// is created at the first record.
+    #[arg(long, value_name = "NAME")]
+    pub(super) consumer: Option<String>,
+    /// Print JSON records and bookmarks, and commit only the bookmarks that a program writes back
+    /// to standard input. It gets each record at least once.
+    #[arg(long, requires = "consumer", conflicts_with_all = ["last", "since"])]
+    acks: bool,
+    /// Like --acks, but start right after the bookmark that the program has stored, so that it gets
+    /// each record exactly once. With none, start at the first record, or at --from. If the option
+    /// is repeated, the last one counts.
+    #[arg(long, value_name = "BOOKMARK|none", value_parser = parse_stored)]
+    #[arg(requires = "consumer", conflicts_with_all = ["last", "since"])]
+    #[arg(overrides_with = "bookmark")]
+    pub(super) bookmark: Option<Stored>,
+    /// Keep running, and print each new record once it is durable.
+    #[arg(long, short)]
+    pub(crate) follow: bool,
+    #[command(flatten)]
+    pub(super) style: StyleArgs,
+    /// The shard, if the directory holds several logs.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub(super) shard: u16,
+}
+
+impl TailArgs {
+    /// Fails if the options contradict each other.
+    pub(super) fn check(&self) -> Result<(), String> {
+        if self.consumer.is_some() && self.from.is_some() && self.bookmark != Some(Stored::None) {
+            let told = "a consumer continues where it left off, so remove --from; to start \
+                        elsewhere, move it with `ringwal consumers --reset`, or if its sink stores \
+                        bookmarks, pass --bookmark none";
+            return Err(told.to_owned());
+        }
+        if self.has_acks() && !self.style.may_be_json() {
+            let told = "--acks and --bookmark print lines of JSON; remove --framing, and leave out \
+                        --format or choose jsonl";
+            return Err(told.to_owned());
+        }
+        self.style.check()
+    }
+
+    /// Whether the sink says what is committed.
+    pub(super) fn has_acks(&self) -> bool {
+        self.acks || self.bookmark.is_some()
+    }
+
+    /// Whether `--last` says where the output starts.
+    pub(super) fn starts_at_last(&self) -> bool {
+        self.from.is_none() && self.since.is_none() && self.consumer.is_none()
+    }
+}
