@@ -46,8 +46,8 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    /// Prints up to the end of the log, or until it cannot read on. The outer error is one of the
-    /// output, a closed pipe after a signal too. Without it, a bookmark follows the last record.
+    /// Prints up to the end of the log, or until the inner error. A bookmark follows the last
+    /// record, unless the outer error breaks the output off. A signal does so as a closed pipe.
     pub(super) fn print(&self) -> Result<ringwal::Result<()>, Failure> {
         let consumer = self.consumer.lock();
         let mut style = self.args.style.of(consumer.kind());
@@ -64,28 +64,29 @@ impl Printer {
             write_bookmark(&mut out, start).map_err(Failure::Output)?;
         }
         let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-        let mut idle_since = Instant::now();
+        let mut explain_at = Instant::now() + EXPLAIN_AFTER;
         loop {
             let offset = out.offset();
             let read = self.print_part(&mut out, style, end, &waker)?;
             if out.offset() > offset {
-                idle_since = Instant::now();
+                explain_at = Instant::now() + EXPLAIN_AFTER;
             }
             match read {
                 Ok(Poll::Ready(())) => continue,
                 Ok(Poll::Pending) => {}
                 Err(error) => return Ok(Err(error)),
             }
-            if !self.args.follow || idle_since.elapsed() >= EXPLAIN_AFTER {
+            if !self.args.follow || Instant::now() >= explain_at {
                 let consumer = self.consumer.lock();
                 let (next, written) = (consumer.next_seq(), consumer.written_seq());
                 drop(consumer);
                 explainer.explain(&self.args, next, written.min(end));
+                explain_at = Instant::now() + EXPLAIN_AFTER;
             }
             if !self.args.follow {
                 return Ok(Ok(()));
             }
-            std::thread::park_timeout(EXPLAIN_AFTER);
+            std::thread::park_timeout(explain_at.saturating_duration_since(Instant::now()));
         }
     }
 
