@@ -325,8 +325,8 @@ impl Log {
     /// # Errors
     ///
     /// If the log has another record at that position, or ends before it: [`Error::Diverged`] if
-    /// its history shows the last record in common, and otherwise [`Error::Unmatched`]. Also the
-    /// errors of [`tail`](Self::tail).
+    /// its history shows where the two part, as after a cut, and [`Error::Unmatched`] if not, as
+    /// after a restore or a failover. Otherwise as [`tail`](Self::tail).
     pub fn tail_after(&self, position: Position) -> Result<Tail> {
         self.require_own_process()?;
         self.consumers().tail_after(position)
