@@ -172,11 +172,3 @@ use test_helpers::short_or_full;
 #[cfg(all(doctest, feature = "machine"))]
 #[doc = include_str!("../README.md")]
 struct Readme;
-
-pub(crate) fn knob(name: &str, default: u64) -> u64 {
-    static ALL: std::sync::LazyLock<std::collections::HashMap<String, u64>> =
-        std::sync::LazyLock::new(|| {
-            std::env::vars().filter_map(|(k, v)| Some((k, v.parse().ok()?))).collect()
-        });
-    ALL.get(name).copied().unwrap_or(default)
-}

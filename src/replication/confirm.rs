@@ -180,6 +180,8 @@ pub(super) struct Wait<'a> {
     log: &'a Consumers,
     name: &'a str,
     key: usize,
+    /// Another wait for this record or an earlier one had no outcome when this one began.
+    pub(super) is_behind_another: bool,
     is_watched: bool,
     _sync: Option<SyncRequest<'a>>,
 }
@@ -199,6 +201,7 @@ impl<'a> Wait<'a> {
         let seq = if seq == Seq::NONE { log.appended_seq()? } else { seq };
         let _sync = log.request_sync(seq)?;
         let mut state = all.state.lock();
+        let is_behind_another = state.table.first_awaited(name).is_some_and(|first| first <= seq);
         let key = state.table.insert(name, seq, since, deadline);
         // The wait is inserted and settled under one lock, so it misses no acknowledgement.
         if let Some(confirmed) = state.table.connected(name) {
@@ -209,7 +212,7 @@ impl<'a> Wait<'a> {
             drop(state);
             all.request_proof(log, name, Needs::AnyProof);
         }
-        Ok(Wait { all, log, name, key, is_watched: false, _sync })
+        Ok(Wait { all, log, name, key, is_behind_another, is_watched: false, _sync })
     }
 
     /// The outcome; until there is one, `waker` is called when it arrives.

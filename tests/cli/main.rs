@@ -38,8 +38,8 @@ mod operator;
 mod probe;
 mod reads;
 #[cfg(target_os = "linux")]
-#[cfg(unix)]
 mod replace;
+#[cfg(target_os = "linux")]
 mod restarts;
 mod round_trip;
 mod shards;

@@ -124,11 +124,7 @@ impl Consumers {
         };
         let last_seq = match copy.confirmation {
             Confirmation::Confirmed if cursor.seq >= wanted.get() => {
-                if crate::knob("VIEW", 1) == 0 {
-                    Seq::new(cursor.seq)
-                } else {
-                    self.0.view(TailFrom::First)?.last_common(&cursor)
-                }
+                self.0.view(TailFrom::First)?.last_common(&cursor)
             }
             Confirmation::Confirmed | Confirmation::Unconfirmed => Seq::NONE,
             Confirmation::Superseded => {

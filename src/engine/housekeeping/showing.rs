@@ -125,9 +125,8 @@ impl Showing {
         }
         // The next batch has stated this watermark before it could be shown. A wake-up for each
         // batch of such a log would only slow its appends down.
-        if has_advanced && durable <= proven && !is_awaited && crate::knob("LAZY", 500) > 0 {
-            let _ = BUSY_PAUSE;
-            return Some(now + Duration::from_micros(crate::knob("LAZY", 500)));
+        if has_advanced && durable <= proven && !is_awaited {
+            return Some(now + BUSY_PAUSE);
         }
         shared.watermarks.follow(durable + 1, self.waker.clone());
         (shared.shown_watermark() != current).then_some(now)

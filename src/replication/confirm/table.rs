@@ -88,8 +88,7 @@ impl Entry {
         // trip, and a copy that is down is soon polled at the lowest rate.
         match self.connected {
             Some(_) => PAUSE_MAX,
-            None => (now().duration_since(self.active_at) / 16)
-                .clamp(PAUSE_MIN.min(Duration::from_micros(crate::knob("POLL", 250))), PAUSE_MAX),
+            None => (now().duration_since(self.active_at) / 16).clamp(PAUSE_MIN, PAUSE_MAX),
         }
     }
 }

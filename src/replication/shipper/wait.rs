@@ -107,11 +107,17 @@ impl WalShipper {
         let started = now();
         let waker = waker_of(thread::current());
         let mut wait = Wait::begin(&self.confirmations, &self.consumers, name, seq, None)?;
-        // `None` until the first poll, which is this thread's: the copy may have the record now.
-        let mut is_watched = None;
+        // `None` until this thread has to sleep.
+        let mut is_watched: Option<bool> = None;
         loop {
             let left = timeout.saturating_sub(now().duration_since(started));
-            if (is_watched != Some(true) || left.is_zero()) && wait.outcome(&waker).is_pending() {
+            // The first poll is this thread's, because the copy may have the record now. That is
+            // unlikely behind another wait, and each appender of a batch would read the same files.
+            let polls = match is_watched {
+                None => !wait.is_behind_another,
+                Some(is_watched) => !is_watched,
+            };
+            if (polls || left.is_zero()) && wait.outcome(&waker).is_pending() {
                 wait.poll();
             }
             if let Poll::Ready(outcome) = wait.outcome(&waker) {
