@@ -243,11 +243,19 @@ pub(crate) fn bulk(setup: &Setup) -> Outcome<Vec<Figure>> {
 }
 
 pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
+    let links = [Link::Tcp(Duration::ZERO), Link::Commands { is_always_direct: false }];
+    let one = |link| measure::<RECORD_BYTES>(setup, LATENCY_FILE_BYTES, link, median_of_one);
+    let [limit, own, ship] =
+        interleave([&|_| limit::latency(setup), &|_| one(links[0]), &|_| one(links[1])])?;
     let name = "median latency of one appender through `ringwal ship`";
-    let times = latencies_of_one(setup, FEW_ROUNDS, Link::Commands { is_always_direct: false })?;
-    let name = format!("{name}, of the limit");
-    let ratio = report(&name, "µs", &times);
-    Ok(vec![Figure::new(name, ratio, Bound::Cost(8.0))])
+    let of_limit = format!("{name}, of the limit");
+    let ratio = report(&of_limit, "µs", &[limit, Samples(ship.0.clone())]);
+    report(&format!("{name}, of an own shipper"), "µs", &[own, ship]);
+
+    let many = |link| measure::<RECORD_BYTES>(setup, THREADS_FILE_BYTES, link, mean_of_threads);
+    let times = interleave([&|_| many(links[0]), &|_| many(links[1])])?;
+    report("mean latency of 16 threads through `ringwal ship`, of an own shipper", "µs", &times);
+    Ok(vec![Figure::new(of_limit, ratio, Bound::Cost(4.0))])
 }
 
 /// The limit has no appender that skips the wait, so the baseline is a shipper in this process.

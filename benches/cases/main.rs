@@ -20,6 +20,7 @@
 mod command;
 mod confirmed;
 mod contention;
+mod delay;
 mod failover;
 mod files;
 mod large;
@@ -65,7 +66,7 @@ fn skip(_: &Setup) -> Outcome<Vec<Figure>> {
 /// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 36] = [
+const CASES: [(&str, Case); 37] = [
     ("loads", loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
@@ -79,6 +80,7 @@ const CASES: [(&str, Case); 36] = [
     ("ingest-consumer", unattended::ingest_with_consumer),
     ("retention", unattended::retention),
     ("backlog", backlog),
+    ("delay", delay::delay),
     ("held-segments", unattended::held_segments),
     ("follower", shipping::follower),
     ("lag", shipping::lag),
@@ -107,7 +109,8 @@ const CASES: [(&str, Case); 36] = [
 /// Runs a step of a case in a child process, given an amount and a directory.
 type Child = fn(&str, u64, &Path) -> Outcome<()>;
 
-const CHILDREN: [(&str, Child); 3] = [
+const CHILDREN: [(&str, Child); 4] = [
+    (delay::CHILD, delay::child),
     (machine::keys::CHILD, machine::keys::child),
     (machine::process::CHILD, machine::process::child),
     (large::memory::CHILD, large::memory::child),
