@@ -8,7 +8,7 @@ use crate::{DisplacedCursor, Log, Replaced};
 const AFTER_RESTORE: &str = "\
 next:     Start the service. Run its archiver once with --take-over. If a standby's follower stops,
           run it once with --start-anew. A sink keeps its bookmark, and needs no reset:
-          `consumer_after` tells it which records to undo.";
+          `consumer_after` or `tail --bookmark` tells it which records to undo.";
 
 /// What the copies of a log need once it has been salvaged.
 pub const AFTER_SALVAGE: &str = "\

@@ -294,6 +294,22 @@ impl Acknowledged {
 }
 
 #[test]
+fn a_repeated_acknowledgement_writes_nothing() {
+    let writes_in = |requests| {
+        let disk = SimDisk::new(1);
+        let log = builder().open_sim(&disk).unwrap();
+        let mut show = log.showing_sim();
+        log.append("record").unwrap();
+        show();
+        disk.start_trace();
+        ship(&mut follower_on(&SimDisk::new(2)).unwrap(), &mut session_on(&disk), requests);
+        disk.trace().iter().filter(|call| call.contains(ACK)).count()
+    };
+    assert!(writes_in(4) > 0);
+    assert_eq!(writes_in(12), writes_in(4));
+}
+
+#[test]
 fn a_shown_acknowledgement_frees_nothing() {
     let Acknowledged { log, .. } = Acknowledged::new();
     assert_eq!(log.truncate_before(Seq::new(3)).unwrap().held_segments, 2);

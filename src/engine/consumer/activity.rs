@@ -89,9 +89,12 @@ fn role(cursor: &Cursor) -> Option<&'static str> {
     }
 }
 
-/// `None` if the oldest record that the cursor lacks was freed, or it is unknown which that is.
+/// `None` if the oldest record that the cursor lacks was freed, or the log lacks the cursor's own.
 fn lag(view: &View, cursor: &Cursor) -> Result<Option<Duration>> {
-    let Some(common) = view.common(cursor)? else { return Ok(None) };
+    // A consumer that has diverged may have every record of the log, but it has not caught up.
+    let Some(common) = view.common(cursor)?.filter(|common| common.get() == cursor.seq) else {
+        return Ok(None);
+    };
     if common >= view.tail.written_seq() {
         return Ok(Some(Duration::ZERO));
     }

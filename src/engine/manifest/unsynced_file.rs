@@ -19,11 +19,12 @@ pub(crate) struct UnsyncedFile {
     storage: Arc<dyn Storage>,
     name: String,
     file: Option<Box<dyn StorageFile>>,
+    content: Vec<u8>,
 }
 
 impl UnsyncedFile {
     pub(crate) fn new(storage: Arc<dyn Storage>, name: String) -> UnsyncedFile {
-        UnsyncedFile { storage, name, file: None }
+        UnsyncedFile { storage, name, file: None, content: Vec::new() }
     }
 
     /// Whether other processes can read what was last written.
@@ -33,6 +34,11 @@ impl UnsyncedFile {
 
     /// Replaces the content with as many `bytes` as before. After a failure, there is no file.
     pub(crate) fn write(&mut self, bytes: &[u8]) {
+        // An idle follower repeats its acknowledgement, which must not keep the disk busy.
+        if self.exists() && self.content == bytes {
+            return;
+        }
+        bytes.clone_into(&mut self.content);
         if self.try_write(bytes).is_err() {
             self.remove();
         }

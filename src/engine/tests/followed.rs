@@ -144,7 +144,7 @@ fn only_a_log_with_default_options_switches_for_a_tail() {
     let looks = |options: fn(Builder) -> Builder| {
         let dir = tempfile::tempdir().unwrap();
         let log = options(Log::builder(dir.path())).open().unwrap();
-        // Three share the directory's locks: this test, the shown watermark, and such a log's check.
+        // This test and the shown watermark share the locks, and so does the check of such a log.
         let looks = Arc::strong_count(&TailLocks::of(&*log.inner.storage).unwrap()) > 2;
         (looks, log.backend().direct_io && log.backend().may_cache)
     };

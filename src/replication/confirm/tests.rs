@@ -36,7 +36,7 @@ fn observed(
 }
 
 #[test]
-fn waiting_threads_read_the_cursor_once_and_then_share_one_poll() {
+fn only_the_first_waiting_thread_reads_the_cursor_and_then_all_share_one_poll() {
     const THREADS: usize = 8;
     let (dir, (sender, readers)) = (tempfile::tempdir().unwrap(), mpsc::channel());
     let (_log, consumers) = observed(&dir, 1, move |name| {
@@ -56,13 +56,13 @@ fn waiting_threads_read_the_cursor_once_and_then_share_one_poll() {
             assert!(started.elapsed() < LONG, "the confirmation thread does not poll");
             let reader = readers.recv_timeout(LONG).unwrap();
             match reader.name() {
-                Some("ringwal-confirm") => polls += usize::from(reads.len() == THREADS),
+                Some("ringwal-confirm") => polls += usize::from(!reads.is_empty()),
                 _ => *reads.entry(reader.id()).or_insert(0) += 1,
             }
         }
         assert_eq!(shipper.acknowledge(NAME, Seq::NONE, Seq::FIRST, 0), None);
     });
-    assert_eq!(reads.into_values().collect::<Vec<_>>(), [1; THREADS]);
+    assert_eq!(reads.into_values().collect::<Vec<_>>(), [1]);
 }
 
 /// Sends its number when it is woken.

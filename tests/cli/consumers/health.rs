@@ -86,6 +86,19 @@ fn a_replica_does_not_know_whether_a_consumer_of_its_leader_is_open() {
 }
 
 #[test]
+fn a_consumer_that_has_diverged_has_not_caught_up() {
+    let (_parent, dir) = new_dir();
+    let log = Log::open(&dir).unwrap();
+    let first = log.append("one").unwrap();
+    log.append("two").unwrap();
+    log.consumers().set("billing", ConsumerOptions::new().start(TailFrom::END)).unwrap();
+    log.truncate_after(first).unwrap();
+    log.close().unwrap();
+    assert_eq!(json(0, "stat", &dir)["consumers"][0]["lag_seconds"], Value::Null);
+    assert!(stdout(&expect(0, "stat", &dir)).contains("lost or diverged"));
+}
+
+#[test]
 fn each_shard_has_its_own_owner_of_a_name() {
     let Some((_parent, dir)) = watched_log("each_shard_has_its_own_owner") else { return };
     let other = Log::builder(&dir).shard(ShardId::new(1)).open().unwrap();

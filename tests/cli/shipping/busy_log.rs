@@ -134,9 +134,9 @@ fn a_gap_before_the_first_record_is_explained_and_retried_unless_once() {
     // No process can be paused at the right moment, so a file has such a leader's replies: the
     // welcome, the gap, and the end of the session.
     let identity = Log::builder(&leader).consumers().identity().unwrap().to_bytes();
-    let welcome = [&identity[..], &[1, 0]].concat();
+    let welcome = [&identity[..], &[2, 0]].concat();
     let fetch = (1 << 32) + 1;
-    let replies = [frame(129, 2, &welcome), frame(133, fetch, &[9; 8]), frame(136, fetch + 1, &[])];
+    let replies = [frame(129, 3, &welcome), frame(133, fetch, &[9; 8]), frame(136, fetch + 1, &[])];
     let file = parent.path().join("replies");
     std::fs::write(&file, replies.concat()).unwrap();
     let script = r#"test -e "$0.off" && exec "$@"; cat "$0"; cat >"$0.requests""#;

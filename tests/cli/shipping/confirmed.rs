@@ -33,7 +33,8 @@ fn a_lone_writer_is_confirmed_without_the_idle_watermark() {
 fn a_write_is_confirmed_without_a_sync_of_state_or_of_the_cursor() {
     let (_parent, leader) = new_dir();
     let log = Log::builder(&leader).note_after(None).open().unwrap();
-    if log.backend().is_remote {
+    let filesystem = &log.backend().filesystem;
+    if !["ext", "xfs", "btrfs", "tmpfs", "overlay"].iter().any(|it| filesystem.starts_with(it)) {
         support::skipped!(
             "a_write_is_confirmed_without_a_sync_of_state_or_of_the_cursor: no local disk"
         );

@@ -12,7 +12,9 @@ fn advised_options(mut sink: Sink, cause: &str) -> String {
     assert_eq!(sink.line(), None);
     let output = sink.wait();
     assert_fails(&output, 1, &[cause, "\nnext: "]);
-    stderr(&output).rsplit_once(" with ").unwrap().1.trim().to_owned()
+    let said = stderr(&output);
+    let options = said.rsplit_once(" with ").unwrap().1;
+    options.split(',').next().unwrap().trim().to_owned()
 }
 
 #[test]

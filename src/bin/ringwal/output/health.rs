@@ -88,6 +88,7 @@ impl Consumer {
         match self.activity.lag {
             Some(Duration::ZERO) => "caught up".to_owned(),
             Some(lag) => format!("{:#} behind", HumanDuration(lag)),
+            None if self.activity.failure.is_none() => "lost or diverged".to_owned(),
             None => "unknown time behind".to_owned(),
         }
     }

@@ -26,9 +26,9 @@ Examples:
   # The same for a program, which writes back each bookmark once it has processed the records.
   mkfifo acks && ringwal tail /var/lib/app/log --consumer billing --acks < acks | my-sink > acks
 
-Only durable records are printed. A record appears once the writer has synced it and has then
-written another batch, been idle for a second, or closed the log. By default, that takes about a
-second at most. Standard error names the records that are withheld; `ringwal dump` prints them.
+Only durable records are printed. On Linux, a writer shows them to --follow at once. Otherwise the
+last ones appear with its next batch, after an idle second, or when it closes the log. Standard
+error names the records that are withheld; `ringwal dump` prints them.
 
 Without --follow, tail ends with the records that were written when it began. With --since, standard
 error says if records of that time may have been freed.
@@ -56,7 +56,8 @@ any other line, and 0 after a signal.
 With --bookmark, the program stores each bookmark in one transaction with the effects of the records
 before it, and then writes it back. If a restore or a failover has lost some of those records, the
 first lines are {\"undo_after\":SEQ} and a bookmark: the program undoes the records after SEQ in
-that bookmark's transaction.
+that bookmark's transaction. With --bookmark none, the first line is the bookmark of the start,
+which replaces any that the program has.
 
 SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
 for 2 seconds or a second signal arrives over 50 ms later. A kill or a crash can tear the last
