@@ -16,7 +16,7 @@ use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for};
 
 const RECORD_BYTES: usize = 1024;
 const ROUNDS: usize = 5;
-const RATES_MB: [u64; 3] = [10, 60, 80];
+const RATES_MB: [u64; 4] = [10, 35, 60, 80];
 /// The segments of a new log grow during this time, which is not measured.
 const WARM_UP: Duration = Duration::from_millis(500);
 const TIME: Duration = Duration::from_secs(2);
@@ -49,7 +49,7 @@ pub(crate) fn standby(setup: &Setup) -> Outcome<Vec<Figure>> {
             ],
         )?;
         let ratio = report(&name, [&alone, &default, &direct]);
-        if rate == RATES_MB[2] {
+        if Some(&rate) == RATES_MB.last() {
             figures.push(Figure::new(name, ratio, Bound::AtMost(APPEND_GOAL)));
         }
     }
