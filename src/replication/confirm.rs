@@ -118,6 +118,13 @@ impl Confirmations {
 
     /// Looks for whatever ends a wait for `name`, and returns the wakers to call.
     fn poll(&self, log: &Consumers, name: &str) -> Vec<Waker> {
+        let wakers = self.end_waits(log, name);
+        // As for a connected copy. Otherwise its appenders split into groups that take turns.
+        log.expect_appends(wakers.len());
+        wakers
+    }
+
+    fn end_waits(&self, log: &Consumers, name: &str) -> Vec<Waker> {
         let Some(first) = self.first_awaited(name) else { return Vec::new() };
         // This comes first, so that a cut before the end is reported as such.
         let usable = log.check_open();
