@@ -153,6 +153,14 @@ fn mean_of_threads(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Ack
     appenders::mean_of_threads(|record| append_confirmed(log, shipper, record))
 }
 
+/// [`mean_of_threads`], once `ship` has read the prepared segment.
+fn mean_after_first(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {
+    let first = append_confirmed(log, shipper, &numbered::<RECORD_BYTES>(0))?;
+    let (mean, mut acknowledged) = mean_of_threads(log, shipper)?;
+    acknowledged.push((first, 0));
+    Ok((mean, acknowledged))
+}
+
 /// Appends per second. Each task waits for its record before it appends the next.
 fn rate_of_tasks(log: &Log, shipper: Option<&WalShipper>) -> Outcome<(f64, Acknowledged)> {
     let (runtime, start) = (tokio::runtime::Builder::new_multi_thread().build()?, Instant::now());
@@ -252,7 +260,7 @@ pub(crate) fn ship(setup: &Setup) -> Outcome<Vec<Figure>> {
     let ratio = report(&of_limit, "µs", &[limit, Samples(ship.0.clone())]);
     report(&format!("{name}, of an own shipper"), "µs", &[own, ship]);
 
-    let many = |link| measure::<RECORD_BYTES>(setup, THREADS_FILE_BYTES, link, mean_of_threads);
+    let many = |link| measure::<RECORD_BYTES>(setup, THREADS_FILE_BYTES, link, mean_after_first);
     let times = interleave([&|_| many(links[0]), &|_| many(links[1])])?;
     report("mean latency of 16 threads through `ringwal ship`, of an own shipper", "µs", &times);
     Ok(vec![Figure::new(of_limit, ratio, Bound::Cost(4.0))])

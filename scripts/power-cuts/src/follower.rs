@@ -1,5 +1,5 @@
 //! A tail in another process that comes and goes, so that a log on a slow disk switches between
-//! direct I/O and the page cache. It tells which records it has seen, and no power cut may undo one.
+//! direct I/O and the page cache. It reports each record that it sees, which no cut may undo.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;

@@ -123,8 +123,8 @@ fn cannot_resume(error: Error, seq: Seq, dir: &Path) -> Failure {
         Error::Unmatched { .. } => Failure::Advised(format!(
             "the log lacks record {seq} of this bookmark, and cannot tell which of its records the \
              sink has; the bookmark may be another log's or shard's\n\
-             next: find the first record that the sink lacks with `ringwal dump {}`, and delete any \
-             that it has from that number on; then run once with --bookmark none --from SEQ",
+             next: find the first record that the sink lacks with `ringwal dump {}`, and delete \
+             any that it has from that number on; then run once with --bookmark none --from SEQ",
             log_arguments(dir)
         )),
         error => error.into(),
