@@ -81,7 +81,7 @@ suites_of() {
             echo lib history::
             echo facades failover::
             echo archive
-            echo simulation shipping:: recycling_replica::
+            echo simulation shipping:: recycling_replica:: shown::
             ;;
         consumers)
             echo simulation consumers::

@@ -310,6 +310,30 @@ fn a_repeated_acknowledgement_writes_nothing() {
 }
 
 #[test]
+fn an_incomplete_replica_is_not_shown_as_confirmed() {
+    let confirmed_after = |requests| {
+        let disk = SimDisk::new(1);
+        let log = builder().open_sim(&disk).unwrap();
+        let mut show = log.showing_sim();
+        // An update ends with its segment. The replica is incomplete until it has the checkpoint.
+        for _ in 0..3 {
+            log.append("record").unwrap();
+            log.rotate().unwrap();
+        }
+        log.checkpoint(Seq::new(3), "state").unwrap();
+        log.append("record").unwrap();
+        show();
+        let mut session = session_on(&disk);
+        ship(&mut follower_on(&SimDisk::new(2)).unwrap(), &mut session, requests);
+        disk.content(ACK).and(position(&log))
+    };
+    let mut confirmed = BTreeSet::from_iter((1..12).filter_map(confirmed_after));
+    // The replica may acknowledge record 3 on its own.
+    confirmed.remove(&3);
+    assert_eq!(confirmed, BTreeSet::from([0, 4]));
+}
+
+#[test]
 fn a_shown_acknowledgement_frees_nothing() {
     let Acknowledged { log, .. } = Acknowledged::new();
     assert_eq!(log.truncate_before(Seq::new(3)).unwrap().held_segments, 2);
