@@ -2,8 +2,8 @@
 # Static checks: format, clippy and documentation for each set of features, clippy for macOS and
 # Windows, the public API, linters for scripts, and the files that only long runs use.
 #
-#   ci/check.sh full       also lints the tests with fewer features, and for macOS
-#   ci/check.sh platforms  only lints the library and the command for macOS and Windows
+#   ci/check.sh full       also lints the tests with fewer features
+#   ci/check.sh platforms  only lints for macOS and Windows
 #   ci/check.sh scripts    checks only what needs no Rust
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -74,7 +74,8 @@ clippy_for() {
 }
 
 lint_platforms() {
-    clippy_for "$macos" "$targets"
+    # With the tests, because the README's test command must compile on a Mac.
+    clippy_for "$macos" --all-targets
     clippy_for "$windows" --lib
 }
 

@@ -12,11 +12,6 @@ use crate::rounds::Outcome;
 
 /// A new log with one zero-filled segment of `bytes`, and otherwise default options. It has no
 /// spare, whose preparation would run during the measurement.
-pub(crate) fn prepared_log(dir: &Path, bytes: usize) -> Outcome<Log> {
-    Ok(prepared_builder(dir, bytes).open()?)
-}
-
-/// The options of [`prepared_log`].
 pub(crate) fn prepared_builder(dir: &Path, bytes: usize) -> Builder {
     let builder = Log::builder(dir).segment_bytes(bytes as u64).first_segment_bytes(bytes as u64);
     builder.spare_segments(0).preallocate(Some(Blocks::Written))

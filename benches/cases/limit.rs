@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use ringwal::Log;
 use tokio::runtime::Runtime;
 
-use crate::files::{evict, prepared_file, prepared_log};
+use crate::files::{evict, prepared_builder, prepared_file};
 use crate::process::cpu_seconds;
 use crate::records::{RECORD_BYTES, numbered};
 use crate::rounds::{
@@ -146,7 +146,7 @@ impl Rounds {
 /// Returns the slices of ringwal, and those of the minimal log.
 fn round(setup: &Setup, runtime: &Runtime, tasks: u64) -> Outcome<[Samples<Slice>; 2]> {
     let own_dir = setup.new_dir()?;
-    let own = Load::new(prepared_log(own_dir.path(), FILE_BYTES)?, tasks);
+    let own = Load::new(prepared_builder(own_dir.path(), FILE_BYTES).open()?, tasks);
     let minimal_dir = setup.new_dir()?;
     let path = prepared_file(minimal_dir.path(), "log", FILE_BYTES)?;
     let minimal = Load::new(MinimalLog::open(&path, 0)?.0, tasks);

@@ -37,7 +37,7 @@ mod mounts;
 mod operator;
 mod probe;
 mod reads;
-#[cfg(target_os = "linux")]
+#[cfg(unix)]
 mod replace;
 #[cfg(target_os = "linux")]
 mod restarts;

@@ -1,6 +1,8 @@
 //! The commands that replace a log: what they refuse, what they leave alone, and interruptions.
 
+#[cfg(target_os = "linux")]
 mod interrupted;
+#[cfg(target_os = "linux")]
 mod limits;
 mod readers;
 

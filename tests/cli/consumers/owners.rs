@@ -130,8 +130,7 @@ fn a_consumer_stops_before_a_record_with_a_newline_unless_its_form_is_chosen() {
 
 #[cfg(unix)]
 mod rights {
-    use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
-    use std::os::unix::process::CommandExt;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
     use std::process::Command;
 
     use super::*;
@@ -167,6 +166,9 @@ mod rights {
     #[test]
     #[cfg(target_os = "linux")]
     fn the_writer_can_read_the_cursor_of_another_user_even_from_outside_the_logs_group() {
+        use std::os::unix::fs::chown;
+        use std::os::unix::process::CommandExt;
+
         const WRITER: u32 = 4711;
         const READER: u32 = 4712;
         const READERS: u32 = 4713;

@@ -1,6 +1,5 @@
 //! The waits of the other kinds of log.
 
-use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -286,7 +285,7 @@ impl Subject for crate::machine::Durable<Ids> {
 
     fn panic(&self, _: &Arc<Service>) -> bool {
         let error = self.execute(&None).unwrap_err();
-        assert_matches!(error, Error::Machine(crate::MachineError::Panicked { .. }));
+        std::assert_matches!(error, Error::Machine(crate::MachineError::Panicked { .. }));
         true
     }
 
