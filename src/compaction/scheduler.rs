@@ -103,7 +103,7 @@ impl Scheduler {
             {
                 self.attempt(store, pressure);
             } else {
-                // After the owner has mended the cause and compacted, no attempt may follow.
+                // After the owner has removed the cause and compacted, no attempt may follow.
                 self.show_failing(false);
                 if space.has_held() && !store.is_due(pressure) {
                     // Compaction waits for a consumer, so the writers are not outpacing it.

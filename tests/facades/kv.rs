@@ -320,6 +320,15 @@ fn a_damaged_value_is_an_error_that_names_the_place() {
     });
 }
 
+#[cfg(feature = "metrics")]
+pub(crate) fn is_compaction_failing(
+    recorder: &metrics_exporter_prometheus::PrometheusRecorder,
+) -> bool {
+    let scraped = recorder.handle().render();
+    let line = scraped.lines().find(|it| it.starts_with("ringwal_compaction_failing{"));
+    line.unwrap().ends_with(" 1")
+}
+
 /// Replaces bytes in the one segment that has them.
 pub(crate) fn damage(dir: &Path, from: &[u8], to: &[u8]) -> std::path::PathBuf {
     use std::io::{Seek, SeekFrom, Write};

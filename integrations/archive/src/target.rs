@@ -12,8 +12,8 @@ pub enum Target {
     Seq(Seq),
     /// Before the first batch that is later than this time, in nanoseconds since the Unix epoch.
     /// A batch has its [wall-clock time](ringwal::replication::History::wall_time_of), and a
-    /// [notice](crate::Archive::on_notice) says if that is in doubt. If the log's clock was set back across
-    /// that time, the restore ends at one of the crossings.
+    /// [notice](crate::Archive::on_notice) says if that is in doubt. If the log's clock was set
+    /// back across that time, the restore ends at one of the crossings.
     /// A batch that the store had received a minute before this time is never later than it.
     /// Another notice names an earlier timeline that had other records at this time.
     ///

@@ -94,8 +94,8 @@ pub(crate) fn make_space(
         storage.remove(&spare)?;
     }
     ballast::release_if_needed(storage)?;
-    // The log may have no ballast. An emergency file gets most of its space back
-    // when the log is open. The one for compaction has the first name, and goes last.
+    // The log may have no ballast. An emergency file gets most of its space back when the log is
+    // open. The one for compaction has the first name, and goes last.
     let mut emergency = storage.list()?;
     emergency.retain(|name| is_emergency(shard, name) && !ballast::owns(name));
     emergency.sort_unstable();

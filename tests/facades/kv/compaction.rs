@@ -418,11 +418,7 @@ fn a_gauge_is_set_until_a_failing_compaction_is_mended_or_closed() {
         let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
         let builder = DataWal::builder(dir.path()).segment_bytes(support::sixteen_units());
         let store = metrics::with_local_recorder(&recorder, || builder.open()).unwrap();
-        let is_set = || {
-            let scraped = recorder.handle().render();
-            let line = scraped.lines().find(|it| it.starts_with("ringwal_compaction_failing{"));
-            line.unwrap().ends_with(" 1")
-        };
+        let is_set = || super::is_compaction_failing(&recorder);
         store.put("bad", "needle in the file").unwrap();
         assert!(!is_set());
         damage(dir.path(), b"needle", b"nEEdle");

@@ -95,3 +95,24 @@ fn damage_that_stops_compaction_names_the_stream_and_index_and_does_not_block_wr
     streams.compact().unwrap();
     assert!(streams.stats().unwrap().log_bytes < 3 * segment_bytes);
 }
+
+#[test]
+#[cfg(feature = "metrics")]
+fn a_gauge_is_set_until_the_damage_that_stops_compaction_is_truncated() {
+    let dir = tempfile::tempdir().unwrap();
+    let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let builder = Streams::builder(dir.path()).segment_bytes(support::sixteen_units());
+    let builder = builder.cache_bytes(0);
+    let streams = metrics::with_local_recorder(&recorder, || builder.open()).unwrap();
+    let (idle, active) = (streams.stream("idle").unwrap(), streams.stream("active").unwrap());
+    idle.append("a needle").unwrap();
+    assert!(!crate::kv::is_compaction_failing(&recorder));
+    damage(dir.path(), b"needle", b"nEEdle");
+    support::repeat_while(|| {
+        active.truncate_before(active.append([7; 4000]).unwrap()).unwrap();
+        !crate::kv::is_compaction_failing(&recorder)
+    });
+    idle.truncate_before(idle.append("sound").unwrap()).unwrap();
+    streams.compact().unwrap();
+    support::poll_until(|| !crate::kv::is_compaction_failing(&recorder));
+}

@@ -141,7 +141,7 @@ fn print_report(done: &Repair, args: &RepairArgs) -> Result<(), Failure> {
             Some(*last.end()),
         );
         print(format_args!(
-            "next:     repair the rest from another copy, or from its export with {range}\n\
+            "next:     repair the lost records from another copy, or from its export with {range}\n\
              or else:  ringwal salvage {dir} --dry-run\n"
         ))?;
     }

@@ -24,7 +24,7 @@ Examples:
   # What is new since the last such call.
   ringwal tail /var/lib/app/log --consumer audit
   # The same for a program, which writes back each bookmark once it has processed the records.
-  mkfifo acks && ringwal tail /var/lib/app/log --consumer billing --acks < acks | my-sink > acks
+  mkfifo pipe && my-sink < pipe | ringwal tail /var/lib/app/log --consumer billing --acks > pipe
 
 Only durable records are printed. On Linux, a writer shows them to --follow at once. Otherwise the
 last ones appear with its next batch, after an idle second, or when it closes the log. Standard
