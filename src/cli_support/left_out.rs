@@ -32,7 +32,7 @@ pub fn require_one_shard(dir: &Path) -> Result<(), String> {
     let Ok(shards) = ShardSet::of(dir) else { return Ok(()) };
     match list(shards.logs().iter().map(ShardId::to_string)) {
         Some(listed) if shards.logs().len() > 1 => Err(format!(
-            "{} has shard {listed}, and this command takes only one; run it for each, with \
+            "{} has shards {listed}, and this command takes only one; run it for each, with \
              --shard N",
             dir.display()
         )),

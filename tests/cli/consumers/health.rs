@@ -75,6 +75,7 @@ fn a_follower_is_open_until_it_is_killed_and_then_falls_behind() {
 fn a_replica_does_not_know_whether_a_consumer_of_its_leader_is_open() {
     let (parent, dir) = new_dir();
     append("one\n", &dir);
+    expect(0, "tail --consumer billing", &dir);
     let _open = Log::builder(&dir).consumer("billing").unwrap();
     let replica = parent.path().join("replica");
     let leader = dir.to_str().unwrap();
@@ -83,6 +84,7 @@ fn a_replica_does_not_know_whether_a_consumer_of_its_leader_is_open() {
     let shown = first(&replica, "", "leader_consumers", &["name", "role", "open"]);
     assert_eq!(shown, value!(["billing", "application", null]));
     assert_both_say(&replica, "application, unknown whether open");
+    assert_both_say(&replica, "caught up with this replica");
 }
 
 #[test]
@@ -96,6 +98,22 @@ fn a_consumer_that_has_diverged_has_not_caught_up() {
     log.close().unwrap();
     assert_eq!(json(0, "stat", &dir)["consumers"][0]["lag_seconds"], Value::Null);
     assert!(stdout(&expect(0, "stat", &dir)).contains("lost or diverged"));
+}
+
+#[test]
+fn stat_names_a_consumer_that_damage_has_stopped_and_the_command_that_says_more() {
+    for damaged in ["consumer-billing.cursor", "wal-00000000000000000002.seg"] {
+        let (_parent, dir) = new_dir();
+        append("one\n", &dir);
+        expect(0, "tail --consumer billing", &dir);
+        append("two\n", &dir);
+        append("three\n", &dir);
+        let bytes = fs::read(dir.join(damaged)).unwrap().len();
+        fs::write(dir.join(damaged), vec![7; bytes]).unwrap();
+        let said = stdout(&run(&["stat"], &dir));
+        assert!(said.contains("cannot be read; see `ringwal consumers"), "{damaged}: {said}");
+        expect(1, "consumers", &dir);
+    }
 }
 
 #[test]
@@ -232,4 +250,37 @@ fn the_next_segment_fits_exactly_if_the_writer_gets_it() {
             assert_eq!(fits(), value!([expected, expected]), "{halves}");
         }
     }
+}
+
+#[test]
+fn a_stopped_log_may_get_a_segment_that_is_smaller_than_its_last() {
+    let Some(root) = with_own_mounts("a_stopped_log_may_get_a_segment_that_is_smaller") else {
+        return;
+    };
+    let disk = Disk::new(&root);
+    let dir = disk.0.join("log");
+    expect(0, "append --generate 45 --size 120000 --segment-bytes 2MiB --window 1", &dir);
+    disk.resize(disk.used_bytes() + (3 << 19));
+    assert_eq!(json(0, "stat", &dir)["next_segment_fits"], Value::Null);
+    append("one\n", &dir);
+}
+
+#[test]
+fn the_next_segment_does_not_fit_without_an_inode() {
+    let Some(root) = with_own_mounts("the_next_segment_does_not_fit_without_an_inode") else {
+        return;
+    };
+    let disk = Disk::new(&root);
+    disk.mount(&["-o", "remount,nr_inodes=64"]);
+    let dir = disk.0.join("log");
+    append("one\n", &dir);
+    expect(0, "consumers --set billing", &dir);
+    let filler = |number: u32| disk.0.join(number.to_string());
+    let files = (0..64).find(|&number| fs::write(filler(number), "").is_err()).unwrap();
+    assert_both_say(&dir, "but no inode; the next segment does not fit");
+    assert_exit(&run_with(&["append"], &dir, b"two\n"), 1);
+
+    (0..files).for_each(|number| fs::remove_file(filler(number)).unwrap());
+    assert_both_say(&dir, "free; the next segment fits");
+    append("two\n", &dir);
 }

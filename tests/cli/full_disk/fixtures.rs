@@ -65,7 +65,7 @@ impl Disk {
         used_kib.parse::<u64>().unwrap() << 10
     }
 
-    fn mount(&self, args: &[&str]) {
+    pub(crate) fn mount(&self, args: &[&str]) {
         assert_exit(&Command::new("mount").args(args).arg(&self.0).output().unwrap(), 0);
     }
 

@@ -55,7 +55,7 @@ fn without_the_option_every_command_names_the_other_shards_once_or_is_refused() 
                 let done = command(parent.path(), &format!("{line}{option}")).output().unwrap();
                 if option.is_empty() && NEED_A_SHARD.contains(&line) {
                     assert_exit(&done, 2);
-                    assert!(stderr(&done).contains("has shard 0, 1, 2, 3, and"), "{done:?}");
+                    assert!(stderr(&done).contains("has shards 0, 1, 2, 3, and"), "{done:?}");
                     assert_eq!(stdout(&done), "");
                     let mut named = command(parent.path(), &format!("{line} --shard 0"));
                     assert_exit(&named.output().unwrap(), 0);

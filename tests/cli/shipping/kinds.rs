@@ -98,12 +98,12 @@ fn ship_needs_a_shard_if_the_directory_has_several() {
     for shard in [0, 3] {
         Log::builder(&leader).shard(ShardId::new(shard)).open().unwrap().append("one").unwrap();
     }
-    assert_says(&once(&replica, &leader), 2, "has shard 0, 3, and this command takes only one");
+    assert_says(&once(&replica, &leader), 2, "has shards 0, 3, and this command takes only one");
     assert_eq!(Log::builder(&leader).consumers().list().unwrap().len(), 0);
     assert!(!replica.join("state").exists());
     let mut named = follow_via(&replica, &["--once"], &[], &leader);
     assert_exit(&named.args(["--shard", "0"]).output().unwrap(), 0);
-    assert_says(&once(&replica, &leader), 2, "--shard N");
+    assert_says(&once(&replica, &leader), 2, "--shard N for both follow and ship");
 
     let mixed_up = follow_via(&replica, &[], &[], &leader).args(["--shard", "3"]).output().unwrap();
     assert_says(&mixed_up, 2, "another log");

@@ -102,7 +102,7 @@ fn idle_shards_are_restored_to_a_time_as_the_manual_says() {
 fn run_and_status_need_the_option_in_a_directory_with_several_shards() {
     let it = Fixture::local();
     append(&it.path("log"), &[0, 1, 2, 3], "order");
-    it.refuses(2, "run log URL --once", "has shard 0, 1, 2, 3, and");
+    it.refuses(2, "run log URL --once", "has shards 0, 1, 2, 3, and");
     it.exits(0, "run log URL --once --shard 0");
     it.exits(0, "run log URL-2 --once --shard 2");
     it.refuses(2, "status URL --log log", "with --shard N");

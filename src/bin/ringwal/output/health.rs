@@ -49,7 +49,8 @@ impl Health {
             Some(false) => "the next segment does not fit, see \"Full disks\" in the manual",
             None => "it is unknown whether the next segment fits",
         };
-        format!("{} free; {next}", BinaryBytes(free_bytes))
+        let inodes = if self.disk.lacks_inodes { ", but no inode" } else { "" };
+        format!("{} free{inodes}; {next}", BinaryBytes(free_bytes))
     }
 
     /// Adds the fields of the disk to a JSON object.
@@ -83,14 +84,14 @@ impl Consumer {
         format!("{}, {open}", self.activity.role.unwrap_or("unknown role"))
     }
 
-    /// The age of its oldest unprocessed record.
-    pub(crate) fn show_lag(&self) -> String {
-        match self.activity.lag {
-            Some(Duration::ZERO) => "caught up".to_owned(),
-            Some(lag) => format!("{:#} behind", HumanDuration(lag)),
-            None if self.activity.failure.is_none() => "lost or diverged".to_owned(),
-            None => "unknown time behind".to_owned(),
-        }
+    /// The age of its oldest unprocessed record, if that is known.
+    pub(crate) fn show_lag(&self, is_of_leader: bool) -> Option<String> {
+        Some(match self.activity.lag? {
+            // The leader may have records that have not arrived here.
+            Duration::ZERO if is_of_leader => "caught up with this replica".to_owned(),
+            Duration::ZERO => "caught up".to_owned(),
+            lag => format!("{:#} behind", HumanDuration(lag)),
+        })
     }
 
     /// Adds its fields, apart from the name, to a JSON object.

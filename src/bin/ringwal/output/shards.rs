@@ -38,7 +38,8 @@ pub(crate) fn check_default_shard(matches: &ArgMatches) -> Result<(), Failure> {
     let Ok(Some(dir)) = command.try_get_one::<PathBuf>("dir") else { return Ok(()) };
     let dir = log_dir(dir);
     if matches!(name, "export" | "promote" | "demote" | "repair" | "ship") {
-        return require_one_shard(&dir).map_err(Failure::Request);
+        let whose = if name == "ship" { " for both follow and ship" } else { "" };
+        return require_one_shard(&dir).map_err(|refusal| Failure::Request(refusal + whose));
     }
     name_other_shards(&dir, may_create, next_step);
     Ok(())

@@ -72,7 +72,10 @@ impl fmt::Display for Entry<'_> {
         writeln!(f, "next:      record {}, since {}", position.seq().next(), time::show(nanos))?;
         let records = count(info.lag_records, "record");
         let bytes = BinaryBytes(info.lag_bytes);
-        writeln!(f, "lag:       {records}, {bytes}, {}", self.seen.show_lag())?;
+        match self.seen.show_lag(self.is_of_leader) {
+            Some(age) => writeln!(f, "lag:       {records}, {bytes}, {age}")?,
+            None => writeln!(f, "lag:       {records}, {bytes}")?,
+        }
         let lag = info.lag_bytes_max.map_or("none".to_owned(), |it| BinaryBytes(it).to_string());
         let idle = info.idle_max.map_or("none".to_owned(), |it| HumanDuration(it).to_string());
         writeln!(f, "limits:    lag {lag}, idle {idle}")

@@ -168,15 +168,22 @@ impl Page<'_> {
     fn fmt_health(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let health = &self.health;
         writeln!(f, "disk:       {}", health.show_disk())?;
-        for (consumers, whose) in [(&health.consumers, ""), (&health.of_leader, " (of the leader)")]
-        {
+        for (consumers, is_of_leader) in [(&health.consumers, false), (&health.of_leader, true)] {
+            let whose = if is_of_leader { " (of the leader)" } else { "" };
             let Some(consumers) = consumers else {
                 writeln!(f, "consumers:  unknown{whose}")?;
                 continue;
             };
             for it in consumers {
                 let name = &it.activity.name;
-                writeln!(f, "consumer:   {name}{whose}: {}, {}", it.show_owner(), it.show_lag())?;
+                let lag = it.show_lag(is_of_leader).unwrap_or_else(|| {
+                    let cause = match it.activity.failure {
+                        Some(_) => "its cursor or its next record cannot be read",
+                        None => "lost or diverged",
+                    };
+                    format!("{cause}; see `ringwal consumers {}`", log_arguments(self.dir))
+                });
+                writeln!(f, "consumer:   {name}{whose}: {}, {lag}", it.show_owner())?;
             }
         }
         Ok(())
