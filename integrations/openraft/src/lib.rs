@@ -3,9 +3,6 @@
 //!
 //! All groups of a node are streams of one log, so their appends and votes share each sync.
 //!
-//! Use openraft 0.10.2 or later, whose default `Config` is safe. With 0.10.0-alpha.37, replicas can
-//! diverge unless you start from [`config`], which suits every version.
-//!
 //! ```
 //! use openraft::storage::{RaftLogReader, RaftLogStorage};
 //! use openraft::vote::RaftVote;
@@ -18,8 +15,6 @@
 //! let dir = tempfile::tempdir()?;
 //! let logs = RaftLogs::open(dir.path().join("raft"))?; // one for the node
 //! let mut group = logs.group::<TypeConfig>(7)?; // one for each group: give it to `Raft::new`
-//!
-//! let config = ringwal_openraft::config().validate()?; // give this to `Raft::new` too
 //!
 //! let vote = openraft::Vote::new(3, 1);
 //! group.save_vote(&vote).await?; // durable now
@@ -48,10 +43,8 @@
 //!
 //! # Requirements
 //!
-//! openraft 0.10, from 0.10.0-alpha.37 on, with its `serde` feature. A state machine that keeps its
-//! data outside the log needs 0.10.2, which rebuilds a snapshot that a crash has left older than the
-//! purged entries. Entries are stored as MessagePack with named fields, so the application's data
-//! may gain fields with `#[serde(default)]`.
+//! openraft 0.10, from 0.10.2 on, with its `serde` feature. Entries are stored as MessagePack with
+//! named fields, so the application's data may gain fields with `#[serde(default)]`.
 
 mod codec;
 mod group;
@@ -65,10 +58,9 @@ pub use reader::GroupReader;
 /// openraft's default [`Config`](openraft::Config), except that a restarted leader must win an
 /// election: `enable_leader_restore` is `Some(false)`.
 ///
-/// A leader sends entries to its followers while it syncs them. If it crashes before that sync and
-/// resumes in its old term, as openraft 0.10.0-alpha.37 does by default, it gives their log ids to
-/// other entries. Followers take equal ids for equal entries, so the replicas then differ without
-/// an error. Such a leader can also serve stale reads.
+/// openraft's default is safe too. This one does not rely on openraft to keep a restarted leader
+/// from reusing the log ids of entries that it had sent but not synced. Followers take equal ids
+/// for equal entries, so the replicas would then differ without an error.
 ///
 /// ```
 /// let config = openraft::Config { heartbeat_interval: 100, ..ringwal_openraft::config() };

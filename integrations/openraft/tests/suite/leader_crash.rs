@@ -123,7 +123,6 @@ fn with_our_config_a_restarted_leader_reuses_no_log_id() {
     assert!(!reuses_a_log_id(&ringwal_openraft::config()));
 }
 
-/// This fails with openraft 0.10.0-alpha.37, for which `config()` exists.
 #[test]
 fn with_the_default_config_a_restarted_leader_reuses_no_log_id() {
     assert!(!reuses_a_log_id(&Config::default()));
