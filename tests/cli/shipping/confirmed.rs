@@ -18,8 +18,11 @@ fn a_lone_writer_is_confirmed_without_the_idle_watermark() {
         let seq = log.append("order").unwrap();
         assert!(shipper.wait_for("standby", seq, Duration::from_secs(60)).unwrap());
     }
+    // A wait can end before the cursor has its record.
+    let standby = || log.consumers().list().unwrap().remove(0);
+    support::poll_until(|| standby().committed.unwrap().seq() == log.appended_seq());
     // An idle follower repeats its acknowledgement every second.
-    let committed_at = || log.consumers().list().unwrap()[0].committed_nanos.unwrap();
+    let committed_at = || standby().committed_nanos.unwrap();
     let before = committed_at();
     assert!(
         !shipper.wait_for("standby", log.appended_seq().next(), Duration::from_secs(2)).unwrap()
