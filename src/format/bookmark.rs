@@ -15,7 +15,7 @@
 //!        8  digest: first 8 bytes of BLAKE3 over all that precedes them
 //! ```
 
-use super::cursor::{Cursor, Trail};
+use super::cursor::{Cursor, KnownCuts, Trail};
 use super::history::EpochLink;
 use super::history::lineage::is_marked;
 use super::{array_at, u32_at, u64_at};
@@ -48,7 +48,7 @@ impl StoredBookmark {
         bytes.extend(seq.to_le_bytes());
         bytes.extend(time_nanos.to_le_bytes());
         bytes.extend(crc.to_le_bytes());
-        bytes.extend(cuts.to_le_bytes());
+        bytes.extend(cuts.encode().to_le_bytes());
         bytes.extend(self.marked_id.unwrap_or_default());
         for link in trail.links() {
             bytes.extend(link.id.to_le_bytes());
@@ -91,7 +91,7 @@ impl StoredBookmark {
             seq: u64_at(signed, 6),
             time_nanos: u64_at(signed, 14),
             crc: u32_at(signed, 22),
-            cuts: u64_at(signed, 26),
+            cuts: KnownCuts::decode(u64_at(signed, 26)),
             trail,
             ..Cursor::default()
         };
@@ -118,7 +118,7 @@ mod tests {
                 seq: 42,
                 time_nanos: 1_700_000_000_000_000_000,
                 crc: 0x0102_0304,
-                cuts: 3,
+                cuts: KnownCuts::First(3),
                 trail: Trail::of(&links),
                 ..Cursor::default()
             };

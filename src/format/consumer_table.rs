@@ -152,7 +152,7 @@ fn decode(bytes: &[u8]) -> Option<ConsumerTable> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::{CopyState, EpochLink, Owner, Trail};
+    use crate::format::{CopyState, EpochLink, KnownCuts, Owner, Trail};
 
     fn golden() -> (Vec<u8>, ConsumerTable) {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors/v1.table");
@@ -160,11 +160,11 @@ mod tests {
             seq: 42,
             time_nanos: 1_700_000_000_000_000_000,
             crc: 0x1122_3344,
-            cuts: 1,
+            cuts: KnownCuts::First(1),
             committed_nanos: 1_700_000_000_000_000_001,
             lag_bytes_max: 123_456,
             idle_nanos_max: u64::MAX,
-            owner: Owner::Application { placed_seq: 41 },
+            owner: Owner::Application { placed_after: Some(crate::Seq::new(40)) },
             trail: Trail::of(&[EpochLink { id: 5, after: 40 }]),
             ..Cursor::default()
         };

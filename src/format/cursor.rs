@@ -36,14 +36,27 @@
 //! application's. Its number of resets may still be 0. With flag 4 and no reset, it is that of a
 //! copy of unknown kind.
 //!
+//! These values stand for states, and only this file knows them:
+//!
+//! | field | value | state |
+//! |---|---|---|
+//! | the end of the first copy | 0 | [`Exempt::None`] |
+//! | the end of the first copy | all ones | [`Exempt::UntilConnected`] |
+//! | the cut count | all ones | [`KnownCuts::All`] |
+//! | the trail's last epoch | the id 0; the time is then all ones | [`Branch::Parted`] |
+//!
 //! A slot has the lowest revision that holds its fields. The fields of a higher revision count as
 //! zeros, whatever their bytes are. The flags and the end of the first copy may be zeros in any
 //! slot.
 
 mod owner;
+mod trail;
 
 pub(crate) use owner::{Confirmation, CopyState, Owner};
+use trail::LINKS_MAX;
+pub(crate) use trail::{Branch, Trail};
 
+use super::cuts::CutHistory;
 use super::history::EpochLink;
 use super::{u32_at, u64_at};
 use crate::error::CONSUMER_NAME_BYTES_MAX;
@@ -73,9 +86,8 @@ const RESETS_AT: usize = 6;
 const FIRST_COPY_HIGH_AT: usize = 36;
 const FIRST_COPY_LOW_AT: usize = 84;
 const TRAIL_AT: usize = 96;
-const LINKS_MAX: usize = 24;
-/// The id of an empty history. No epoch has it.
-const NO_EPOCH: u64 = 0;
+/// No epoch has this id.
+const PARTING_ID: u64 = 0;
 const EXTENSION_DIGEST_AT: usize = TRAIL_AT + 16 * LINKS_MAX;
 const ARCHIVE_AT: usize = EXTENSION_DIGEST_AT - 16;
 const DEFAULT_LAG_BYTES: u64 = 1 << 30;
@@ -90,42 +102,67 @@ pub(crate) const CURSOR_SLOT_BYTES: usize = EXTENSION_DIGEST_AT + 8;
 /// The size of the file.
 pub(crate) const CURSOR_BYTES: usize = CURSOR_SLOT_DISTANCE + CURSOR_SLOT_BYTES;
 
-/// The newest epochs of a history that contained a cursor's record.
+/// The records that count against no limit of a cursor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Trail {
-    links: [EpochLink; LINKS_MAX],
-    len: usize,
+pub(crate) enum Exempt {
+    #[default]
+    None,
+    /// Those that the log had when the follower first connected, or when the log was copied with
+    /// this cursor. That ends when the cursor reaches the last of them.
+    UpTo(Seq),
+    /// All of them, in a copy of the log that waits for its archiver or follower.
+    UntilConnected,
 }
 
-impl Trail {
-    pub(crate) fn of(links: &[EpochLink]) -> Trail {
-        let mut trail = Trail { len: links.len().min(LINKS_MAX), ..Trail::default() };
-        trail.links[..trail.len].copy_from_slice(&links[links.len() - trail.len..]);
-        trail
+impl Exempt {
+    /// The records of a log that ends at `last_seq`, and may be empty.
+    pub(crate) fn up_to(last_seq: Seq) -> Exempt {
+        if last_seq == Seq::NONE { Exempt::None } else { Exempt::UpTo(last_seq) }
     }
 
-    pub(crate) fn links(&self) -> &[EpochLink] {
-        &self.links[..self.len]
-    }
-
-    /// The trail of a position that is valid in a new log, whose history does not exist yet. With
-    /// an empty one, a cut before the next commit would leave no record known to be common.
-    pub(crate) fn in_new_log() -> Trail {
-        Trail::of(&[EpochLink { id: NO_EPOCH, after: u64::MAX }])
-    }
-
-    /// This trail in a new log whose history has the id `epoch`; see [`Cursor::parted_after`].
-    pub(crate) fn attached_to(self, epoch: u64) -> Trail {
-        match *self.links() {
-            [EpochLink { id: NO_EPOCH, after: u64::MAX }] => match epoch {
-                NO_EPOCH => Trail::default(),
-                id => Trail::of(&[EpochLink { id, after: 0 }]),
-            },
-            [parted @ EpochLink { id: NO_EPOCH, .. }] if epoch != NO_EPOCH => {
-                Trail::of(&[EpochLink { id: epoch, after: 0 }, parted])
-            }
-            _ => self,
+    fn encode(self) -> u64 {
+        match self {
+            Exempt::None => 0,
+            Exempt::UpTo(seq) => seq.get(),
+            Exempt::UntilConnected => u64::MAX,
         }
+    }
+
+    fn decode(word: u64) -> Exempt {
+        if word == u64::MAX { Exempt::UntilConnected } else { Exempt::up_to(Seq::new(word)) }
+    }
+}
+
+/// The cuts of its log that a position is known to have survived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum KnownCuts {
+    /// The log had this number of cuts when it last contained the position.
+    First(u64),
+    /// The position came without a count. If its record was freed, it counts as the log's.
+    All,
+}
+
+impl Default for KnownCuts {
+    fn default() -> KnownCuts {
+        KnownCuts::First(0)
+    }
+}
+
+impl KnownCuts {
+    /// Those of a position that the log contains now.
+    pub(crate) fn of(cuts: &CutHistory) -> KnownCuts {
+        KnownCuts::First(cuts.count())
+    }
+
+    pub(super) fn encode(self) -> u64 {
+        match self {
+            KnownCuts::First(count) => count,
+            KnownCuts::All => u64::MAX,
+        }
+    }
+
+    pub(super) fn decode(word: u64) -> KnownCuts {
+        if word == u64::MAX { KnownCuts::All } else { KnownCuts::First(word) }
     }
 }
 
@@ -136,17 +173,14 @@ pub(crate) struct Cursor {
     pub(crate) seq: u64,
     pub(crate) time_nanos: u64,
     pub(crate) crc: u32,
-    pub(crate) cuts: u64,
+    pub(crate) cuts: KnownCuts,
     pub(crate) committed_nanos: u64,
     pub(crate) lag_bytes_max: u64,
     pub(crate) idle_nanos_max: u64,
     pub(crate) owner: Owner,
     /// Whether the cursor came with a copy of the log, and has not been moved since.
     pub(crate) is_carried_over: bool,
-    /// The log's last record when the follower first connected, or when the log was copied with
-    /// this cursor; 0 once the cursor has reached it. The records up to it count against no limit.
-    /// All ones in a copy that waits for its archiver or follower.
-    pub(crate) first_copy_end: u64,
+    pub(crate) exempt: Exempt,
     /// How often the cursor was reset after its first use. The count stops at its maximum.
     pub(crate) resets: u16,
     /// Whether a user has set each limit, so that it is no default, whatever its value.
@@ -163,48 +197,10 @@ pub(crate) enum CursorError {
 }
 
 impl Cursor {
-    /// Whether the position is known to be that of a follower or an archive.
-    pub(crate) fn is_of_copy(&self) -> bool {
-        !matches!(self.owner, Owner::Application { .. } | Owner::Unknown { is_copy: false, .. })
-    }
-
-    /// Whether a follower or an archive is known to have the records up to the position.
-    pub(crate) fn is_confirmed(&self) -> bool {
-        self.is_of_copy()
-            && self.owner.copy().is_some_and(|copy| copy.confirmation == Confirmation::Confirmed)
-    }
-
     /// This cursor with a change to the state of its copy. An application's stays as it is.
     pub(crate) fn with_copy(mut self, change: impl FnOnce(&mut CopyState)) -> Cursor {
         self.owner.copy_mut().map(change);
         self
-    }
-
-    /// The record at which an application's consumer was created or last reset; otherwise 0.
-    pub(crate) fn placed_seq(&self) -> u64 {
-        if let Owner::Application { placed_seq } = self.owner { placed_seq } else { 0 }
-    }
-
-    /// Whether the position is known to be where the consumer was created or last reset.
-    pub(crate) fn is_unused(&self) -> bool {
-        self.seq == 0 || self.placed_seq().checked_sub(1) == Some(self.seq)
-    }
-
-    /// Whether the position is known to come from a commit in this log, and not from a placement.
-    pub(crate) fn is_committed(&self) -> bool {
-        let is_application = matches!(self.owner, Owner::Application { .. });
-        let is_commit = self.is_confirmed() || is_application && !self.is_unused();
-        is_commit && !self.is_carried_over && self.parting().is_none()
-    }
-
-    /// Whether the consumer is known to be where it was created, and never to have committed.
-    pub(crate) fn was_never_used(&self) -> bool {
-        self.is_unused() && self.resets == 0
-    }
-
-    /// The count of resets for this cursor once it is moved by anything but a commit.
-    pub(crate) fn next_resets(&self) -> u16 {
-        self.resets.saturating_add(u16::from(!self.was_never_used()))
     }
 
     /// This cursor without a follower's default limits, for another owner. Nobody asked for them,
@@ -220,53 +216,6 @@ impl Cursor {
         Cursor { lag_bytes_max: u64::MAX, idle_nanos_max: u64::MAX, ..self }
     }
 
-    /// The part of the cursor that means something in a copy of the log.
-    pub(crate) fn for_copy(&self) -> Cursor {
-        let carried = Cursor { is_carried_over: true, ..*self };
-        if !self.is_of_copy() {
-            return Cursor { generation: 0, first_copy_end: 0, ..carried };
-        }
-        // An archive knows its own position, and may be behind the cursor or a new one.
-        let copy = CopyState { confirmation: Confirmation::Unconfirmed, ..CopyState::default() };
-        Cursor {
-            owner: match self.owner {
-                Owner::Archiver { .. } => Owner::Archiver { copy, archive: None },
-                Owner::Follower { has_consumers, .. } => Owner::Follower { copy, has_consumers },
-                _ => Owner::Unknown { copy, is_copy: true },
-            },
-            lag_bytes_max: self.lag_bytes_max,
-            idle_nanos_max: self.idle_nanos_max,
-            is_lag_chosen: self.is_lag_chosen,
-            is_idle_chosen: self.is_idle_chosen,
-            is_carried_over: true,
-            ..Cursor::default()
-        }
-    }
-
-    /// This cursor for a new log that has its records only up to `last_common`, and none of its
-    /// epochs. The trail gets an epoch that no log has, so the consumer is found to have diverged
-    /// there, once the trail is [attached](Trail::attached_to) to the new log's history.
-    pub(crate) fn parted_after(&self, last_common: Seq) -> Cursor {
-        Cursor {
-            seq: self.seq.max(last_common.next().get()),
-            // No record may match, because an equal record outranks the histories.
-            time_nanos: u64::MAX,
-            trail: Trail::of(&[EpochLink { id: NO_EPOCH, after: last_common.get() }]),
-            ..*self
-        }
-    }
-
-    /// The last common record, if this is the result of [`parted_after`](Self::parted_after).
-    pub(crate) fn parting(&self) -> Option<Seq> {
-        let last = self.trail.links().last();
-        last.filter(|link| link.id == NO_EPOCH).map(|link| Seq::new(link.after))
-    }
-
-    /// The record after which the limits count, if the cursor needs those after `kept`.
-    pub(crate) fn counted_after(&self, kept: Seq) -> Seq {
-        kept.max(Seq::new(self.first_copy_end))
-    }
-
     pub(crate) fn encode(&self) -> [u8; CURSOR_SLOT_BYTES] {
         let mut slot = [0; CURSOR_SLOT_BYTES];
         slot[..4].copy_from_slice(&MAGIC);
@@ -274,12 +223,20 @@ impl Cursor {
         let has_revision_2 = flags & !FLAGS_OF_REVISION_1 != 0 || self.resets > 0;
         slot[4..6].copy_from_slice(&[CURSOR_VERSION, if has_revision_2 { 2 } else { 1 }]);
         slot[RESETS_AT..][..2].copy_from_slice(&self.resets.to_le_bytes());
+        let parting = match self.trail.branch() {
+            Branch::Traced => None,
+            Branch::Parted { after } => Some(EpochLink { id: PARTING_ID, after: after.get() }),
+            Branch::New => {
+                unreachable!("a new log gives its cursors a trail before it stores them")
+            }
+        };
         let words = [
             self.generation,
             self.seq,
-            self.time_nanos,
+            // Earlier releases let an equal record outrank the parting.
+            if parting.is_some() { u64::MAX } else { self.time_nanos },
             u64::from(self.crc),
-            self.cuts,
+            self.cuts.encode(),
             self.committed_nanos,
             self.lag_bytes_max,
             self.idle_nanos_max,
@@ -287,11 +244,12 @@ impl Cursor {
         for (word, bytes) in words.iter().zip(slot[8..].as_chunks_mut().0) {
             *bytes = word.to_le_bytes();
         }
-        let first_copy_end = self.first_copy_end.to_le_bytes();
+        let first_copy_end = self.exempt.encode().to_le_bytes();
         slot[FIRST_COPY_LOW_AT..][..4].copy_from_slice(&first_copy_end[..4]);
         slot[FIRST_COPY_HIGH_AT..][..4].copy_from_slice(&first_copy_end[4..]);
         sign(&mut slot, DIGEST_AT);
-        let mut links = self.trail.links();
+        let links = [self.trail.links(), parting.as_slice()].concat();
+        let mut links = &links[..];
         if let Owner::Archiver { archive: Some(archive), .. } = self.owner {
             // An archive stores the log's whole history, so its cursor can spare the oldest epoch.
             links = &links[links.len().saturating_sub(LINKS_MAX - 1)..];
@@ -300,7 +258,10 @@ impl Cursor {
         let extension = [EXTENSION_VERSION, self.role(), links.len() as u8, flags];
         slot[SLOT_BYTES..][..4].copy_from_slice(&extension);
         let links = links.iter().flat_map(|link| [link.id, link.after]);
-        let first = self.owner.copy().map_or(self.placed_seq(), |copy| copy.start_seq);
+        let first = match self.owner.copy() {
+            Some(copy) => copy.start_seq,
+            None => self.owner.placed_after().map_or(0, |seq| seq.next().get()),
+        };
         let words = [first].into_iter().chain(links);
         for (word, bytes) in words.zip(slot[TRAIL_AT - 8..].as_chunks_mut().0) {
             *bytes = word.to_le_bytes();
@@ -312,7 +273,7 @@ impl Cursor {
     fn role(&self) -> u8 {
         match self.owner.copy().map(|copy| copy.confirmation) {
             None => ROLE_CONSUMER,
-            Some(Confirmation::Confirmed) if self.is_of_copy() => ROLE_COPY,
+            Some(Confirmation::Confirmed) if self.owner.is_copy() => ROLE_COPY,
             Some(Confirmation::Confirmed) => ROLE_UNKNOWN,
             Some(Confirmation::Unconfirmed) => ROLE_UNCONFIRMED,
             Some(Confirmation::Superseded) => ROLE_SUPERSEDED,
@@ -364,9 +325,12 @@ impl Cursor {
         let cursor = Cursor {
             generation: u64_at(&slot, 8),
             seq: u64_at(&slot, 16),
-            time_nanos: u64_at(&slot, 24),
+            time_nanos: match extension.trail.branch() {
+                Branch::Parted { .. } => 0,
+                Branch::Traced | Branch::New => u64_at(&slot, 24),
+            },
             crc: u32_at(&slot, 32),
-            cuts: u64_at(&slot, 40),
+            cuts: KnownCuts::decode(u64_at(&slot, 40)),
             committed_nanos: u64_at(&slot, 48),
             lag_bytes_max: u64_at(&slot, 56),
             idle_nanos_max: u64_at(&slot, 64),
@@ -383,7 +347,11 @@ impl Cursor {
         let [EXTENSION_VERSION, role, len] = slot[SLOT_BYTES..][..3] else { return None };
         let links = slot[TRAIL_AT..EXTENSION_DIGEST_AT].get(..16 * usize::from(len))?;
         let link = |bytes: &[u8; 16]| EpochLink { id: u64_at(bytes, 0), after: u64_at(bytes, 8) };
-        let trail = Trail::of(&links.as_chunks().0.iter().map(link).collect::<Vec<_>>());
+        let mut links = Vec::from_iter(links.as_chunks().0.iter().map(link));
+        let branch = match links.pop_if(|last| last.id == PARTING_ID) {
+            Some(parting) => Branch::Parted { after: Seq::new(parting.after) },
+            None => Branch::Traced,
+        };
         let has_revision_2 = slot[REVISION_AT] >= 2;
         let flags = slot[FLAGS_AT] & if has_revision_2 { u8::MAX } else { FLAGS_OF_REVISION_1 };
         let has = |flag: u8| flags & flag != 0;
@@ -402,9 +370,13 @@ impl Cursor {
         let is_reset = role == ROLE_UNCONFIRMED
             && !has(FLAG_ARCHIVER | FLAG_FOLLOWER)
             && (resets > 0 || !has(FLAG_CARRIED_OVER));
+        let first_copy_end = u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32
+            | u64::from(u32_at(slot, FIRST_COPY_LOW_AT));
         let cursor = Cursor {
             owner: match role {
-                ROLE_CONSUMER => Owner::Application { placed_seq: first },
+                ROLE_CONSUMER => {
+                    Owner::Application { placed_after: first.checked_sub(1).map(Seq::new) }
+                }
                 ROLE_UNKNOWN => Owner::Unknown { copy, is_copy: false },
                 _ if has(FLAG_ARCHIVER) => Owner::Archiver { copy, archive },
                 _ if has(FLAG_FOLLOWER) => Owner::Follower { copy, has_consumers },
@@ -414,9 +386,8 @@ impl Cursor {
             resets: resets.max(u16::from(is_reset)),
             is_lag_chosen: has(FLAG_LAG_CHOSEN),
             is_idle_chosen: has(FLAG_IDLE_CHOSEN),
-            first_copy_end: u64::from(u32_at(slot, FIRST_COPY_HIGH_AT)) << 32
-                | u64::from(u32_at(slot, FIRST_COPY_LOW_AT)),
-            trail,
+            exempt: Exempt::decode(first_copy_end),
+            trail: Trail::on(branch, &links),
             ..Cursor::default()
         };
         is_signed(slot, EXTENSION_DIGEST_AT).then_some(cursor)

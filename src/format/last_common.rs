@@ -3,7 +3,7 @@
 //! An open log, a log's files and a salvage all decide here. The decision table of
 //! [`History::compare`] comes first. The count of cuts serves only where that cannot decide.
 
-use super::cursor::{Cursor, Trail};
+use super::cursor::{Branch, Cursor, KnownCuts, Trail};
 use super::cuts::CutHistory;
 use super::history::lineage::is_marked;
 use super::history::{Comparison, Epoch, EpochLink, History};
@@ -43,12 +43,11 @@ impl RecordAtCursor {
 
 impl LogFacts<'_> {
     /// Compares a reader that stands at `seq` with the log. `links` are the reader's newest epochs.
-    /// `cuts` is the log's cut count at a time when it is known to have contained that record.
     pub(crate) fn compare(
         &self,
         seq: Seq,
         links: &[EpochLink],
-        cuts: Option<u64>,
+        cuts: Option<KnownCuts>,
         record: RecordAtCursor,
     ) -> Comparison {
         let comparison = self.history.compare_links(self.last_seq, links, seq, record.is_same());
@@ -66,16 +65,18 @@ impl LogFacts<'_> {
     pub(crate) fn last_common(&self, cursor: &Cursor, record: RecordAtCursor) -> Option<Seq> {
         let seq = Seq::new(cursor.seq);
         let links = cursor.trail.links();
-        match (self.compare(seq, links, Some(cursor.cuts), record), cursor.parting()) {
-            // This is how a copy records that the cursor could not be compared with it.
-            (_, Some(Seq::NONE)) => None,
-            (Comparison::Cut(common) | Comparison::Diverged(common), _) => Some(common),
-            (Comparison::Prefix, None) => Some(seq),
-            // The log has lost the epoch in which the parting was recorded.
-            (_, Some(parting)) if self.history.epochs().is_empty() => {
-                Some(kept_seq(parting, cursor.cuts, self.cuts, self.first_seq).min(self.last_seq))
+        match cursor.trail.branch() {
+            Branch::Traced | Branch::New => {
+                self.compare(seq, links, Some(cursor.cuts), record).last_common(seq)
             }
-            _ => None,
+            Branch::Parted { after: Seq::NONE } => None,
+            // The log has lost the epoch in which the parting was recorded.
+            Branch::Parted { after } if self.history.epochs().is_empty() => {
+                Some(kept_seq(after, cursor.cuts, self.cuts, self.first_seq).min(self.last_seq))
+            }
+            Branch::Parted { after } => {
+                self.compare(after, links, None, RecordAtCursor::Gone).last_common(after)
+            }
         }
     }
 }
@@ -94,7 +95,7 @@ pub(crate) fn may_undo_after(
 ) -> bool {
     let may_be_renumbered = first_seq > 1 && history.origin().is_some_and(|id| is_marked(&id));
     // A salvage records a parting only if it has kept that number.
-    if !may_be_renumbered || cursor.parting() == Some(common) {
+    if !may_be_renumbered || cursor.trail.branch() == (Branch::Parted { after: common }) {
         return true;
     }
     // A cut that the owner has followed has left none of those records after it.
@@ -104,10 +105,11 @@ pub(crate) fn may_undo_after(
     epochs[..=followed].iter().any(|epoch| epoch.after <= common)
 }
 
-/// The last record up to `seq` that the cuts after the first `count` have kept. It is [`Seq::NONE`]
+/// The last record up to `seq` that the cuts after the `known` ones have kept. It is [`Seq::NONE`]
 /// if a cut may be forgotten. A restore turns the count of cuts back, so this decides nothing that
 /// the history can decide.
-pub(crate) fn kept_seq(seq: Seq, count: u64, cuts: &CutHistory, first_seq: u64) -> Seq {
+pub(crate) fn kept_seq(seq: Seq, known: KnownCuts, cuts: &CutHistory, first_seq: u64) -> Seq {
+    let KnownCuts::First(count) = known else { return seq };
     // A truncation that stopped directly after the position has compared its record (C5), so the
     // cuts that it made `state` forget were not lower.
     let is_at_start = seq.get().saturating_add(1) == first_seq;
@@ -130,7 +132,7 @@ pub(crate) fn bridged(trail: &Trail, old: &[EpochLink], new: &History) -> Option
     let whole = [&old[..=in_old], &own[in_own + 1..]].concat();
     let (shared, later) = whole.split_at(whole.iter().rposition(|it| new.has_epoch(it.id))? + 1);
     let shared = &shared[shared.len().saturating_sub(SHARED_MAX)..];
-    let room = Trail::of(&whole).links().len() - shared.len();
+    let room = trail.branch().links_max() - shared.len();
     let (dropped, kept) = later.split_at(later.len().saturating_sub(room));
     let mut links = [shared, kept].concat();
     // A comparison needs only the lowest start among the epochs that the log lacks.
@@ -138,5 +140,5 @@ pub(crate) fn bridged(trail: &Trail, old: &[EpochLink], new: &History) -> Option
         let first = &mut links[shared.len()];
         first.after = first.after.min(lowest);
     }
-    Some(Trail::of(&links))
+    Some(Trail::on(trail.branch(), &links))
 }

@@ -6,13 +6,13 @@
 
 use std::fmt;
 
-use crate::engine::consumer::cursor_file::{cursor_at, position_of};
+use crate::engine::consumer::moves::{cursor_at, position_of};
 use crate::engine::consumer::view::View;
 use crate::engine::read::position::Position;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::bookmark::StoredBookmark;
 use crate::format::last_common::bridged;
-use crate::format::{Cursor, Trail};
+use crate::format::{Cursor, KnownCuts, Trail};
 use crate::seq::Seq;
 
 /// The last record that a sink has processed: its [`Position`], and the log's newest 24
@@ -171,8 +171,10 @@ impl View {
 
 impl From<Position> for Bookmark {
     fn from(position: Position) -> Bookmark {
-        // No cut has a higher count, so a record that was freed counts as equal.
-        Bookmark::of(&cursor_at(Cursor::default(), position, u64::MAX, Trail::default()), None)
+        Bookmark::of(
+            &cursor_at(Cursor::default(), position, KnownCuts::All, Trail::default()),
+            None,
+        )
     }
 }
 

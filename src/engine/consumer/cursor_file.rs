@@ -18,18 +18,15 @@ use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::clock::Clock;
 use crate::engine::manifest::unsynced_file::UnsyncedFile;
-use crate::engine::read::position::Position;
 use crate::engine::recovery::cursors::{open_cursor, read_cursor};
 use crate::error::{CONSUMER_NAME_BYTES_MAX, ConsumerError, Error, Result, calls};
 use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
-    Owner, State, Trail, is_consumer_name,
+    is_consumer_name,
 };
 use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
 use crate::segment::name::ConsumerFile;
-use crate::seq::Seq;
 use crate::shard::ShardId;
 
 /// The most consumers of one log. Each truncation reads all their cursors.
@@ -37,43 +34,6 @@ const CONSUMERS_MAX: usize = 256;
 
 /// Consumers by name; `None` for a cursor that cannot be read.
 pub(crate) type Cursors = BTreeMap<String, Option<Cursor>>;
-
-pub(super) fn position_of(cursor: &Cursor) -> Position {
-    Position { seq: Seq::new(cursor.seq), time_nanos: cursor.time_nanos, crc: cursor.crc }
-}
-
-/// Returns `cursor` committed now at `position`, which was valid after `cuts` cuts, and which a
-/// history with this trail contained.
-pub(super) fn cursor_at(cursor: Cursor, position: Position, cuts: u64, trail: Trail) -> Cursor {
-    let Position { seq, time_nanos, crc } = position;
-    let committed_nanos = Clock::start().now_nanos();
-    let seq = seq.get();
-    // Otherwise a cut or a reset would exempt records from the limits a second time.
-    let first_copy_end = if seq < cursor.first_copy_end { cursor.first_copy_end } else { 0 };
-    let cursor = Cursor { first_copy_end, is_carried_over: false, ..cursor };
-    Cursor { seq, time_nanos, crc, cuts, trail, committed_nanos, ..cursor }
-        .with_copy(|copy| copy.is_refused = false)
-}
-
-/// Returns a copied `cursor` as it begins in a log that has `state` and ends at `last_seq`.
-pub(super) fn begun_in(cursor: &Cursor, state: &State, last_seq: Seq) -> Cursor {
-    let cuts = state.cuts.count();
-    let first_copy_end = last_seq.get();
-    if !cursor.is_of_copy() {
-        let trail = cursor.trail.attached_to(state.epoch());
-        // A higher count would hide the copy's own cuts.
-        return Cursor { cuts: cursor.cuts.min(cuts), trail, first_copy_end, ..*cursor };
-    }
-    // A copy of unknown kind may be a follower that never connects, so it keeps its limits.
-    let is_awaited = !matches!(cursor.owner, Owner::Unknown { .. });
-    Cursor {
-        seq: state.first_seq - 1,
-        cuts,
-        committed_nanos: Clock::start().now_nanos(),
-        first_copy_end: if is_awaited { u64::MAX } else { first_copy_end },
-        ..cursor.for_copy()
-    }
-}
 
 /// The cursor files of one log.
 #[derive(Clone, Debug)]
@@ -357,6 +317,11 @@ impl CursorFile {
 
     /// Durably stores `cursor`. After an error, the file has this cursor or the previous one.
     pub(super) fn write(&mut self, cursor: Cursor) -> Result<()> {
+        // Two writers would each replace the slot that the other relies on (C1).
+        assert!(
+            self.lock.is_some() || self.dir.kind == ConsumerFile::Leader,
+            "a consumer is locked before its cursor is written"
+        );
         let cursor = Cursor { generation: self.current().generation.saturating_add(1), ..cursor };
         let Some(file) = &self.file else { return self.create(cursor) };
         let bytes = cursor.encode();
@@ -386,6 +351,7 @@ impl CursorFile {
     /// Shows `cursor` to other processes, until the next write: invariant 5.
     pub(super) fn show(&mut self, cursor: Cursor) {
         let Cursor { generation, committed_nanos, .. } = self.current();
+        assert!(self.lock.is_some(), "a consumer is locked before its cursor is shown");
         self.ack.write(&Cursor { generation, committed_nanos, ..cursor }.encode());
     }
 

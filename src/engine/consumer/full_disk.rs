@@ -11,9 +11,9 @@ use std::sync::{Arc, Weak};
 use crate::clock::Clock;
 use crate::engine::commit::committer::ExplainFullDisk;
 use crate::engine::consumer::cursor_file::CursorDir;
+use crate::engine::consumer::limits::{bytes_after, counted_after};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::unlimited;
-use crate::engine::consumer::view::bytes_after;
 use crate::engine::options::LogOptions;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::SegmentInfo;
@@ -135,6 +135,6 @@ fn holder(
 /// Whether `cursor` is within its limits even without the allowances that need a view of the log.
 fn is_surely_within(cursor: &Cursor, spans: &[Span]) -> bool {
     let idle_nanos = Clock::start().now_nanos().saturating_sub(cursor.committed_nanos);
-    bytes_after(cursor.counted_after(Seq::new(cursor.seq)), spans) <= cursor.lag_bytes_max
+    bytes_after(counted_after(cursor, Seq::new(cursor.seq)), spans) <= cursor.lag_bytes_max
         && idle_nanos <= cursor.idle_nanos_max
 }

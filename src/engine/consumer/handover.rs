@@ -11,15 +11,16 @@
 //! A replica can have consumers of its own under the same names. They never change the leader's
 //! cursors, here or further down a cascade. Promotion keeps one cursor for each name.
 
-use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, Cursors, begun_in};
+use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, Cursors};
 use crate::engine::consumer::hold::{self, Intent};
+use crate::engine::consumer::moves::begun_in;
 use crate::engine::consumer::precedence::{Rivals, is_ahead, keeps_own};
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::consumer_table::ConsumerTable;
-use crate::format::{CURSOR_BYTES, Cursor, Owner};
+use crate::format::{CURSOR_BYTES, Cursor, KnownCuts, Owner};
 use crate::seq::Seq;
 
 /// Whether a leader's cursor that has the name of a replica may be that of the replica's follower.
@@ -76,7 +77,7 @@ impl Handover {
     /// position counts as damaged, so that a promotion does not make its consumer a new one.
     pub(crate) fn store_leader_cursors(&self, cursors: &Cursors) -> Result<()> {
         let dir = &self.leader;
-        let cuts = self.consumed.stored().state()?.cuts.count();
+        let cuts = KnownCuts::of(&self.consumed.stored().state()?.cuts);
         for name in dir.names()?.iter().filter(|name| !cursors.contains_key(*name)) {
             dir.unlocked(name)?.remove()?;
         }

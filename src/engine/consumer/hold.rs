@@ -3,8 +3,9 @@
 use std::fs::{File, TryLockError};
 use std::time::Duration;
 
-use crate::engine::consumer::cursor_file::position_of;
-use crate::engine::consumer::view::{ConsumedLog, View, bytes_after};
+use crate::engine::consumer::limits::bytes_after;
+use crate::engine::consumer::moves::position_of;
+use crate::engine::consumer::view::{ConsumedLog, View};
 use crate::engine::read::tail::{Span, TailFrom};
 use crate::error::Result;
 use crate::format::Cursor;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use crate::engine::consumer::cursor_file::{begun_in, position_of};
 use crate::engine::consumer::hold;
+use crate::engine::consumer::limits::{bytes_after, disk_share};
+use crate::engine::consumer::moves::{begun_in, position_of};
 use crate::engine::consumer::options::{ConsumerOptions, UNLIMITED};
 use crate::engine::consumer::registry::Consumers;
-use crate::engine::consumer::view::{View, bytes_after, disk_share};
+use crate::engine::consumer::view::View;
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, Result};

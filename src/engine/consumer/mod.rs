@@ -19,7 +19,10 @@
 //! | `precedence` | decides between two cursors of one name |
 //! | `hold` | decides which segments a truncation must keep |
 //! | `full_disk` | finds the consumer to name when the disk is full |
-//! | `view` | compares a cursor with the log |
+//! | `compare` | compares a cursor with the log |
+//! | `limits` | measures a cursor against its limits |
+//! | `view` | the log as a consumer sees it |
+//! | `moves` | what a commit or a copy of the log makes of a cursor |
 //! | `cursor_file` | reads, locks and writes cursor files |
 //! | `options` | the start and the limits of a consumer |
 //! | `unlimited` | suspends the limits of all consumers |
@@ -41,6 +44,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod bookmark;
+mod compare;
 pub(crate) mod confirmed;
 pub(crate) mod cursor_file;
 pub(crate) mod directory;
@@ -51,7 +55,9 @@ pub(crate) mod gauges;
 pub(crate) mod handle;
 pub(crate) mod handover;
 pub(crate) mod hold;
+pub(crate) mod limits;
 pub(crate) mod listing;
+mod moves;
 pub(crate) mod options;
 pub(crate) mod owner;
 mod place;
@@ -61,4 +67,4 @@ pub(crate) mod replaced;
 mod sink;
 mod table;
 pub(crate) mod unlimited;
-pub(crate) mod view;
+mod view;

@@ -85,7 +85,7 @@ impl ConsumerOptions {
         let cursor = stored.unwrap_or(Cursor {
             lag_bytes_max: UNLIMITED,
             idle_nanos_max: UNLIMITED,
-            owner: Owner::Application { placed_seq: 0 },
+            owner: Owner::Application { placed_after: None },
             ..Cursor::default()
         });
         Cursor {

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use crate::engine::consumer::bookmark::Bookmark;
-use crate::engine::consumer::cursor_file::{CursorFile, cursor_at, position_of};
+use crate::engine::consumer::cursor_file::CursorFile;
 use crate::engine::consumer::hold::DirLock;
+use crate::engine::consumer::moves::{cursor_at, position_of};
 use crate::engine::consumer::view::{ConsumedLog, View};
 use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, ReplicationError, Result};
-use crate::format::{Comparison, Cursor, History, Owner, State};
+use crate::format::{Comparison, Cursor, History, KnownCuts, Owner, State};
 use crate::seq::Seq;
 
 /// The most attempts to place a cursor while the log is truncated or cut.
@@ -123,7 +124,7 @@ fn moved(
     consumed: &ConsumedLog,
     view: &mut View,
 ) -> Result<Cursor> {
-    let cuts = view.state.cuts.count();
+    let cuts = view.cuts();
     let trail = view.trail();
     let is_reset = match (to, stored.filter(|it| !it.is_of_copy())) {
         (Place::Before(_), _) => true,
@@ -132,7 +133,7 @@ fn moved(
             return Ok(Cursor { cuts, trail, ..cursor });
         }
         (Place::AfterBookmark { .. }, own) => {
-            cursor.owner = Owner::Application { placed_seq: cursor.placed_seq() };
+            cursor.owner = cursor.owner.as_application();
             // A move forwards is the commit that a crash has prevented. Any other is a reset, which
             // the log's copies must not take for a stale position. Recovery takes a commit for
             // proof that its record was durable, and a mere `Position` need not be.
@@ -141,9 +142,11 @@ fn moved(
         }
     };
     if is_reset {
-        cursor.resets = stored.map_or(cursor.resets, |it| it.next_resets());
-        if let Owner::Application { placed_seq } = &mut cursor.owner {
-            *placed_seq = position.seq.next().get();
+        if let Some(stored) = stored {
+            cursor.resets = stored.resets.saturating_add(u16::from(!stored.was_never_used()));
+        }
+        if let Owner::Application { placed_after } = &mut cursor.owner {
+            *placed_after = Some(position.seq);
         }
     }
     Ok(cursor_at(cursor, position, cuts, trail))
@@ -169,7 +172,7 @@ pub(super) fn view_after_copy(
     // A cursor at exactly the copy's record can speak for a copy that has no history.
     let cursor = cursor.filter(|cursor| position_of(cursor) == after);
     // A copy without records has nothing that a cut could have replaced.
-    let cuts = (!after.is_identified()).then_some(u64::MAX);
+    let cuts = (!after.is_identified()).then_some(KnownCuts::All);
     let (mut view, comparison, state) = loop {
         if let Some(log) = &consumed.log {
             // Wait for a cut in progress.
@@ -189,11 +192,7 @@ pub(super) fn view_after_copy(
     };
     let seq = after.seq;
     let first_seq = Seq::new(state.first_seq);
-    let last_common = match comparison {
-        Comparison::Prefix => Some(seq),
-        Comparison::Cut(common) | Comparison::Diverged(common) => Some(common),
-        Comparison::Unknown => None,
-    };
+    let last_common = comparison.last_common(seq);
     let next_seq = last_common.unwrap_or(seq).next();
     let error = match (view.history.superseded_after(copy, seq), comparison) {
         // Without a known common record, the rows below refuse the log as well.

@@ -39,7 +39,7 @@ pub(super) fn is_ahead(stored: &Cursor, new: &Cursor) -> bool {
         // revision 1 counts no resets. Any other may just have been moved back to the
         // archive's end.
         Ordering::Equal => {
-            stored.placed_seq() == new.placed_seq()
+            stored.owner.placed_after() == new.owner.placed_after()
                 && stored.seq > new.seq
                 && (is_later || !new.is_unused())
         }
@@ -75,7 +75,7 @@ pub(super) fn keeps_own(rivals: &Rivals) -> bool {
         // A running consumer cannot be moved. It may go on if it gets, or has had, every record
         // that the leader's had yet to process.
         (false, false) if is_open => {
-            let had_them = (1..=leader.seq.saturating_add(1)).contains(&own.placed_seq());
+            let had_them = own.owner.placed_after().is_some_and(|seq| seq.get() <= leader.seq);
             own_resumes && (own.seq <= leader.seq || had_them)
         }
         // A consumer that has read here may have effects of its own, so the earlier cursor is the

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use crate::engine::Log;
-use crate::engine::consumer::cursor_file::{CursorDir, CursorFile, cursor_at};
+use crate::engine::consumer::cursor_file::{CursorDir, CursorFile};
 use crate::engine::consumer::handle::Consumer;
 use crate::engine::consumer::hold::{self, Intent, Released};
+use crate::engine::consumer::moves::cursor_at;
 use crate::engine::consumer::options::{ConsumerOptions, after_damage};
 use crate::engine::consumer::owner::Claimant;
 use crate::engine::consumer::place::{Place, place};
@@ -15,7 +16,7 @@ use crate::engine::read::position::Position;
 use crate::engine::read::stored_log::StoredLog;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
-use crate::format::{Confirmation, Cursor, Trail};
+use crate::format::{Confirmation, Cursor, KnownCuts, Trail};
 use crate::io::{StdStorage, Storage};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -118,7 +119,7 @@ impl Consumers {
             return self.create(name, file, options, start);
         };
         let view = self.resume(Some(name), &stored)?;
-        let cuts = view.state.cuts.count();
+        let cuts = view.cuts();
         let trail = view.trail();
         let cursor = Cursor { cuts, trail, ..options.applied_to(Some(stored)) };
         if cursor != file.current() {
@@ -273,8 +274,7 @@ impl Consumers {
 
     fn tail_after(&self, position: Position) -> Result<Tail> {
         let trail = Trail::of(&self.history()?.links_of_record(position.seq, position.time_nanos));
-        // No cut has a higher count, so a record that was freed counts as equal.
-        Ok(self.resume(None, &cursor_at(Cursor::default(), position, u64::MAX, trail))?.tail)
+        Ok(self.resume(None, &cursor_at(Cursor::default(), position, KnownCuts::All, trail))?.tail)
     }
 
     /// Which of `oldest`, the first segments of the log, no consumer needs.

@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use crate::engine::consumer::cursor_file::{Cursors, position_of};
+use crate::engine::consumer::cursor_file::Cursors;
+use crate::engine::consumer::moves::position_of;
 use crate::engine::consumer::precedence::replaces;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::View;

@@ -13,8 +13,9 @@
 //!
 //! A copy gets no `.leader` files, because those hold nothing in a log that can be written.
 
-use crate::engine::consumer::cursor_file::{Cursors, begun_in, position_of};
+use crate::engine::consumer::cursor_file::Cursors;
 use crate::engine::consumer::handover::{Handover, may_be_follower};
+use crate::engine::consumer::moves::{begun_in, position_of};
 use crate::engine::consumer::owner::is_sink;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::unlimited;
@@ -22,7 +23,7 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::consumer_table::{ConsumerTable, TABLE_CONSUMERS_MAX};
-use crate::format::{CURSOR_BYTES, Cursor, History, State};
+use crate::format::{CURSOR_BYTES, Cursor, History, Standing, State};
 use crate::io::{Access, Storage};
 use crate::segment::name::ConsumerFile;
 use crate::seq::Seq;
@@ -82,7 +83,7 @@ impl ConsumerTable {
         for cursor in self.cursors.values_mut().flatten() {
             let seq = Seq::new(cursor.seq);
             if seq > end.seq
-                && cursor.parting().is_none()
+                && !matches!(cursor.standing(), Standing::Parted { .. })
                 && history.leads_to(end.seq, cursor.trail.links(), seq)
             {
                 let Position { seq, time_nanos, crc } = end;

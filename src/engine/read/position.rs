@@ -44,6 +44,11 @@ impl Position {
         Position { seq, time_nanos: 0, crc: 0 }
     }
 
+    /// A position that differs from that of every record, although the log may have that number.
+    pub(crate) fn unmatched(seq: Seq, crc: u32) -> Position {
+        Position { seq, time_nanos: u64::MAX, crc }
+    }
+
     pub(crate) fn is_identified(&self) -> bool {
         *self != Position::unidentified(self.seq)
     }

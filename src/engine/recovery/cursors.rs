@@ -5,7 +5,7 @@
 
 use crate::engine::manifest::state_file::StateOnDisk;
 use crate::error::{Error, Result};
-use crate::format::{CURSOR_BYTES, Cursor, CursorError, State};
+use crate::format::{CURSOR_BYTES, Cursor, CursorError, Standing, State};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::{ConsumerFile, Role};
 use crate::shard::ShardId;
@@ -19,15 +19,13 @@ pub(crate) fn committed_seq(storage: &dyn Storage, state: &State, names: &[Strin
     if state.cutting {
         return Ok(0);
     }
-    let is_current = |cursor: &Cursor| {
-        cursor.cuts == state.cuts.count()
-            && cursor.trail.links().last().is_some_and(|link| link.id == state.epoch())
-    };
     let mut seq = 0;
     let shard = ShardId(state.shard);
     for name in names.iter().filter(|name| ConsumerFile::Cursor.parse(shard, name).is_some()) {
         match open_cursor(storage, name, Access::Read).and_then(|file| read_cursor(&*file)) {
-            Ok(Ok((it, _))) if it.is_committed() && is_current(&it) => seq = seq.max(it.seq),
+            Ok(Ok((it, _))) if it.standing() == Standing::Committed && it.is_current_in(state) => {
+                seq = seq.max(it.seq);
+            }
             Err(error) if error.is_shortage() => return Err(error),
             // A damaged cursor proves nothing, and must not stop the service.
             _ => {}

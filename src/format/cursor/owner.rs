@@ -1,11 +1,13 @@
 //! Whose position a cursor is, and what is stored for each kind of owner.
 
+use crate::seq::Seq;
+
 /// Who moves a cursor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// The position is that of the records which it has processed. `placed_seq` is the record at
-    /// which the consumer was created or last reset; 0 if that is unknown.
-    Application { placed_seq: u64 },
+    /// The position is that of the records which it has processed. `placed_after` is the position
+    /// at which the consumer was created or last reset, if that is known.
+    Application { placed_after: Option<Seq> },
     /// Its replica can be copied again without a loss, unless that has consumers of its own.
     Follower { copy: CopyState, has_consumers: bool },
     /// Or any other user of a `Feed`. The log cannot repeat what such a copy misses. `archive` is
@@ -45,6 +47,21 @@ impl Default for Owner {
 }
 
 impl Owner {
+    /// Whether this is known to be a follower or an archiver.
+    pub(crate) fn is_copy(self) -> bool {
+        !matches!(self, Owner::Application { .. } | Owner::Unknown { is_copy: false, .. })
+    }
+
+    /// `None` for any owner but an application.
+    pub(crate) fn placed_after(self) -> Option<Seq> {
+        if let Owner::Application { placed_after } = self { placed_after } else { None }
+    }
+
+    /// The owner of a cursor that an application takes from this one.
+    pub(crate) fn as_application(self) -> Owner {
+        Owner::Application { placed_after: self.placed_after() }
+    }
+
     /// `None` for an application.
     pub(crate) fn copy(mut self) -> Option<CopyState> {
         self.copy_mut().copied()

@@ -1,5 +1,7 @@
 //! The golden cursors, and damage to a slot.
 
+mod states;
+
 use super::*;
 
 const GOLDEN_DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/format/golden_cursors");
@@ -17,7 +19,7 @@ fn golden() -> [(Vec<u8>, Cursor); 4] {
         seq: 42,
         time_nanos: 1_700_000_000_000_000_000,
         crc: 0x1122_3344,
-        cuts: 1,
+        cuts: KnownCuts::First(1),
         committed_nanos: 1_700_000_000_000_000_001,
         lag_bytes_max: u64::MAX,
         idle_nanos_max: u64::MAX,
@@ -29,10 +31,10 @@ fn golden() -> [(Vec<u8>, Cursor); 4] {
         lag_bytes_max: 1 << 30,
         idle_nanos_max: 604_800_000_000_000,
         owner: Owner::Follower { copy: COPY, has_consumers: false },
-        first_copy_end: 0x0102_0304_0506_0708,
+        exempt: Exempt::UpTo(Seq::new(0x0102_0304_0506_0708)),
         ..archiver
     };
-    let copied = Cursor { is_carried_over: true, first_copy_end: u64::MAX, ..archiver };
+    let copied = Cursor { is_carried_over: true, exempt: Exempt::UntilConnected, ..archiver };
     let refused = follower.with_copy(|copy| copy.is_refused = true);
     [("archiver", archiver), ("follower", follower), ("copied", copied), ("refused", refused)]
         .map(|(name, cursor)| (read(&format!("v1-{name}")), cursor))
@@ -51,7 +53,8 @@ fn golden_of_revision_2() -> [(Vec<u8>, Cursor, Cursor); 3] {
     let [(_, archiver), (_, follower), ..] = golden();
     let epochs: Vec<_> = (1..=23).map(|id| EpochLink { id, after: id }).collect();
     let archiver = Cursor { trail: Trail::of(&epochs), ..archiver };
-    let consumer = Cursor { owner: Owner::Application { placed_seq: 41 }, ..follower };
+    let consumer =
+        Cursor { owner: Owner::Application { placed_after: Some(Seq::new(40)) }, ..follower };
     let serving = Owner::Archiver { copy: COPY, archive: Some(0x1112_1314_1516_1718) };
     let consumed = Owner::Follower { copy: COPY, has_consumers: true };
     let unlimited = Cursor { lag_bytes_max: u64::MAX, idle_nanos_max: u64::MAX, ..consumer };
@@ -94,7 +97,8 @@ fn the_id_of_an_archive_displaces_only_the_oldest_epoch_of_a_full_trail() {
 
 #[test]
 fn damage_to_any_byte_of_one_slot_leaves_the_other_slot_current() {
-    let plain = Cursor { generation: 3, seq: 9, crc: 7, cuts: 1, ..Cursor::default() };
+    let plain =
+        Cursor { generation: 3, seq: 9, crc: 7, cuts: KnownCuts::First(1), ..Cursor::default() };
     let trail = Trail::of(&[EpochLink { id: 5, after: 2 }; 30]);
     let cursor = Cursor { owner: Owner::Unknown { copy: COPY, is_copy: true }, trail, ..plain };
     let file = cursor.encode_file();

@@ -31,6 +31,17 @@ pub enum Comparison {
     Unknown,
 }
 
+impl Comparison {
+    /// The last record that the two have in common, if the copy ends at `copy_seq`.
+    pub(crate) fn last_common(self, copy_seq: Seq) -> Option<Seq> {
+        match self {
+            Comparison::Prefix => Some(copy_seq),
+            Comparison::Cut(common) | Comparison::Diverged(common) => Some(common),
+            Comparison::Unknown => None,
+        }
+    }
+}
+
 impl History {
     /// Compares a log that has this history and ends at `last_seq` with a copy that has the
     /// history `copy` and ends at `copy_seq`. If the record `copy_seq` can be read in both,

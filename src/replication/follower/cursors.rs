@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use crate::engine::consumer::cursor_file::Cursors;
-use crate::engine::consumer::view::bytes_after;
+use crate::engine::consumer::limits::bytes_after;
 use crate::engine::copy::replica::Replica;
 use crate::engine::manifest::summary::RetentionPoint;
 use crate::engine::read::tail::Span;
@@ -121,7 +121,7 @@ impl CursorFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::format::{Confirmation, CopyState, Owner};
+    use crate::format::{Confirmation, CopyState, KnownCuts, Owner};
 
     #[test]
     fn an_earlier_position_stands_in_only_while_it_holds_the_records_of_a_copy() {
@@ -144,11 +144,11 @@ mod tests {
             Cursor { committed_nanos: 100, ..new },
             new.with_copy(|copy| copy.confirmation = Confirmation::Unconfirmed),
             Cursor { lag_bytes_max: 3200, ..new },
-            Cursor { cuts: 1, ..new },
+            Cursor { cuts: KnownCuts::First(1), ..new },
         ] {
             assert!(!may_keep(old, changed, 0, 1), "{changed:?}");
         }
-        for owner in [Owner::Application { placed_seq: 0 }, Owner::default()] {
+        for owner in [Owner::Application { placed_after: None }, Owner::default()] {
             assert!(!may_keep(Cursor { owner, ..old }, Cursor { owner, ..new }, 0, 1));
         }
     }

@@ -1,7 +1,8 @@
 //! Opens a [`Feed`]: compares the copy with the log, and moves the cursor to the copy's end.
 
-use crate::engine::consumer::cursor_file::{CursorFile, position_of};
+use crate::engine::consumer::cursor_file::CursorFile;
 use crate::engine::consumer::feed::Feed;
+use crate::engine::consumer::moves::position_of;
 use crate::engine::consumer::options::{ConsumerOptions, for_follower};
 use crate::engine::consumer::owner::{ArchiveId, Claimant};
 use crate::engine::consumer::place::{Place, place, view_after_copy};
@@ -10,7 +11,7 @@ use crate::engine::read::position::Position;
 use crate::engine::read::tail::TailFrom;
 use crate::error::{Error, ReplicationError, Result};
 use crate::filesystem::Filesystem;
-use crate::format::{Confirmation, CopyState, Cursor, History, Owner};
+use crate::format::{Confirmation, CopyState, Cursor, Exempt, History, Owner};
 use crate::kind::Kind;
 use crate::segment::name::Role;
 use crate::seq::Seq;
@@ -129,7 +130,7 @@ impl Consumers {
         })
     }
 
-    /// The `stored` cursor with the owner, the limits and the end of the first copy that it has for
+    /// The `stored` cursor with the owner, the limits and the exempt records that it has for
     /// a claimant whose copy ends at `after`.
     fn claimed(
         &self,
@@ -145,19 +146,19 @@ impl Consumers {
             // limits.
             let is_known = matches!(cursor.owner, Owner::Follower { .. })
                 && (after.is_some()
-                    || cursor.first_copy_end > 0
+                    || cursor.exempt != Exempt::None
                         && cursor.seq.saturating_add(1) >= self.state()?.first_seq);
-            if !is_known || cursor.first_copy_end == u64::MAX {
-                cursor.first_copy_end = self.appended_seq()?.get();
+            if !is_known || cursor.exempt == Exempt::UntilConnected {
+                cursor.exempt = Exempt::up_to(self.appended_seq()?);
             }
             return Ok(for_follower(cursor, has_consumers));
         }
         let cursor = options.applied_to(stored.map(Cursor::without_default_limits));
         // The limits apply from now on, but not to the records that a copy of the log has held.
-        let first_copy_end = match (cursor.owner, cursor.first_copy_end) {
-            (Owner::Follower { .. }, _) => 0,
-            (_, u64::MAX) => self.appended_seq()?.get(),
-            (_, end) => end,
+        let exempt = match (cursor.owner, cursor.exempt) {
+            (Owner::Follower { .. }, _) => Exempt::None,
+            (_, Exempt::UntilConnected) => Exempt::up_to(self.appended_seq()?),
+            (_, exempt) => exempt,
         };
         let archive = match (claimant, cursor.owner) {
             (Claimant::Archiver(ArchiveId::Known(id)), _) => Some(id),
@@ -165,7 +166,7 @@ impl Consumers {
             _ => None,
         };
         let owner = Owner::Archiver { copy: cursor.owner.copy().unwrap_or_default(), archive };
-        Ok(Cursor { owner, first_copy_end, ..cursor })
+        Ok(Cursor { owner, exempt, ..cursor })
     }
 
     /// [`feed_with_history`](Self::feed_with_history) for a follower. If the log is a replica that

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use crate::engine::copy::salvage::Salvage;
 use crate::format::consumer_table::ConsumerTable;
 use crate::format::last_common::{LogFacts, RecordAtCursor, may_undo_after};
-use crate::format::{Cursor, History, Owner, RecordHead, Trail};
+use crate::format::{Branch, Cursor, History, KnownCuts, Owner, RecordHead, Trail};
 use crate::seq::Seq;
 
 /// The saved records at which consumers stand, by their old numbers.
@@ -95,11 +95,12 @@ impl Salvage {
             _ => (0, 0),
         };
         let mut owner = cursor.owner;
-        if let Owner::Application { placed_seq: placed @ 1.. } = &mut owner {
-            *placed = new_seq(Seq::new(*placed).prev()).next().get();
+        if let Owner::Application { placed_after: Some(placed) } = &mut owner {
+            *placed = new_seq(*placed);
         }
         let seq = new_seq(seq).get();
-        Cursor { seq, time_nanos, crc, owner, cuts: 0, trail: Trail::in_new_log(), ..*cursor }
+        let trail = Trail::on(Branch::New, &[]);
+        Cursor { seq, time_nanos, crc, owner, cuts: KnownCuts::First(0), trail, ..*cursor }
     }
 
     /// The first record that the old log had, or is known to have lost.
