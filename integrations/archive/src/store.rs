@@ -150,36 +150,44 @@ impl Archive {
         Ok(())
     }
 
-    /// The number of the last object of `folder`, or `after` if there is none after it.
+    /// The number of an object of `folder` that was the last one at some time during the call, or
+    /// `after` if there is none after it.
     pub(crate) async fn last_after(&self, folder: &str, after: u64) -> Result<u64> {
         let mut last = after;
         self.list(folder, after, |number, _| last = number).await?;
         // Invariant 4. Only these folders have consecutive numbers.
         if folder == LOG || folder == PACK {
-            while self.head(&self.path(folder, last + 1)).await?.is_some() {
-                last += 1;
-            }
+            self.skip_ahead(folder, last, 1).await
+        } else {
+            Ok(last)
         }
-        Ok(last)
     }
 
     /// [`last_after`](Self::last_after) for a folder of many consecutive numbers. The bisection only
     /// shortens the listing, so a missing object cannot hide later ones.
     async fn newest(&self, folder: &str, after: u64) -> Result<u64> {
+        let near = self.skip_ahead(folder, after, LISTED_OBJECTS).await?;
+        self.last_after(folder, near).await
+    }
+
+    /// Searches from `low` for an object such that the one `step_min` numbers later is missing.
+    ///
+    /// The steps grow until they pass the end. A reader that asked for one object after the other
+    /// would never reach it beside an archiver that uploads more than one per round trip.
+    async fn skip_ahead(&self, folder: &str, mut low: u64, step_min: u64) -> Result<u64> {
         let has = |number| async move {
             Ok::<_, Error>(self.head(&self.path(folder, number)).await?.is_some())
         };
-        let mut low = after;
-        let mut step = LISTED_OBJECTS;
+        let mut step = step_min;
         while step < NUMBER_MAX / 4 && has(low + step).await? {
             low += step;
             step *= 4;
         }
-        while step > LISTED_OBJECTS {
+        while step > step_min {
             step /= 2;
             low += if has(low + step).await? { step } else { 0 };
         }
-        self.last_after(folder, low).await
+        Ok(low)
     }
 
     /// The first entry that pruning has not given up.

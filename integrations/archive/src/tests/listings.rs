@@ -1,7 +1,8 @@
-//! Stores whose listings leave out an object, as a local one does if `stat` fails.
+//! Stores whose listings lack objects: a local one leaves out a file if `stat` fails, and any store
+//! can get new entries right after it has listed the others.
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt, future};
@@ -12,15 +13,21 @@ use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
     ObjectStoreExt, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
+use ringwal::{Log, SimDisk};
 
 use super::faulty::Faulty;
 use super::sample::{PACK_ENTRIES, Sample, objects, records_of};
 use crate::Archive;
 
+/// The entries that a busy archiver uploads during one request of a reader.
+const UPLOADS_PER_REQUEST: usize = 3;
+
 #[derive(Debug)]
 struct Omitting {
     store: Arc<dyn ObjectStore>,
-    omitted: Path,
+    omitted: Vec<Path>,
+    /// The objects that arrive while the store is asked whether others exist, last first.
+    arriving: Mutex<Vec<(Path, PutPayload)>>,
 }
 
 impl fmt::Display for Omitting {
@@ -36,6 +43,12 @@ impl ObjectStore for Omitting {
     }
 
     async fn get_opts(&self, path: &Path, options: GetOptions) -> Result<GetResult> {
+        if options.head {
+            for _ in 0..UPLOADS_PER_REQUEST {
+                let Some((path, bytes)) = self.arriving.lock().unwrap().pop() else { break };
+                self.store.put(&path, bytes).await?;
+            }
+        }
         self.store.get_opts(path, options).await
     }
 
@@ -48,7 +61,8 @@ impl ObjectStore for Omitting {
 
     fn list(&self, prefix: Option<&Path>) -> BoxStream<'static, Result<ObjectMeta>> {
         let omitted = self.omitted.clone();
-        self.store.list(prefix).try_filter(move |it| future::ready(it.location != omitted)).boxed()
+        let is_listed = move |it: &ObjectMeta| future::ready(!omitted.contains(&it.location));
+        self.store.list(prefix).try_filter(is_listed).boxed()
     }
 
     async fn put_multipart_opts(
@@ -69,12 +83,13 @@ impl ObjectStore for Omitting {
 }
 
 /// A copy of the archive of `original` in `store`, which never lists `omitted`.
-async fn copied(original: &Faulty, store: Arc<dyn ObjectStore>, omitted: &Path) -> Archive {
+async fn copied(original: &Faulty, store: Arc<dyn ObjectStore>, omitted: &[Path]) -> Archive {
     for path in objects(original, "").await {
         let bytes = original.memory.get(&path).await.unwrap().bytes().await.unwrap();
         store.put(&path, bytes.into()).await.unwrap();
     }
-    let mut archive = Archive::new(Arc::new(Omitting { store, omitted: omitted.clone() }), "a");
+    let store = Omitting { store, omitted: omitted.to_vec(), arriving: Mutex::default() };
+    let mut archive = Archive::new(Arc::new(store), "a");
     archive.pack_entries = PACK_ENTRIES;
     archive
 }
@@ -83,9 +98,54 @@ async fn copied(original: &Faulty, store: Arc<dyn ObjectStore>, omitted: &Path) 
 async fn an_object_that_any_store_does_not_list_shortens_no_restore() {
     let it = Sample::new().await;
     it.store.archive().pack().await.unwrap();
-    for omitted in objects(&it.store, "").await {
-        let archive = copied(&it.store, Arc::new(InMemory::new()), &omitted).await;
-        assert_eq!(records_of(archive.restore()).await.unwrap(), it.retained(), "{omitted}");
+    for omitted in objects(&it.store, "").await.chunks(1) {
+        let archive = copied(&it.store, Arc::new(InMemory::new()), omitted).await;
+        assert_eq!(records_of(archive.restore()).await.unwrap(), it.retained(), "{omitted:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_listing_that_ends_early_anywhere_shortens_no_restore() {
+    let it = Sample::new().await;
+    let entries = objects(&it.store, "log/").await;
+    for listed in 0..entries.len() {
+        let archive = copied(&it.store, Arc::new(InMemory::new()), &entries[listed..]).await;
+        assert_eq!(records_of(archive.restore()).await.unwrap(), it.retained(), "{listed}");
+    }
+}
+
+#[tokio::test]
+async fn every_reader_ends_beside_an_archiver_that_is_faster() {
+    const PRESENT: usize = 5;
+    let mut it = Sample::empty().await;
+    it.add(150).await;
+    let entries = objects(&it.store, "log/").await;
+    for reader in ["status", "restore", "verify", "prune", "standby"] {
+        let memory = it.store.memory.fork();
+        let mut arriving = Vec::new();
+        // The first entry has no record.
+        for path in entries[1 + PRESENT..].iter().rev() {
+            let bytes = memory.get(path).await.unwrap().bytes().await.unwrap();
+            arriving.push((path.clone(), bytes.into()));
+            memory.delete(path).await.unwrap();
+        }
+        let arriving = Mutex::new(arriving);
+        let store = Arc::new(Omitting { store: Arc::new(memory), omitted: Vec::new(), arriving });
+        let archive = Archive::new(store.clone(), "a");
+        match reader {
+            "status" => drop(archive.status().await.unwrap()),
+            "restore" => {
+                let records = records_of(archive.restore()).await.unwrap();
+                assert!(records.len() >= PRESENT && it.records.starts_with(&records));
+            }
+            "verify" => assert_eq!(archive.verify(|_, _| ()).await.unwrap().problem_count, 0),
+            "prune" => _ = archive.prune_before(0, false, |_, _| ()).await.unwrap(),
+            _ => {
+                let replica = Log::builder("sim").replica_sim(&SimDisk::new(2)).unwrap();
+                archive.standby(replica).catch_up().await.unwrap();
+            }
+        }
+        assert!(!store.arriving.lock().unwrap().is_empty(), "{reader} outlasted the archiver");
     }
 }
 
@@ -100,7 +160,7 @@ async fn a_file_that_a_local_store_does_not_list_changes_no_result() {
     let results = async |omitted: &Path| {
         let dir = tempfile::tempdir().unwrap();
         let store = Arc::new(LocalFileSystem::new_with_prefix(&dir).unwrap());
-        let archive = copied(&it.store, store, omitted).await;
+        let archive = copied(&it.store, store, std::slice::from_ref(omitted)).await;
         let verified = archive.verify(|_, _| ()).await.unwrap();
         archive.pack().await.unwrap();
         let pruned = archive.prune_before(u64::MAX, true, |_, _| ()).await.unwrap();
