@@ -11,6 +11,8 @@ use crate::fixture::{Fixture, PROGRAM};
 const USER: u32 = 54_329;
 /// With this many threads or fewer, no command has a runtime.
 const TOO_FEW: u32 = 3;
+/// With this many, every command works.
+const ENOUGH: u32 = 100;
 
 #[test]
 fn a_command_that_lacks_threads_exits_1_and_names_the_limit() {
@@ -29,7 +31,7 @@ fn a_command_that_lacks_threads_exits_1_and_names_the_limit() {
     };
     if !is_root
         || !support::tree(&it.path("")).iter().all(give_away)
-        || !run(100, "--version").is_ok_and(|output| output.status.success())
+        || !run(ENOUGH, "--version").is_ok_and(|output| output.status.success())
     {
         return support::skipped!("{TEST}: it needs root and prlimit");
     }
@@ -43,12 +45,13 @@ fn a_command_that_lacks_threads_exits_1_and_names_the_limit() {
     ];
     // These wait out a shortage once they have started.
     let running = ["run log URL", "restore URL standby --follow"];
-    for threads in 1..=12 {
+    for threads in (1..=12).chain([ENOUGH]) {
         let running = if threads <= TOO_FEW { &running[..] } else { &[] };
         for line in ending.iter().chain(running) {
             let output = run(threads, line).unwrap();
             let said = String::from_utf8_lossy(&output.stderr);
-            let is_explained = output.status.code() == Some(1) && said.contains("ulimit -u");
+            let has_failed = output.status.code() == Some(1) && threads < ENOUGH;
+            let is_explained = has_failed && said.contains("ulimit -u");
             let has_worked = output.status.success() && threads > TOO_FEW;
             assert!(is_explained || has_worked, "{threads} threads, {line}: {output:?}");
             assert!(!said.contains("panicked"), "{threads} threads, {line}: {said}");
