@@ -43,3 +43,8 @@ pub use crate::segment::name::is_harmless;
 pub use crate::shell::{absolute_word, argument_word, shell_word};
 #[cfg(unix)]
 pub use crate::sys::os_error;
+
+/// A waker that unparks the calling thread.
+pub fn thread_waker() -> std::task::Waker {
+    crate::wakers::waker_of(crate::sync::thread::current())
+}

@@ -6,10 +6,10 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
+use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use ringwal::cli_support::thread_waker;
 use ringwal::{Bookmark, Consumer, Record, Seq};
 
 use crate::commands::tail::args::TailArgs;
@@ -63,7 +63,7 @@ impl Printer {
         if let Some(start) = &self.start {
             write_bookmark(&mut out, start).map_err(Failure::Output)?;
         }
-        let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+        let waker = thread_waker();
         let mut explain_at = Instant::now() + EXPLAIN_AFTER;
         loop {
             let offset = out.offset();
@@ -148,12 +148,4 @@ impl Printer {
 fn write_bookmark(out: &mut RecordWriter, bookmark: &Bookmark) -> io::Result<()> {
     out.write_all(line_of(bookmark).as_bytes())?;
     out.end_record()
-}
-
-struct Unpark(Thread);
-
-impl Wake for Unpark {
-    fn wake(self: Arc<Self>) {
-        self.0.unpark();
-    }
 }
