@@ -17,8 +17,9 @@ use std::collections::VecDeque;
 use ringwal::{Position, Record};
 
 use crate::output::exit::Failure;
+use crate::output::intake::{sink, written_bytes};
 use crate::output::stdio::{Sink, stdout_sends_datagrams};
-use crate::output::whole_records::{delay_signals, is_signalled, sink, written_bytes};
+use crate::output::stopping::{delay_signals, is_signalled};
 use crate::util::system::{Peer, stdout_backlog};
 
 /// The output between two looks at the reader, which bounds the list of unread records.

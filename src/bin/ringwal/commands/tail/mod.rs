@@ -33,9 +33,8 @@ use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::write_formatted;
 use crate::output::stdio::{say, say_also};
-use crate::output::whole_records::{
-    RecordWriter, delay_signals, end_between_records, succeed_on_signal,
-};
+use crate::output::stopping::{delay_signals, end_between_records, succeed_on_signal};
+use crate::output::whole_records::RecordWriter;
 use crate::util::signal::STOP_TICK;
 
 /// The time between two attempts to continue after a lack of descriptors.

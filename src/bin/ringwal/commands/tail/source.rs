@@ -14,8 +14,9 @@ use crate::output::exit::Failure;
 use crate::output::records::print_through;
 use crate::output::shortage::lacks_threads_or_descriptors;
 use crate::output::stdio::{say, sync_stdout};
+use crate::output::stopping::is_signalled;
 use crate::output::view::RESTARTS_MAX;
-use crate::output::whole_records::{RecordWriter, is_signalled};
+use crate::output::whole_records::RecordWriter;
 use crate::util::signal::STOP_TICK;
 
 /// A consumer that is catching up commits after this many bytes of records.

@@ -27,7 +27,7 @@ use crate::commands::tail::bookmark::Stored;
 use crate::commands::tail::delivery::has_reader_gone;
 use crate::output::exit::Failure;
 use crate::output::stdio::{close_stdout, say_also};
-use crate::output::whole_records::{delay_signals, is_signalled};
+use crate::output::stopping::{delay_signals, is_signalled};
 use crate::util::signal::{STOP_TICK, STOP_TICKS_MAX};
 use crate::util::system::interruptible;
 
