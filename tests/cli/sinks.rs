@@ -239,7 +239,6 @@ fn a_signal_ends_the_command_with_success_and_commits_only_what_was_acknowledged
     let mut blocked = Sink::start(&["--acks"], &dir);
     let bookmark = blocked.read(1..=4 * BATCH_RECORDS);
     blocked.ack(&bookmark);
-    poll_until(|| committed(&dir) > 0);
     blocked.0.signal(libc::SIGTERM);
     assert_exit(&blocked.wait(), 0);
     assert_eq!(committed(&dir), 4 * BATCH_RECORDS);
@@ -251,6 +250,15 @@ fn a_signal_ends_the_command_with_success_and_commits_only_what_was_acknowledged
     assert_eq!(idle.line(), None);
     assert_exit(&idle.leave(), 0);
     assert_eq!(committed(&dir), 0);
+
+    // This answer ends the run, so only the last commit can store it.
+    let mut late = Sink::start(&["--acks", "--follow"], &dir);
+    let bookmark = late.read(1..=1);
+    late.0.signal(libc::SIGTERM);
+    assert_eq!(late.line(), None);
+    late.ack(&bookmark);
+    assert_exit(&late.wait(), 0);
+    assert_eq!(committed(&dir), 1);
 }
 
 #[test]
