@@ -292,7 +292,7 @@ mixed_archive() {
     "$RINGWAL" consumers "$log" --set billing --from 31 >/dev/null
     archives "$RINGWAL_ARCHIVE" "$old" "$log"
     "$RINGWAL_ARCHIVE" restore "file://$log-archive" "$log-restored" >/dev/null
-    "$RINGWAL" tail "$log-restored" --consumer billing |
+    "$RINGWAL" tail "$log-restored" --consumer billing --commit-on-read |
         cmp - <("$RINGWAL" dump "$log" --from 31) || fail "the restored consumer skipped or repeated"
     rm -r "$log-restored"
     archives "$old" "$old" "$log"

@@ -203,7 +203,7 @@ fn a_signal_ends_a_blocked_tail_which_has_committed_nothing_unwritten() {
     let host = Host::new();
     let mut append = host.ringwal("append log --generate 100 --size 30000");
     assert!(append.status().unwrap().success());
-    let mut command = host.ringwal("tail log -f --consumer it --format jsonl");
+    let mut command = host.ringwal("tail log -f --consumer it --commit-on-read --format jsonl");
     let mut tail = Running::start(command.stdout(Stdio::piped()));
     tail.0.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     assert_eq!(tail.terminate().signal(), Some(libc::SIGTERM));
@@ -245,7 +245,7 @@ fn tail_prints_each_record_once_despite_a_lack_of_threads_or_descriptors() {
         return support::skipped!("{test}: it needs prlimit, and a user other than root");
     };
     let mut last = 5;
-    for start in ["--from first", "--consumer it"] {
+    for start in ["--from first", "--consumer it --commit-on-read"] {
         let (out, records) = stalled();
         let mut command = host.ringwal(&format!("tail log -f --format digest {start}"));
         let mut tail = Running::start(command.stdout(out));

@@ -1,4 +1,5 @@
-//! `tail --consumer` commits a record only once it has left its pipe or its socket.
+//! `tail --consumer` needs `--commit-on-read` for a pipe or a socket, and then commits a record
+//! only once it has left that.
 
 use std::fs::File;
 use std::io::Read;
@@ -6,13 +7,14 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
-use std::process::{Child, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use ringwal::{Batch, Log};
 use support::poll_until;
 use tempfile::TempDir;
 
-use crate::command::{assert_exit, memory_dir, ringwal, run, signal};
+use crate::command::{assert_exit, memory_dir, ringwal, run, signal, stderr};
+use crate::stdio::terminal::terminal;
 
 const LINE_BYTES: usize = 100;
 /// Any pipe holds so many lines.
@@ -59,7 +61,7 @@ impl Tail {
             Stream::Socket => UnixStream::pair().map(|(a, b)| (a.into(), b.into())).unwrap(),
         };
         let shared_writer = writer.try_clone().unwrap();
-        let mut command = ringwal(&["tail", "--consumer", "sink"], &dir);
+        let mut command = ringwal(&["tail", "--consumer", "sink", "--commit-on-read"], &dir);
         command.args(follows.then_some("--follow")).stderr(Stdio::piped());
         let child = command.stdout(writer).spawn().unwrap();
         Tail {
@@ -108,7 +110,7 @@ impl Tail {
             committed == read || self.stream == Stream::Socket && committed < read,
             "{committed}"
         );
-        let again = run(&["tail", "--consumer", "sink"], &self.dir);
+        let again = run(&["tail", "--consumer", "sink", "--commit-on-read"], &self.dir);
         assert_exit(&again, 0);
         assert!(committed == self.records || again.stderr.is_empty());
         assert!(again.stdout == lines(committed..self.records).as_bytes());
@@ -119,6 +121,37 @@ impl Drop for Tail {
     fn drop(&mut self) {
         let _ended = self.child.kill().and_then(|()| self.child.wait());
     }
+}
+
+#[test]
+fn without_an_option_only_a_file_or_a_terminal_gets_the_records() {
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    Log::open(&dir).unwrap().append("one").unwrap();
+    let before = support::files(&dir);
+    let tail = |name: &str, out: Stdio| {
+        ringwal(&["tail", "--consumer", name], &dir).stdout(out).output().unwrap()
+    };
+    let (_reader, socket) = UnixStream::pair().unwrap();
+    let mut closed = Command::new("sh");
+    closed.args(["-c", "exec \"$0\" tail \"$1\" --consumer sink --follow >&-"]);
+    for refused in [
+        tail("sink", Stdio::piped()),
+        tail("sink", Stdio::null()),
+        tail("sink", OwnedFd::from(socket).into()),
+        closed.arg(env!("CARGO_BIN_EXE_ringwal")).arg(&dir).output().unwrap(),
+    ] {
+        assert_exit(&refused, 2);
+        let said = stderr(&refused);
+        assert!(["--acks", "--bookmark", "--commit-on-read"].iter().all(|it| said.contains(it)));
+    }
+    assert_eq!(support::files(&dir), before);
+
+    let (_person, screen) = terminal();
+    assert_exit(&tail("screen", screen.into()), 0);
+    assert_exit(&tail("file", tempfile::tempfile().unwrap().into()), 0);
+    let listed = Log::builder(&dir).consumers().list().unwrap();
+    assert_eq!(Vec::from_iter(listed.iter().map(|it| it.lag_records)), [0, 0]);
 }
 
 #[test]
@@ -158,7 +191,7 @@ fn a_datagram_socket_is_refused_before_the_consumer_is_created() {
     let dir = parent.path().join("log");
     Log::open(&dir).unwrap().append("one").unwrap();
     let (_reader, writer) = UnixDatagram::pair().unwrap();
-    let mut command = ringwal(&["tail", "--consumer", "sink"], &dir);
+    let mut command = ringwal(&["tail", "--consumer", "sink", "--commit-on-read"], &dir);
     assert_exit(&command.stdout(OwnedFd::from(writer)).output().unwrap(), 2);
     assert!(Log::builder(&dir).consumers().list().unwrap().is_empty());
 }

@@ -76,7 +76,7 @@ fn a_refusal_at_the_start_is_a_bad_request() {
         "recover log",
         "checkpoint log --set 1",
         "consumers log --set audit",
-        "tail log --consumer audit",
+        "tail log --consumer audit --commit-on-read",
         "demote log",
         "backup log replica/new",
         "salvage log --to replica/new",
@@ -167,7 +167,10 @@ fn a_consumer_fails_once_it_has_committed() {
     let log = Log::open(&dir).unwrap();
     drop(log.consumer("audit").unwrap());
     let seq = log.append("one").unwrap();
-    let mut tail = Writer::spawn(command(parent.path(), "tail log --consumer audit --follow"));
+    let mut tail = Writer::spawn(command(
+        parent.path(),
+        "tail log --consumer audit --commit-on-read --follow",
+    ));
     assert_eq!(tail.read_acks(1), b"one\n");
     let committed = || log.consumers().list().unwrap()[0].committed.map(|it| it.seq());
     support::poll_until(|| committed() == Some(seq));

@@ -53,9 +53,9 @@ fn records(dir: &Path) -> usize {
 fn a_restore_names_the_position_that_the_cursor_of_an_unrelated_log_displaces() {
     let (root, dir) = new_dir();
     raw_log(&root.path().join("backup"), 3);
-    assert_eq!(paste("ringwal tail backup --consumer billing", root.path()), 0);
+    assert_eq!(paste("ringwal tail backup --consumer billing --commit-on-read", root.path()), 0);
     raw_log(&dir, 5);
-    assert_eq!(paste("ringwal tail log --consumer billing", root.path()), 0);
+    assert_eq!(paste("ringwal tail log --consumer billing --commit-on-read", root.path()), 0);
     assert_eq!(paste(&format!("{RESTORE} 2> report"), root.path()), 0);
     assert_exit(&run(&["consumers"], &dir), 1);
     let report = fs::read_to_string(root.path().join("report")).unwrap();

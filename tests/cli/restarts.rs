@@ -216,7 +216,11 @@ fn restart_tail(rng: &mut Rng, log: &Path, framing: &str) -> Result<(), Late> {
         let format = &formats[round % formats.len()];
         let all = &outputs[round % formats.len()][..];
         let is_consumer = rng.percent(50);
-        let from = if is_consumer { format!("--consumer c{round}") } else { "--from 1".to_owned() };
+        let from = if is_consumer {
+            format!("--consumer c{round} --commit-on-read")
+        } else {
+            "--from 1".to_owned()
+        };
         let follow = rng.pick(&["--follow", ""]);
         let mut tail = command(&format!("tail {format} {from} {follow}"), log);
         let enough = rng.between(1, all.len() as u64 / 2);

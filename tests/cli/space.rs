@@ -69,8 +69,10 @@ impl Readers {
             }
         });
         let tail = Running::start(&TAIL, &dir);
-        let forwarder =
-            Running::start(&["tail", "--follow", "--consumer", "sink", "--format", "raw"], &dir);
+        let forwarder = Running::start(
+            &["tail", "--follow", "--consumer", "sink", "--commit-on-read", "--format", "raw"],
+            &dir,
+        );
         let pid_file = root.join(format!("{name}.pid"));
         let program = env!("CARGO_BIN_EXE_ringwal");
         let ship = format!("echo $$ > {pid_file:?}; exec {program:?} ship {dir:?} --timeout 1h");

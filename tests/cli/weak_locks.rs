@@ -97,7 +97,7 @@ fn no_command_locks_through_the_descriptor_that_created_the_file() {
     };
     locks("append log --generate 3");
     locks("append log --generate 3 --shard 2");
-    locks("tail log --consumer audit");
+    locks("tail log --consumer audit --commit-on-read");
     locks("backup log backup");
     locks("salvage log --to saved");
     locks("follow replica --name standby --once -- RINGWAL ship log --shard 0");
@@ -108,7 +108,7 @@ fn no_command_locks_through_the_descriptor_that_created_the_file() {
         fs::hard_link(mount.path("log").join(name), mount.path(name)).unwrap();
     }
     locks("append log --generate 3");
-    locks("tail log --consumer audit");
+    locks("tail log --consumer audit --commit-on-read");
 }
 
 /// Feeds `writer` until it exits with a failure, and returns its message.

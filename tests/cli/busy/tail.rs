@@ -22,7 +22,7 @@ fn a_new_consumer_begins_later_but_an_old_one_is_lost() {
     if !can_pause("a_new_consumer_begins_later_but_an_old_one_is_lost") {
         return;
     }
-    let line = "tail --consumer job";
+    let line = "tail --consumer job --commit-on-read";
     // The writer does not see the consumer, as in a truncation that began before it was created.
     let free_regardless = |dir: &Path| {
         let mut names = support::files(dir);
@@ -80,7 +80,7 @@ fn an_overtaken_tail_fails_and_the_advised_consumer_gets_every_record() {
 
 #[test]
 fn tail_ends_with_the_records_that_were_written_when_it_began() {
-    for line in ["tail", "tail --from first", "tail --consumer job"] {
+    for line in ["tail", "tail --from first", "tail --consumer job --commit-on-read"] {
         let parent = memory_dir();
         let dir = parent.path().join("log");
         add_large(&Log::open(&dir).unwrap());

@@ -20,7 +20,8 @@ fn consumed_log(dir: &Path) {
 
 #[track_caller]
 fn backlog(name: &str, dir: &Path) -> String {
-    String::from_utf8(expect(0, &format!("tail --consumer {name}"), dir).stdout).unwrap()
+    String::from_utf8(expect(0, &format!("tail --consumer {name} --commit-on-read"), dir).stdout)
+        .unwrap()
 }
 
 #[test]
@@ -97,7 +98,7 @@ fn a_replica_that_starts_anew_keeps_its_own_consumers() {
 
     assert_eq!(paste(ANEW, root.path()), 0);
     assert_eq!(backlog("prompt", &standby), "four\n");
-    let said = stderr(&expect(1, "tail --consumer behind", &standby));
+    let said = stderr(&expect(1, "tail --consumer behind --commit-on-read", &standby));
     assert!(said.contains("missed records 2 to 2"), "{said}");
     assert_eq!(json(1, "consumers", &standby)["leader_consumers"][0]["committed_seq"], 2);
 }
@@ -159,7 +160,12 @@ fn a_replica_lists_the_consumers_of_its_leader_and_can_remove_one() {
 fn a_restore_names_a_follower_whose_replica_has_consumers_and_the_command_that_removes_it() {
     let (root, dir) = new_dir();
     append("one\n", &dir);
-    for line in [FOLLOW, "ringwal tail standby --consumer audit", FOLLOW, "ringwal backup log b"] {
+    for line in [
+        FOLLOW,
+        "ringwal tail standby --consumer audit --commit-on-read",
+        FOLLOW,
+        "ringwal backup log b",
+    ] {
         assert_eq!(paste(line, root.path()), 0);
     }
     let done = run(&["restore", dir.to_str().unwrap()], &root.path().join("b"));

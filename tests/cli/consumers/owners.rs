@@ -26,11 +26,11 @@ fn tail_refuses_the_name_of_a_copy_and_consumers_changes_it() {
     append("two\n", &dir);
     for change in ["", " --set archive --idle-max 1h", " --reset archive --from first"] {
         expect(0, &format!("consumers{change}"), &dir);
-        let refused = expect(2, "tail --consumer archive", &dir);
+        let refused = expect(2, "tail --consumer archive --commit-on-read", &dir);
         assert!(refused.stdout.is_empty() && stderr(&refused).contains("--remove archive"));
     }
     expect(0, "consumers --remove archive", &dir);
-    assert_eq!(expect(0, "tail --consumer archive", &dir).stdout, b"one\ntwo\n");
+    assert_eq!(expect(0, "tail --consumer archive --commit-on-read", &dir).stdout, b"one\ntwo\n");
 }
 
 /// Makes the cursor one of an earlier release, which did not record that a limit was chosen, and
@@ -88,7 +88,7 @@ fn consumers_fails_only_for_a_consumer_whose_next_batch_is_damaged() {
     fs::write(segment, bytes).unwrap();
     expect(0, "consumers --set billing", &dir);
     expect(0, "consumers", &dir);
-    assert_eq!(expect(1, "tail --consumer billing", &dir).stdout, b"one\n");
+    assert_eq!(expect(1, "tail --consumer billing --commit-on-read", &dir).stdout, b"one\n");
     assert_eq!(json(1, "consumers", &dir)["consumers"][0]["status"], "corrupt");
     expect(0, "consumers --reset billing --from 3", &dir);
     expect(0, "consumers", &dir);
@@ -98,7 +98,7 @@ fn consumers_fails_only_for_a_consumer_whose_next_batch_is_damaged() {
 fn stat_names_the_consumer_that_holds_the_oldest_segment() {
     let (_parent, dir) = new_dir();
     append("one\n", &dir);
-    expect(0, "tail --consumer current", &dir);
+    expect(0, "tail --consumer current --commit-on-read", &dir);
     assert_eq!(json(0, "stat", &dir)["held_by"], Value::Null);
     append("two\n", &dir);
     expect(0, "consumers --set forgotten", &dir);
@@ -118,11 +118,11 @@ fn a_consumer_stops_before_a_record_with_a_newline_unless_its_form_is_chosen() {
         append("one\n", &dir);
         Log::open(&dir).unwrap().append("a\nb").unwrap();
         for (more, printed) in [("", "one\n"), (" --follow", ""), (" --timestamps", "")] {
-            let output = expect(1, &format!("tail --consumer sink{more}"), &dir);
+            let output = expect(1, &format!("tail --consumer sink --commit-on-read{more}"), &dir);
             assert_eq!(output.stdout, printed.as_bytes());
             assert!(stderr(&output).contains("record 2 contains a newline"));
         }
-        let output = expect(0, &format!("tail --consumer sink {option}"), &dir);
+        let output = expect(0, &format!("tail --consumer sink --commit-on-read {option}"), &dir);
         assert_eq!(output.stdout, expected.as_bytes());
         assert_eq!(expect(0, "tail", &dir).stdout, b"one\na\nb\n");
     }
@@ -144,7 +144,8 @@ mod rights {
 
     fn tail_with_umask(umask: &str, program: &Path, dir: &Path) -> Command {
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("umask {umask}; exec \"$0\" tail \"$1\" --consumer audit")]);
+        let tail = "exec \"$0\" tail \"$1\" --consumer audit --commit-on-read";
+        command.args(["-c", &format!("umask {umask}; {tail}")]);
         command.arg(program).arg(dir);
         command
     }

@@ -42,9 +42,10 @@ fn a_writer_in_another_container_is_neither_denied_nor_mistaken() {
     });
     assert!(said.contains("unless it is still running"), "{said}");
 
-    let mut tail = Writer::spawn(contained(parent.path(), "tail log --follow --consumer it"));
+    let mut tail =
+        Writer::spawn(contained(parent.path(), "tail log --follow --consumer it --commit-on-read"));
     tail.read_acks(1);
-    let second_tail = sidecar("tail log --consumer it");
+    let second_tail = sidecar("tail log --consumer it --commit-on-read");
     tail.child.kill().unwrap();
     tail.end();
 

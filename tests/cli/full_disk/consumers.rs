@@ -67,6 +67,12 @@ fn writes_resume_once_a_stopped_consumer_catches_up() {
         return;
     };
     assert_writes_resume_after(&root, |disk| {
-        assert_exit(&disk.shell("ringwal tail /srv/log --consumer audit").output().unwrap(), 0);
+        assert_exit(
+            &disk
+                .shell("ringwal tail /srv/log --consumer audit --commit-on-read")
+                .output()
+                .unwrap(),
+            0,
+        );
     });
 }

@@ -81,7 +81,7 @@ fn a_consumer_gets_each_write_once_and_then_its_copy() {
     for subject in [STORE, STREAMS] {
         let (_parent, dir) = new_dir();
         (subject.make)(&dir, Some("mailer"));
-        let kinds = subject.kinds(&["tail", "--consumer", "mailer"], &dir);
+        let kinds = subject.kinds(&["tail", "--consumer", "mailer", "--commit-on-read"], &dir);
         assert_eq!(kinds, [subject.writes, subject.copies].concat());
     }
 }

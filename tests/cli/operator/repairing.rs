@@ -358,7 +358,7 @@ fn a_dry_run_finds_the_lost_end_that_only_a_consumer_proves() {
     log.append("two").unwrap();
     log.backup_to(&new).unwrap();
     log.close().unwrap();
-    assert_exit(&run(&["tail", "--consumer", "billing"], &dir), 0);
+    assert_exit(&run(&["tail", "--consumer", "billing", "--commit-on-read"], &dir), 0);
     copy("consumer-billing.cursor");
 
     for (from, code, list) in [(&old, 1, "remaining"), (&new, 0, "repaired")] {

@@ -64,7 +64,7 @@ fn on_btrfs_the_advice_gets_past_an_unreadable_slot_of_state_and_of_a_cursor() {
         step repair disk/log --from backup
         step consumers disk/log
         step consumers disk/log --reset app --from 2
-        step tail disk/log --consumer app";
+        step tail disk/log --consumer app --commit-on-read";
     let expected: [&[&str]; 6] = [
         &["next:  ringwal repair", "exit 1"],
         &["a block that an open needs cannot be read", "--replace"],

@@ -32,7 +32,7 @@ fn a_consumer_moves_back_to_a_time_while_the_log_is_open() {
         printed("consumers --reset billing --from end", dir);
         assert_eq!(reset(&time_of(dir, seq), dir), (seq, String::new()));
     }
-    assert_eq!(printed("tail --consumer billing", dir), "<8>\n<9>\n");
+    assert_eq!(printed("tail --consumer billing --commit-on-read", dir), "<8>\n<9>\n");
     let _running = log.consumer("billing").unwrap();
     assert_exit(&run_line("consumers --reset billing --since 1h", dir), 1);
 }
@@ -64,7 +64,7 @@ fn a_consumer_gets_every_record_of_that_time_if_times_are_out_of_order() {
     imported(dir.path(), &[2, 1, 7, 3, 5, 4], 1);
     printed("consumers --set billing --from end", dir.path());
     assert_eq!(reset("@5", dir.path()).0, 3);
-    assert_eq!(printed("tail --consumer billing", dir.path()), "7\n3\n5\n4\n");
+    assert_eq!(printed("tail --consumer billing --commit-on-read", dir.path()), "7\n3\n5\n4\n");
 }
 
 #[test]

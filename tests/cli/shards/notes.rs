@@ -144,7 +144,7 @@ fn a_note_that_cannot_be_written_neither_fails_nor_blocks_a_command() {
     assert_exit(&command(parent.path(), "stat log").stderr(full).output().unwrap(), 0);
 
     let (blocked, _unread) = stalled();
-    let mut tail = command(parent.path(), "tail log --follow --consumer audit");
+    let mut tail = command(parent.path(), "tail log --follow --consumer audit --commit-on-read");
     let mut tail = Running::start(tail.stdout(Stdio::null()).stderr(blocked));
     let consumers = ringwal::Log::builder(&dir).consumers();
     let committed = || Some(consumers.list().unwrap().first()?.committed?.seq().get());

@@ -122,7 +122,9 @@ fn a_replica_is_promoted_before_it_is_opened_and_a_leader_demoted_before_it_foll
 #[test]
 fn a_demoted_log_does_not_start_a_consumer_anew() {
     for pair in Pair::of_each_kind() {
-        let job = |dir: &Path| run(&["tail", "--consumer", "mail", "--format", "digest"], dir);
+        let job = |dir: &Path| {
+            run(&["tail", "--consumer", "mail", "--commit-on-read", "--format", "digest"], dir)
+        };
         let records = |dir: &Path| {
             let output = job(dir);
             assert_exit(&output, 0);

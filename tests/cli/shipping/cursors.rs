@@ -29,7 +29,7 @@ fn a_consumer_that_starts_early_on_the_standby_skips_nothing() {
     drop(running);
     let said = "the leader's was at record 2, and the replica's at record 3; the leader's is used";
     assert_says(&ok("promote", &standby), 0, said);
-    assert_eq!(ok("tail --consumer billing", &standby).stdout, b"two\n");
+    assert_eq!(ok("tail --consumer billing --commit-on-read", &standby).stdout, b"two\n");
     assert_says(
         &ok("demote", &leader),
         0,
@@ -47,13 +47,13 @@ fn a_consumer_whose_limit_is_set_on_both_machines_is_not_lost() {
         ok("consumers --set billing --lag-bytes-max 1", dir);
     }
     append("two\n", &leader);
-    ok("tail --consumer billing", &leader);
+    ok("tail --consumer billing --commit-on-read", &leader);
     ok("truncate --before 2 --beyond-checkpoint --execute", &leader);
     assert_exit(&once(&standby, &leader), 0);
     assert_says(&run(&["consumers"], &standby), 1, "lost");
     assert_says(&ok("promote", &standby), 0, "the leader's is used");
     append("three\n", &standby);
-    assert_eq!(ok("tail --consumer billing", &standby).stdout, b"three\n");
+    assert_eq!(ok("tail --consumer billing --commit-on-read", &standby).stdout, b"three\n");
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn a_consumer_that_is_behind_on_the_standby_keeps_its_place_until_it_is_moved() 
     assert_exit(&once(&standby, &leader), 0);
     append("two\n", &leader);
     for dir in [&leader, &standby] {
-        ok("tail --consumer billing", dir);
+        ok("tail --consumer billing --commit-on-read", dir);
     }
     assert_exit(&once(&standby, &leader), 0);
     let promoted = ok("promote", &standby);
@@ -72,5 +72,5 @@ fn a_consumer_that_is_behind_on_the_standby_keeps_its_place_until_it_is_moved() 
     assert_says(&promoted, 0, "billing continues at record 2");
     assert_says(&promoted, 0, "--reset billing --from SEQ");
     ok("consumers --reset billing --from 3", &standby);
-    assert_eq!(ok("tail --consumer billing", &standby).stdout, b"");
+    assert_eq!(ok("tail --consumer billing --commit-on-read", &standby).stdout, b"");
 }

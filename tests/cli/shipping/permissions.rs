@@ -82,13 +82,13 @@ fn root_leaves_the_files_of_both_sides_to_the_service() {
             }
             assert!(tree(&leader).iter().all(|path| path.is_dir() || mode(path) == 0o640));
         };
-        check(run(&["tail", "--consumer", "audit"], &leader));
+        check(run(&["tail", "--consumer", "audit", "--commit-on-read"], &leader));
         check(once(&replica, &leader));
         for history in tree(leader.parent().unwrap()).iter().filter(|it| it.ends_with("history")) {
             fs::remove_file(history).unwrap();
         }
         check(run(&["promote"], &replica));
-        check(run(&["tail", "--consumer", "billing"], &replica));
+        check(run(&["tail", "--consumer", "billing", "--commit-on-read"], &replica));
         check(run(&["demote"], &leader));
         check(once(&leader, &replica));
         check(run(&["follow", "--rewind-to", "0"], &leader));

@@ -110,7 +110,7 @@ fn run_and_kill(leader: &Path, replica: &Path, round: u64, rng: &mut Rng) -> [Ve
     let [program, args @ ..] = subprocess::program(TEST);
     let mut service = Command::new(program);
     service.args(args).env(LOG, leader).env(ROUND, round.to_string());
-    let tail = ["tail", "--consumer", "audit", "--follow", "--format", "jsonl"];
+    let tail = ["tail", "--consumer", "audit", "--commit-on-read", "--follow", "--format", "jsonl"];
     // A consumer that is away holds its records, and its cursor must still reach the replica.
     let consumer = rng.percent(75).then(|| Group::spawn(ringwal(&tail, leader)));
     let mut groups = [Group::spawn(service), Group::spawn(follow), consumer.unwrap_or(Group(None))];
@@ -198,7 +198,8 @@ fn two_sides_swap_roles_and_lose_no_confirmed_write() {
     }
     consume(
         &mut consumed,
-        &run(&["tail", "--consumer", "audit", "--format", "jsonl"], &leader).stdout,
+        &run(&["tail", "--consumer", "audit", "--commit-on-read", "--format", "jsonl"], &leader)
+            .stdout,
     );
     assert_eq!(consumed.len() as u64, last);
     assert!(confirmed.iter().all(|(seq, text)| consumed[seq] == *text));

@@ -160,11 +160,19 @@ pub(crate) fn print_to_reader(text: impl fmt::Display) -> Result<bool, Failure> 
     unless_closed(stdout().write_all(text.as_bytes())).map_err(Failure::Output)
 }
 
+/// Standard output, if it is a regular file.
+pub(crate) fn regular_stdout() -> io::Result<Option<std::fs::File>> {
+    let file = stdout_file()?;
+    let is_regular = file.metadata()?.is_file();
+    Ok(is_regular.then_some(file))
+}
+
 /// Makes standard output durable if it is a regular file.
 pub(crate) fn sync_stdout() -> Result<(), Failure> {
-    let file = stdout_file().map_err(Failure::Output)?;
-    let is_file = file.metadata().is_ok_and(|it| it.is_file());
-    if is_file { file.sync_all().map_err(Failure::Output) } else { Ok(()) }
+    match regular_stdout().map_err(Failure::Output)? {
+        Some(file) => file.sync_all().map_err(Failure::Output),
+        None => Ok(()),
+    }
 }
 
 /// Shows the reader of standard output its end. Nothing may be printed afterwards.

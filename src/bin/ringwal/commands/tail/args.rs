@@ -22,7 +22,7 @@ Examples:
   # From record 4711 on.
   ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
   # What is new since the last such call.
-  ringwal tail /var/lib/app/log --consumer audit
+  ringwal tail /var/lib/app/log --consumer audit >> audit.txt
   # The same for a program, which writes back each bookmark once it has processed the records.
   mkfifo pipe && my-sink < pipe | ringwal tail /var/lib/app/log --consumer billing --acks > pipe
 
@@ -39,12 +39,10 @@ records, use a consumer (see `ringwal help consumers`).
 With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. Without
 --acks, a lack of threads or descriptors only delays the records.
 
-With --consumer alone, a record is committed once it is synced to a file, or has been read from a
-pipe or a Unix socket, even by a program that then discards it or fails. Outside Linux, so is all
-that was written to a pipe or a socket. Before it exits, tail waits until all are read, the reader
-closes its end, or a signal arrives. After a crash, or if the reader of a socket closes first, some
-records may be printed again. A datagram socket is refused. The output stops at a record that
-contains a newline, unless you pass --format or --framing.
+--consumer alone needs a terminal, or a regular file, which it syncs before each commit. With
+--commit-on-read, tail commits what its reader takes, even if that program then fails, and outside
+Linux all that it writes. It waits until all is read, the reader closes its end, or a signal
+arrives. Either stops at a record that contains a newline, unless you pass --format or --framing.
 
 With --acks, a line {\"bookmark\":\"...\"} follows whenever no more records are ready, and after
 about each MiB, but never inside an atomic batch. Once the program has processed the records before
@@ -96,6 +94,9 @@ pub(crate) struct TailArgs {
     #[arg(requires = "consumer", conflicts_with_all = ["last", "since"])]
     #[arg(overrides_with = "bookmark")]
     pub(super) bookmark: Option<Stored>,
+    /// Commit each record once it is read from any output. This can skip and repeat records.
+    #[arg(long, requires = "consumer", conflicts_with_all = ["acks", "bookmark", "last", "since"])]
+    pub(super) commit_on_read: bool,
     /// Keep running, and print each new record once it is durable.
     #[arg(long, short)]
     pub(crate) follow: bool,

@@ -18,12 +18,25 @@ use ringwal::{Position, Record};
 
 use crate::output::exit::Failure;
 use crate::output::intake::{sink, written_bytes};
-use crate::output::stdio::{Sink, stdout_sends_datagrams};
+use crate::output::stdio::{Sink, regular_stdout, stdout_is_terminal, stdout_sends_datagrams};
 use crate::output::stopping::{delay_signals, is_signalled};
 use crate::util::system::{Peer, stdout_backlog};
 
 /// The output between two looks at the reader, which bounds the list of unread records.
 const LOOK_BYTES: u64 = 64 << 10;
+
+/// Refuses an output from which records can vanish. Nothing shows whether the reader of a pipe has
+/// processed what it has read, and a closed output looks like `/dev/null`.
+pub(super) fn require_file_or_terminal() -> Result<(), Failure> {
+    if stdout_is_terminal() || regular_stdout().map_err(Failure::Output)?.is_some() {
+        return Ok(());
+    }
+    let told = "standard output is not a regular file or a terminal, so --consumer cannot know \
+                which records were processed; pass --acks if the reader writes each bookmark back, \
+                --bookmark if it also stores them, or --commit-on-read, which can both skip and \
+                repeat records (see `ringwal help tail`)";
+    Err(Failure::Request(told.to_owned()))
+}
 
 /// Refuses a datagram socket, whose count falls to zero without any sign if its peer closes it.
 pub(super) fn require_stream() -> Result<(), Failure> {

@@ -23,7 +23,9 @@ use ringwal::replication::ShardId;
 use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
 pub(crate) use crate::commands::tail::args::TailArgs;
-use crate::commands::tail::delivery::{Delivery, has_reader_gone, require_stream};
+use crate::commands::tail::delivery::{
+    Delivery, has_reader_gone, require_file_or_terminal, require_stream,
+};
 use crate::commands::tail::silence::{EXPLAIN_AFTER, Explainer};
 use crate::commands::tail::since::Since;
 use crate::commands::tail::source::{Printed, Source};
@@ -68,6 +70,9 @@ impl Bounds<'_> {
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     args.check().map_err(Failure::Request)?;
     if args.consumer.is_some() {
+        if !args.has_acks() && !args.commit_on_read {
+            require_file_or_terminal()?;
+        }
         require_stream()?;
     }
     if args.has_acks() {
