@@ -249,6 +249,35 @@ fn a_log_that_has_lost_its_kind_with_its_state_file_does_not_become_a_raw_log() 
 }
 
 #[test]
+fn a_raw_log_whose_kind_is_guessed_wrongly_continues_as_the_refusal_advises() {
+    let commands: [&[&str]; 3] = [
+        &["append", "--generate", "1"],
+        &["checkpoint", "--set", "1"],
+        &["truncate", "--before", "2", "--beyond-checkpoint", "--execute"],
+    ];
+    let (_parent, dir) = new_dir();
+    assert_exit(&run_with(&["append"], &dir, b"R0001 paid\nR0002 paid\n"), 0);
+    fs::remove_file(dir.join("state")).unwrap();
+    assert_exit(&run(&["recover", "--recovery", "tolerate-tail"], &dir), 0);
+    for args in commands {
+        let refused = run(args, &dir);
+        assert_exit(&refused, 2);
+        let said = stderr(&refused);
+        let next = said.lines().find(|line| line.starts_with("next: ")).expect(&said);
+        assert!(said.contains("a guess") && next.ends_with(" --assume-raw"), "{said}");
+    }
+    assert_exit(&run_with(&["append", "--assume-raw"], &dir, b""), 0);
+    for args in commands {
+        assert_exit(&run(args, &dir), 0);
+    }
+
+    // The option does not override a kind that the log states.
+    let (_parent, dir) = new_dir();
+    drop(place(&dir, [1]));
+    assert_exit(&run_with(&["append", "--assume-raw"], &dir, b"one\n"), 2);
+}
+
+#[test]
 fn a_salvage_that_discards_commands_has_the_mark_although_it_renumbers_nothing() {
     let (_parent, dir) = new_dir();
     machine_log(&dir);

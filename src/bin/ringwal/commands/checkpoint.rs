@@ -12,6 +12,7 @@ use serde_json::json;
 
 use crate::options::log_dir::{knows_what_it_needs, log_dir, require_log};
 use crate::options::old_kind::unstated_kind;
+use crate::output::advice::refusal_of_kind;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
@@ -41,7 +42,7 @@ pub(crate) struct CheckpointArgs {
     /// Print one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// The shard, if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
@@ -76,8 +77,8 @@ fn check(dir: &Path, shard: ShardId, seq: u64, payload: Option<&str>) -> Result<
     let found = reader.recovery().expect("a read-only open has a report");
     let kind = found.kind.or_else(|| unstated_kind(dir, shard));
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
-        let told = format!("{} is {kind}, which does not use checkpoints", dir.display());
-        return Err(Failure::Request(told));
+        let reason = ", which does not use checkpoints";
+        return Err(Failure::Request(refusal_of_kind(dir, kind, found.kind.is_some(), reason)));
     }
     if let Some(damage) = &found.corruption {
         return Err(Error::Corrupt(damage.clone()).into());

@@ -15,6 +15,7 @@ use crate::options::log_dir::{
 };
 use crate::options::old_kind::unstated_kind;
 use crate::options::retention::RetentionArgs;
+use crate::output::advice::refusal_of_kind;
 use crate::output::damage::hint_if_covered;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
@@ -57,7 +58,7 @@ pub(crate) struct TruncateArgs {
     /// Print one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// The shard, if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }
@@ -68,11 +69,9 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     let stats = Log::builder(&dir).shard(shard).stats()?;
     let kind = stats.kind.or_else(|| unstated_kind(&dir, shard));
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
-        return Err(Failure::Request(format!(
-            "{} is {kind}: its oldest records may still be needed, so only its own program can \
-             free them; if it is damaged, use `ringwal repair` or `ringwal salvage`",
-            dir.display()
-        )));
+        let reason = ": its oldest records may still be needed, so only its own program can free \
+                      them; if it is damaged, use `ringwal repair` or `ringwal salvage`";
+        return Err(Failure::Request(refusal_of_kind(&dir, kind, stats.kind.is_some(), reason)));
     }
     let covered = stats.checkpoint.as_ref().map_or(Seq::NONE, |last| last.seq);
     let max = if args.retention.beyond_checkpoint { Seq::new(u64::MAX) } else { covered.next() };

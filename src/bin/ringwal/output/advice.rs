@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use clap::ArgMatches;
 use clap::parser::ValueSource;
+use ringwal::Kind;
 use ringwal::cli_support::shell_word;
 use ringwal::replication::ShardId;
 
@@ -42,4 +43,19 @@ pub(crate) fn shard_option() -> String {
 /// The arguments that name the log in `dir`, quoted for a shell.
 pub(crate) fn log_arguments(dir: &Path) -> String {
     shell_word(dir) + &shard_option()
+}
+
+/// Refuses a log for its `kind`, which is a guess unless `is_stated`. `reason` follows the kind.
+pub(crate) fn refusal_of_kind(dir: &Path, kind: Kind, is_stated: bool, reason: &str) -> String {
+    if is_stated {
+        return format!("{} is {kind}{reason}", dir.display());
+    }
+    format!(
+        "{} does not state its kind; a guess from the form of its records is that it is \
+         {kind}{reason}\n\
+         next: if so, open it with its own program; if it is a raw log, append to it once, even \
+         nothing, with: ringwal append {} --assume-raw",
+        dir.display(),
+        log_arguments(dir)
+    )
 }

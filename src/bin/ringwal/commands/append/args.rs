@@ -50,6 +50,10 @@ pub(crate) struct AppendArgs {
     /// --durability queued, a crash may lose a record whose line was printed.
     #[arg(long)]
     pub(crate) acks: bool,
+    /// Take a log that does not state its kind, as after the loss of `state`, for a raw log,
+    /// whatever its records look like. No program can open it as another kind afterwards.
+    #[arg(long)]
+    pub(crate) assume_raw: bool,
     #[command(flatten)]
     pub(crate) engine: EngineArgs,
     #[command(flatten)]

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, bounded, select};
 use ringwal::replication::ShardId;
-use ringwal::{Error, Kind, Log, Verdict};
+use ringwal::{Error, Log, Verdict};
 
 use crate::commands::append::generate::generate_records;
 use crate::commands::append::input::{CHUNKS_PER_WORKER, Message, read_records};
@@ -27,6 +27,7 @@ use crate::commands::append::summary::Summary;
 use crate::commands::append::worker::{AppendRun, Tally};
 use crate::options::log_dir::{existing_or, is_new};
 use crate::options::old_kind::{read_state, unstated_kind};
+use crate::output::advice::refusal_of_kind;
 use crate::output::consumers::warn_of_consumers;
 use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
@@ -50,7 +51,9 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
     let path = existing_or(&args.dir);
-    require_raw(&path, args)?;
+    if !args.assume_raw {
+        require_raw(&path, args)?;
+    }
     let retention = args.retention.retention().refuse_when_full(args.refuse_when_full);
     let opened = args.engine.builder(&path).retention(retention).open().map_err(Failure::from);
     let log = with_covered_hint(opened, &args.dir, ShardId::new(args.engine.shard))?;
@@ -125,12 +128,12 @@ pub(crate) fn run(args: &AppendArgs) -> Result<ExitCode, Failure> {
 }
 
 /// Fails for a log of another kind that does not state it. Opening would make it a raw log.
-fn require_raw(path: &Path, args: &AppendArgs) -> Result<(), Error> {
+fn require_raw(path: &Path, args: &AppendArgs) -> Result<(), Failure> {
     let shard = ShardId::new(args.engine.shard);
     // A strict open reports a lost `state` itself.
     let opens = args.engine.tolerates_damage() || read_state(path, shard).is_some();
     match opens.then(|| unstated_kind(path, shard)).flatten() {
-        Some(found) => Err(Error::OtherKind { path: path.to_path_buf(), found, wanted: Kind::Raw }),
+        Some(kind) => Err(Failure::Request(refusal_of_kind(path, kind, false, ", not a raw log"))),
         None => Ok(()),
     }
 }
