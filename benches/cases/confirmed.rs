@@ -79,7 +79,7 @@ fn measure<const BYTES: usize>(
     };
     let holder = match link {
         Link::None => leader,
-        _ => Follower::open(replica.path(), NAME)?.promote().map(|_| replica)?,
+        _ => Follower::open(replica.path(), NAME)?.promote(0).map(|_| replica)?,
     };
     acknowledged.sort_unstable();
     let mut tail = Log::builder(holder.path()).tail(TailFrom::First)?;

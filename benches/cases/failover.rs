@@ -29,7 +29,7 @@ pub(crate) fn rejoin(setup: &Setup) -> Outcome<Vec<Figure>> {
     let (old, new, last) = (setup.new_dir()?, setup.new_dir()?, (setup.log_bytes >> 10) + 1024);
     fill(&Log::open(old.path())?, last - 1024)?;
     follow(old.path(), new.path(), NAME)?;
-    Follower::open(new.path(), NAME)?.promote()?;
+    Follower::open(new.path(), NAME)?.promote(0)?;
     fill(&Log::open(new.path())?, last)?;
     let shipper = WalShipper::new(Log::builder(new.path()).consumers());
     let (near, far) = InProcessTransport::pair();

@@ -26,6 +26,14 @@ pub enum ReplicationError {
         /// The replica's directory.
         path: PathBuf,
     },
+    /// The replica was not promoted, because it is known to lack more records of its leader than
+    /// the caller allows.
+    MissingRecords {
+        /// The replica's last record.
+        last_seq: Seq,
+        /// How many records the leader is known to have had after it.
+        missing: u64,
+    },
     /// An incomplete replica began under another leader, after the first record of this one. It
     /// lacks records that this leader still needs, and cannot fetch them.
     LateStart {
@@ -116,6 +124,16 @@ impl fmt::Display for ReplicationError {
                 "the replica {} is incomplete; let its follower catch up with the leader first; \
                  if the leader is lost, use another replica, a backup or the archive",
                 path.display()
+            ),
+            ReplicationError::MissingRecords { last_seq, missing } => write!(
+                f,
+                "the replica lacks at least {missing} record{} of its leader ({} to {}), so it was \
+                 not promoted; if the old leader or an archive still has them, fetch them and \
+                 promote again (see \"Failing over\" in the manual); otherwise give them up by \
+                 allowing that loss",
+                if *missing == 1 { "" } else { "s" },
+                last_seq.next(),
+                last_seq.get().saturating_add(*missing)
             ),
             ReplicationError::LateStart { start_seq, first_seq } => write!(
                 f,

@@ -151,9 +151,9 @@ impl Follower {
     /// # Errors
     ///
     /// As [`Replica::promote`].
-    pub fn promote(mut self) -> Result<Seq> {
+    pub fn promote(mut self, max_loss: u64) -> Result<Seq> {
         self.replica.reopen_after_shortage()?;
-        self.replica.promote()
+        self.replica.promote(max_loss)
     }
 
     /// Follows the leader until `on_progress` returns `Break`. It is called after each update, or

@@ -26,7 +26,7 @@
 //! })?;
 //! assert!(shipper.wait_for("standby", seq, Duration::ZERO)?);
 //!
-//! follower.promote()?;
+//! follower.promote(0)?;
 //! assert_eq!(Log::open(dir.path().join("standby"))?.append("two")?, seq.next());
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -204,7 +204,7 @@ fn a_promotion_keeps_no_cursor_that_the_next_compaction_would_lose() {
         let committed = log.consumers().list().unwrap()[0].committed.unwrap();
         catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
         drop(follower);
-        Log::builder("sim").replica_sim(&replica).unwrap().promote().unwrap();
+        Log::builder("sim").replica_sim(&replica).unwrap().promote(u64::MAX).unwrap();
         let promoted = Compacting::open(&replica, is_store);
         promoted.delete_and_compact(0);
         assert_eq!(consume(&promoted.consumers(), "audit"), committed.seq().get() + 1);
@@ -344,7 +344,7 @@ fn a_full_replica_gives_up_only_a_consumer_beyond_its_limit() {
                 replica.set_capacity(None);
             }
             catch_up(&mut follower(&replica), &shipper).unwrap();
-            Log::builder("sim").replica_sim(&replica).unwrap().promote().unwrap();
+            Log::builder("sim").replica_sim(&replica).unwrap().promote(u64::MAX).unwrap();
             assert_eq!(Compacting::open(&replica, is_store).live_bytes(), log.live_bytes());
         }
     }

@@ -59,7 +59,7 @@ fn a_cut_after_a_restore_leaves_the_replica_its_records() {
     let expected = ReplicationError::Diverged { seq: Seq::new(6), last_common: Some(Seq::new(2)) };
     let error = replicate(&restored, &at("replica")).unwrap_err();
     assert_matches!(&error, Error::Replication(found) if *found == expected);
-    assert_eq!(Follower::open(at("replica"), NAME).unwrap().promote().unwrap().get(), 6);
+    assert_eq!(Follower::open(at("replica"), NAME).unwrap().promote(u64::MAX).unwrap().get(), 6);
 }
 
 #[test]
@@ -109,7 +109,7 @@ fn consumers_survive_a_promotion_and_the_old_leader_is_refused() {
     consume(&old, ConsumerOptions::new()).unwrap();
     fill(&old, "unread", 2);
     replicate(&old, &at("new")).unwrap();
-    Follower::open(at("new"), NAME).unwrap().promote().unwrap();
+    Follower::open(at("new"), NAME).unwrap().promote(u64::MAX).unwrap();
     let new = Log::open(at("new")).unwrap();
     assert_eq!(new.truncate_before(Seq::new(5)).unwrap().segments, 0);
     assert_eq!(new.consumer("billing").unwrap().next_seq().get(), 3);
@@ -166,7 +166,7 @@ fn thousands_of_tasks_wait_for_a_follower_of_this_shipper_or_of_another() {
         assert!(outcomes.iter().all(Result::is_ok));
         let late = run_all([shipper.wait_for_async(NAME, Seq::new(2001))]);
         assert!(matches!(late[..], [Err(Error::Closed)]), "{late:?}");
-        assert_eq!(follower.promote().unwrap().get(), 2000);
+        assert_eq!(follower.promote(u64::MAX).unwrap().get(), 2000);
     }
 }
 

@@ -134,7 +134,7 @@ fn a_replica_follows_rewinds_and_changes_roles_without_changing_its_links() {
     assert_links_unchanged(&dir, || follow("second"));
     let replica = || builder(&dir).replica().unwrap();
     assert_links_unchanged(&dir, || replica().rewind(Seq::new(3)).unwrap());
-    assert_links_unchanged(&dir, || assert_eq!(replica().promote().unwrap().get(), 3));
+    assert_links_unchanged(&dir, || assert_eq!(replica().promote(u64::MAX).unwrap().get(), 3));
     assert_links_unchanged(&dir, || drop(builder(&dir).demote().unwrap()));
     let copy = link(&dir, "copy");
     let _both = (replica(), builder(&copy).replica().unwrap());
@@ -258,7 +258,7 @@ fn a_dense_replica_copies_no_segment_to_cut_its_filler() {
     let segments = support::segments(&dir);
     assert!(segments.iter().all(|it| fs::read(it).unwrap().ends_with(b"~")));
     link(&dir, "links");
-    assert_eq!(builder(&dir).replica().unwrap().promote().unwrap().get(), 6);
+    assert_eq!(builder(&dir).replica().unwrap().promote(u64::MAX).unwrap().get(), 6);
     assert_eq!(contents(&builder(&dir).open().unwrap()).len(), 6);
     let links: Vec<_> = segments.iter().map(|it| it.metadata().unwrap().nlink()).collect();
     assert_eq!(links, [2; 3]);

@@ -199,7 +199,7 @@ fn a_replica_is_repaired_and_never_becomes_a_leader() {
         follow_advice(&builder().replica().unwrap_err());
     }
     interrupt(&dir.path().join("consumer-sink.leader"));
-    assert_eq!(builder().replica().unwrap().promote().unwrap().get(), 8);
+    assert_eq!(builder().replica().unwrap().promote(u64::MAX).unwrap().get(), 8);
     assert!(builder().consumers().list().unwrap()[0].error.is_none());
 }
 

@@ -192,7 +192,7 @@ fn a_follower_fails_once_its_replica_is_promoted_whether_it_is_idle_or_not() {
         let shipper = WalShipper::new(log.consumers());
         support::catch_up(&mut Follower::open(&replica, "standby").unwrap(), &shipper).unwrap();
         support::copy_tree(&replica, &copy);
-        Log::builder(&copy).replica().unwrap().promote().unwrap();
+        Log::builder(&copy).replica().unwrap().promote(u64::MAX).unwrap();
 
         let mut follower = Follower::open(&replica, "standby").unwrap();
         let promoted = Rival { path: replica.join("state"), ..Rival::of(&copy) };

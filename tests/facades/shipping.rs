@@ -35,7 +35,7 @@ fn replicate(leader: Consumers, dir: &Path) -> Result<Progress> {
 }
 
 fn promote(dir: &Path) -> Result<Seq> {
-    Follower::open(dir, NAME)?.promote()
+    Follower::open(dir, NAME)?.promote(u64::MAX)
 }
 
 /// The files of a replica after recovery, which trims unused blocks.
@@ -102,7 +102,7 @@ fn a_follower_catches_up_on_more_than_one_update_and_on_a_larger_record() {
         scope.spawn(|| shipper.serve(near).unwrap());
         assert_eq!(follower.catch_up(far).unwrap().lag_records(), 0);
     });
-    follower.promote().unwrap();
+    follower.promote(u64::MAX).unwrap();
     assert!(contents(&Log::open(replica).unwrap()) == contents(&log));
 }
 
@@ -199,7 +199,7 @@ fn the_leader_can_wait_for_a_follower_and_appends_while_it_is_stuck() {
         assert!(matches!(served.join().unwrap(), Err(Error::Closed)));
         assert_fails(followed.join().unwrap(), "connect again");
     });
-    assert_eq!(follower.promote().unwrap().get(), 21);
+    assert_eq!(follower.promote(u64::MAX).unwrap().get(), 21);
 }
 
 #[test]

@@ -57,7 +57,7 @@ pub(crate) fn a_child_that_drops_a_follower_cuts_nothing() {
         assert!(is_forked(replica.publish()));
         assert!(is_forked(replica.rewind(Seq::FIRST)));
         assert!(is_forked(replica.consumers().open("new")));
-        is_forked(replica.promote())
+        is_forked(replica.promote(u64::MAX))
     });
     assert!(!uncreated.dir().exists());
     drop(follower);

@@ -13,5 +13,5 @@ fn the_golden_replica_knows_that_its_leader_had_more_records() {
     }
     let replica = Log::builder(dir.path()).replica().unwrap();
     assert_eq!(replica.leader_end(), Some(Seq::new(3)));
-    assert_eq!(replica.promote().unwrap(), Seq::FIRST);
+    assert_eq!(replica.promote(u64::MAX).unwrap(), Seq::FIRST);
 }

@@ -119,6 +119,6 @@ fn a_replica_shares_its_disk_and_its_files_with_other_programs() {
         pair.spares().is_empty()
     });
     make_room(&filler);
-    assert_eq!(pair.replica.promote().unwrap(), pair.log.durable_seq());
+    assert_eq!(pair.replica.promote(u64::MAX).unwrap(), pair.log.durable_seq());
     assert!(support::contents(&Log::open(&dir).unwrap()) == support::contents(&pair.log));
 }

@@ -310,7 +310,7 @@ fn replica_frees_space(dir: &Path, backend: BackendKind) {
     take_free_space(dir);
     replica.rewind(Seq::new(59)).unwrap();
     take_free_space(dir);
-    assert_eq!(replica.promote().unwrap(), Seq::new(59));
+    assert_eq!(replica.promote(u64::MAX).unwrap(), Seq::new(59));
     take_free_space(dir);
     Log::builder(dir).demote().unwrap();
 }

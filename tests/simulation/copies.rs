@@ -55,7 +55,7 @@ impl Host {
     }
 
     pub(crate) fn promote(&self) {
-        builder().replica_sim(&self.disk).unwrap().promote().unwrap();
+        builder().replica_sim(&self.disk).unwrap().promote(u64::MAX).unwrap();
     }
 
     fn demote(&self) {

@@ -113,7 +113,7 @@ fn a_linked_log_opens_and_truncates_after_a_fault_at_any_call() {
 #[test]
 fn a_full_log_changes_roles_after_a_fault_at_any_call() {
     let change_roles = |disk: &SimDisk| {
-        Log::builder("sim").demote_sim(disk)?.promote()?;
+        Log::builder("sim").demote_sim(disk)?.promote(u64::MAX)?;
         open(disk)
     };
     sweep(full_log, change_roles, |log| assert_eq!(seqs(&log), Vec::from_iter(1..=12)));

@@ -275,7 +275,7 @@ fn a_dense_replica_keeps_what_it_has_confirmed_at_any_power_cut() {
         }
         let disk = disk.crash();
         disk.heal();
-        padded().replica_sim(&disk).unwrap().promote().unwrap();
+        padded().replica_sim(&disk).unwrap().promote(u64::MAX).unwrap();
         let promoted = dense().open_sim(&disk).unwrap();
         assert!(promoted.durable_seq() >= confirmed, "after {calls} calls");
         assert_intact(&promoted);

@@ -111,7 +111,7 @@ fn the_leaders_cursor_is_used_unless_the_replicas_has_read_and_is_behind() {
             // Each run of a configuration tool writes the cursor again.
             let options = ConsumerOptions::new().idle_max(None);
             consumers(&standby).open_with(NAME, options).unwrap();
-            replica(&standby).promote().unwrap();
+            replica(&standby).promote(u64::MAX).unwrap();
             assert_eq!(next_of(&standby, NAME).unwrap(), next, "{count} records from {start}");
             assert!(consumers(&standby).list_of_leader().unwrap().is_empty());
         }
@@ -130,7 +130,7 @@ fn a_cursor_of_the_replica_that_is_over_its_limit_damaged_or_gone_is_replaced() 
     for fault in faults {
         let standby = standby.fork();
         fault(&standby);
-        replica(&standby).promote().unwrap();
+        replica(&standby).promote(u64::MAX).unwrap();
         assert_eq!(next_of(&standby, NAME).unwrap(), 5);
     }
 }
@@ -140,7 +140,7 @@ fn a_cursor_of_the_replica_does_not_hide_that_the_leaders_has_diverged() {
     let (_, standby) = pair(SimDisk::new);
     consume(&standby, NAME, 1, 1);
     replica(&standby).rewind(Seq::new(3)).unwrap();
-    replica(&standby).promote().unwrap();
+    replica(&standby).promote(u64::MAX).unwrap();
     assert!(matches!(next_of(&standby, NAME), Err(Error::Diverged { .. })));
 }
 
@@ -150,7 +150,7 @@ fn a_running_consumer_stops_a_promotion_only_if_it_would_skip_records() {
     for (start, count) in [(1, 0), (1, 2), (5, 4)] {
         let standby = standby.fork();
         let mut running = consume(&standby, NAME, start, count);
-        replica(&standby).promote().unwrap();
+        replica(&standby).promote(u64::MAX).unwrap();
         append(&standby, 1);
         let record = running.next_timeout(Duration::ZERO).unwrap().unwrap();
         running.commit(record.position()).unwrap();
@@ -158,11 +158,11 @@ fn a_running_consumer_stops_a_promotion_only_if_it_would_skip_records() {
         assert_eq!(next_of(&standby, NAME).unwrap(), start + count + 1);
     }
     let running = consume(&standby, NAME, 6, 1);
-    let refused = replica(&standby).promote();
+    let refused = replica(&standby).promote(u64::MAX);
     assert_matches!(refused, Err(Error::Consumer(ConsumerError::InUse { .. })));
     follow(&standby, "db2", &leader).unwrap();
     drop(running);
-    replica(&standby).promote().unwrap();
+    replica(&standby).promote(u64::MAX).unwrap();
     assert_eq!(next_of(&standby, NAME).unwrap(), 5);
 }
 
@@ -177,13 +177,13 @@ fn a_promotion_that_is_interrupted_or_lacks_space_uses_the_same_cursors() {
     let check = |disk: &SimDisk| {
         match builder().replica_sim(disk) {
             Err(Error::Replication(ReplicationError::NotReplica { .. })) => {}
-            replica => assert_eq!(replica.unwrap().promote().unwrap().get(), 8),
+            replica => assert_eq!(replica.unwrap().promote(u64::MAX).unwrap().get(), 8),
         }
         let listed = consumers(disk).list().unwrap();
         let seqs: Vec<_> = listed.iter().map(|it| it.committed.unwrap().seq().get()).collect();
         assert_eq!(seqs, [1, 4, 3]);
     };
-    let promote = |disk: &SimDisk| drop(builder().replica_sim(disk).and_then(Replica::promote));
+    let promote = |disk: &SimDisk| drop(builder().replica_sim(disk).and_then(|it| it.promote(0)));
     at_each_power_cut(&standby, promote, check);
     standby.set_capacity(Some(0));
     check(&standby);
@@ -196,7 +196,7 @@ fn a_replica_passes_on_its_leaders_cursor_and_not_its_own_of_that_name() {
     consume(&middle, "audit", 3, 0);
     let far = SimDisk::new(3);
     follow(&far, "db3", &middle).unwrap();
-    replica(&far).promote().unwrap();
+    replica(&far).promote(u64::MAX).unwrap();
     assert_eq!([NAME, "audit"].map(|name| next_of(&far, name).unwrap()), [5, 3]);
 }
 
@@ -205,11 +205,11 @@ fn a_follower_of_the_replica_does_not_take_the_cursor_of_the_leaders_consumer() 
     let (_, middle) = pair(SimDisk::new);
     let far = SimDisk::new(3);
     follow(&far, NAME, &middle).unwrap();
-    replica(&middle).promote().unwrap();
+    replica(&middle).promote(u64::MAX).unwrap();
     let error = follow(&far, NAME, &middle).unwrap_err();
     assert!(error.to_string().contains("choose another name"), "{error}");
     follow(&far.fork(), "db3", &middle).unwrap();
-    replica(&far).promote().unwrap();
+    replica(&far).promote(u64::MAX).unwrap();
     assert_eq!([&middle, &far].map(|disk| next_of(disk, NAME).unwrap()), [5, 5]);
 }
 
@@ -226,7 +226,7 @@ fn of_two_cursors_of_a_copy_the_earlier_is_used_and_a_provisioned_one_is_not() {
         let standby = standby.fork();
         consume(&standby, "archive", 1, 0);
         let _running = (seq > 0).then(|| archive(&standby, seq)).filter(|_| is_running);
-        replica(&standby).promote().unwrap();
+        replica(&standby).promote(u64::MAX).unwrap();
         assert_eq!(consumers(&standby).list().unwrap()[0].committed.unwrap().seq().get(), used);
     }
 }
@@ -239,7 +239,7 @@ fn consumers_and_followers_of_the_same_names_survive_repeated_switchovers() {
         // The service's unit creates its consumer on the standby too.
         consumers(&standby).open_with(NAME, ConsumerOptions::new().start(TailFrom::END)).unwrap();
         follow(&standby, names[0], &leader).unwrap();
-        replica(&standby).promote().unwrap();
+        replica(&standby).promote(u64::MAX).unwrap();
         builder().demote_sim(&leader).unwrap();
         (leader, standby, names) = (standby, leader, [names[1], names[0]]);
         assert_eq!(consume(&leader, NAME, 1, 1).committed().seq().get(), next);
@@ -252,7 +252,7 @@ fn a_repeated_demotion_keeps_the_cursor_that_the_first_gave_up() {
     let (leader, _) = pair(SimDisk::new);
     builder().demote_sim(&leader).unwrap();
     consume(&leader, NAME, 9, 0);
-    builder().demote_sim(&leader).unwrap().promote().unwrap();
+    builder().demote_sim(&leader).unwrap().promote(u64::MAX).unwrap();
     assert_eq!(next_of(&leader, NAME).unwrap(), 5);
 }
 
@@ -262,8 +262,8 @@ fn a_standby_keeps_its_name_when_a_switchover_is_undone() {
     // The leader is killed before it stores the last acknowledgement.
     append(&first, 1);
     follow(&second, "db2", &first.fork()).unwrap();
-    replica(&second).promote().unwrap();
-    builder().demote_sim(&first).unwrap().promote().unwrap();
+    replica(&second).promote(u64::MAX).unwrap();
+    builder().demote_sim(&first).unwrap().promote(u64::MAX).unwrap();
     builder().demote_sim(&second).unwrap().rewind(Seq::new(9)).unwrap();
     follow(&second, "db2", &first).unwrap();
 }
@@ -281,14 +281,14 @@ fn a_cursor_that_the_replica_never_got_is_damaged_after_a_change_of_roles() {
     full.set_capacity(None);
     let healed = full.fork();
     follow(&healed, "db2", &leader).unwrap();
-    replica(&healed).promote().unwrap();
+    replica(&healed).promote(u64::MAX).unwrap();
     assert_eq!(next_of(&healed, NAME).unwrap(), 2);
 
     leader.remove(FILE).unwrap();
     follow(&roomy, "db2", &leader).unwrap();
     builder().demote_sim(&leader).unwrap();
     for disk in [full, roomy, leader] {
-        replica(&disk).promote().unwrap();
+        replica(&disk).promote(u64::MAX).unwrap();
         assert!(is_damaged(&disk));
         assert_eq!(consumers(&disk).reset(NAME, Seq::new(2)).unwrap().get(), 2);
     }
@@ -298,7 +298,7 @@ fn a_cursor_that_the_replica_never_got_is_damaged_after_a_change_of_roles() {
 fn a_vanished_cursor_holds_its_records_but_a_follower_replaces_its_own() {
     let (leader, standby) = pair(SimDisk::new);
     let inherited = standby.fork();
-    replica(&inherited).promote().unwrap();
+    replica(&inherited).promote(u64::MAX).unwrap();
     for disk in [&leader, &inherited] {
         append(disk, 1);
         disk.remove(FILE).unwrap();

@@ -74,7 +74,7 @@ fn a_replica_with_large_segments_is_promoted_whole_on_a_full_disk() {
     let first_seq = builder().verify_sim(&disk).unwrap().first_seq;
     assert!(first_seq <= Seq::new(20));
     fill(&disk);
-    builder().replica_sim(&disk).unwrap().promote().unwrap();
+    builder().replica_sim(&disk).unwrap().promote(u64::MAX).unwrap();
     assert_whole(&builder().open_sim(&disk).unwrap(), first_seq, LAST_SEQ);
 }
 
@@ -96,7 +96,7 @@ fn a_log_and_its_replica_return_to_the_usual_size() {
     for disk in &disks {
         assert_eq!(large_files(disk, "wal") + large_files(disk, "spare"), 0);
     }
-    follower.into_replica().promote().unwrap();
+    follower.into_replica().promote(u64::MAX).unwrap();
     let promoted = builder().open_sim(&disks[1]).unwrap();
     assert!(promoted.first_seq() <= log.first_seq());
     assert_whole(&promoted, promoted.first_seq(), LAST_SEQ + 20);

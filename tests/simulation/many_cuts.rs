@@ -92,7 +92,7 @@ fn a_replica_knows_every_cut_that_it_has_repeated() {
     follow();
     drop(follower);
     assert!(standby.names().iter().any(|name| name == FILE));
-    builder().replica_sim(&standby).unwrap().promote().unwrap();
+    builder().replica_sim(&standby).unwrap().promote(u64::MAX).unwrap();
     assert_knows_the_oldest_cut(&standby);
 }
 

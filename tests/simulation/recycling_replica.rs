@@ -128,7 +128,7 @@ impl Pair {
 
     fn check_promoted(&self, replica: Replica, disk: &SimDisk) -> Seq {
         let last = replica.position().unwrap().seq();
-        assert_eq!(replica.promote().unwrap(), last);
+        assert_eq!(replica.promote(u64::MAX).unwrap(), last);
         let log = builder().open_sim(disk).unwrap();
         let found: Vec<_> = log.reader().unwrap().map(|it| it.unwrap().data().to_vec()).collect();
         assert!(found == self.records[log.first_seq().get() as usize - 1..last.get() as usize]);
@@ -179,7 +179,7 @@ fn no_power_cut_rewind_or_demotion_revives_a_stale_batch() {
             consumers.remove(&consumers.list().unwrap()[0].name).unwrap();
             let mut log_disk = pair.log_disk.kill();
             if pair.rng.percent(40) {
-                builder().replica_sim(&disk).unwrap().promote().unwrap();
+                builder().replica_sim(&disk).unwrap().promote(u64::MAX).unwrap();
                 builder().demote_sim(&log_disk).unwrap().rewind(last).unwrap();
                 pair.records.truncate(last.get() as usize);
                 std::mem::swap(&mut disk, &mut log_disk);
@@ -203,7 +203,7 @@ fn the_space_returns_at_a_close_a_promotion_and_the_end_of_a_session() {
             "close" => drop(pair.replica),
             "promotion" => {
                 disk.set_capacity(Some(disk.used_bytes()));
-                pair.replica.promote().unwrap();
+                pair.replica.promote(u64::MAX).unwrap();
             }
             _ => {
                 let shipper = WalShipper::new(pair.log.consumers());

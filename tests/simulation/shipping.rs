@@ -66,7 +66,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
             disk = disk.crash();
             disk.heal();
             let copy = disk.fork();
-            match follower_on(&builder, &copy).promote() {
+            match follower_on(&builder, &copy).promote(u64::MAX) {
                 Ok(_) => {
                     let items = stores.clone().open_sim(&copy).unwrap().items().unwrap();
                     assert!(states.contains(&items.into_iter().collect()));
@@ -79,7 +79,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
         }
         let mut follower = follower_on(&builder, &disk);
         catch_up(&mut follower, &shipper).unwrap();
-        follower.promote().unwrap();
+        follower.promote(u64::MAX).unwrap();
         assert_eq!(stores.clone().open_sim(&disk).unwrap().len().unwrap(), store.len().unwrap());
     });
     assert!(whole > 0 && incomplete > 0 || seeds::number("RINGWAL_SIM_SEED").is_some());
@@ -159,11 +159,11 @@ fn a_promotion_that_the_history_cannot_record_fails_and_changes_nothing() {
     disk.remove("history").unwrap();
     let (follower, names) = (follower_on(&builder, &disk), disk.names());
     disk.set_capacity(Some(0));
-    let refused = follower.promote();
+    let refused = follower.promote(u64::MAX);
     assert_matches!(refused, Err(Error::NoSpace { .. }));
     assert_eq!(disk.names(), names);
     disk.set_capacity(None);
-    follower_on(&builder, &disk).promote().unwrap();
+    follower_on(&builder, &disk).promote(u64::MAX).unwrap();
     let history = builder.consumers_sim(&disk).history().unwrap();
     assert_eq!(history.epochs()[0].reason, EpochReason::Promote);
 }

@@ -142,7 +142,7 @@ fn check(disk: &SimDisk, copy: &SimDisk, promises: &Promises) {
     let confirmed = promises.confirmed.max(Seq::new(position(&log).unwrap_or(0)));
     if confirmed > Seq::NONE {
         let copy = copy.fork();
-        follower_on(&copy).unwrap().promote().unwrap();
+        follower_on(&copy).unwrap().promote(u64::MAX).unwrap();
         let promoted = builder().open_sim(&copy).unwrap();
         assert!(promoted.durable_seq() >= confirmed, "record {confirmed} was confirmed");
         for (seq, data) in read(&promoted).range(log.first_seq()..) {

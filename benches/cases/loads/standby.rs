@@ -99,7 +99,7 @@ fn mean_millis(setup: &Setup, reader: Reader, rate_mb: u64, round: usize) -> Out
                 confirm(Some(&shipper), Seq::NONE)?;
                 Ok(latencies)
             })?;
-            Follower::open(replica.path(), NAME)?.promote()?;
+            Follower::open(replica.path(), NAME)?.promote(0)?;
             check(replica.path(), subject.records())?;
             latencies
         }

@@ -73,7 +73,8 @@ fn run(action: Action) -> Outcome {
         Action::Lead(options) => leader::run(&options)?,
         Action::Follow { dir, leader_port } => standby::run(&dir, leader_port)?,
         Action::Promote { dir } => {
-            let last_seq = Log::builder(dir).replica()?.promote()?;
+            // Every write is confirmed before its reply, so a missing one was never acknowledged.
+            let last_seq = Log::builder(dir).replica()?.promote(u64::MAX)?;
             eprintln!("promoted at record {last_seq}");
         }
         Action::Demote { dir } => drop(Log::builder(dir).demote()?),

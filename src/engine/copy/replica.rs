@@ -84,7 +84,7 @@ pub(crate) use marker::has_followed_as;
 /// update.batches.iter().try_for_each(|batches| replica.append(batches))?;
 /// update.point.iter().try_for_each(|point| replica.retain(point))?;
 /// feed.commit(replica.sync()?)?;
-/// replica.promote()?;
+/// replica.promote(0)?;
 /// assert_eq!(Log::open(dir.path().join("copy"))?.append("two")?.get(), 2);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```

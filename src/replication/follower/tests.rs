@@ -154,7 +154,7 @@ impl Case {
             }
             Err(error) => panic!("{self:?} at {point}: {error}"),
         };
-        let promoted = follower.promote().unwrap();
+        let promoted = follower.promote(u64::MAX).unwrap();
         assert!((last_seq..=last_seq.next()).contains(&promoted), "{self:?} at {point}");
         is_reached.load(Ordering::SeqCst).then_some(outcome)
     }

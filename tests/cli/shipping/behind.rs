@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use ringwal::replication::{Follower, InProcessTransport, Transport, WalShipper};
-use ringwal::{Log, Result, Seq};
+use ringwal::{Error, Log, ReplicationError, Result, Seq};
 use serde_json::Value;
 
 use super::pair::Pair;
@@ -57,6 +57,16 @@ fn a_half_copied_replica_is_refused_until_it_has_fetched_the_rest() {
         let (last, end) = fall_behind(&pair);
         let missing = end.get() - last.get();
         assert_eq!(Log::builder(&pair.replica).replica().unwrap().missing_records(), missing);
+        let refusal = ReplicationError::MissingRecords { last_seq: last, missing };
+        let files = support::tree(&pair.replica);
+        for max_loss in [0, missing - 1] {
+            let by_replica = Log::builder(&pair.replica).replica().unwrap().promote(max_loss);
+            let by_follower = Follower::open(&pair.replica, "standby").unwrap().promote(max_loss);
+            for refused in [by_replica, by_follower] {
+                assert!(matches!(&refused, Err(Error::Replication(it)) if *it == refusal));
+            }
+        }
+        assert_eq!(support::tree(&pair.replica), files);
         let too_few = (missing - 1).to_string();
         for args in [&["promote"][..], &["promote", "--json", "--max-loss", &too_few]] {
             let refused = run(args, &pair.replica);

@@ -196,7 +196,7 @@ fn in_a_seeded_replica_a_copied_cursor_holds_nothing_until_the_promotion() {
 
     replica.consumers().remove("retired").unwrap();
     replica.consumers().remove("damaged").unwrap();
-    replica.promote().unwrap();
+    replica.promote(u64::MAX).unwrap();
     assert_eq!(names(&seed), ["archive", "billing", "prompt"]);
     let error = consumers(&seed).open("billing").unwrap_err();
     assert_matches!(error, Error::Consumer(ConsumerError::Lost { .. }));

@@ -139,7 +139,7 @@ fn a_sink_undoes_exactly_what_a_cut_a_restore_a_failover_or_a_salvage_has_lost()
                 support::copy_tree(&dir, &copy);
                 builder(&copy).open().unwrap().truncate_after(Seq::new(3)).unwrap();
             }
-            "failover" => drop(builder(&copy).replica().unwrap().promote().unwrap()),
+            "failover" => drop(builder(&copy).replica().unwrap().promote(u64::MAX).unwrap()),
             "restore" => {}
             _ => {
                 damage(&dir, label(4));

@@ -21,7 +21,7 @@ fn catch_up(shipper: WalShipper, follower: &mut Follower) -> ringwal::Result<()>
 }
 
 fn promoted(follower: Follower, dir: &Path) -> Diary {
-    follower.promote().unwrap();
+    follower.promote(u64::MAX).unwrap();
     reopened(dir)
 }
 
@@ -79,7 +79,7 @@ fn waiting_calls_continue_when_their_follower_is_dropped_or_replaced() {
                     catch_up(sum.shipper(), &mut follower).unwrap();
                     callers.iter().all(|caller| caller.is_finished())
                 });
-                follower.promote().unwrap();
+                follower.promote(u64::MAX).unwrap();
                 assert_eq!(reopened::<Sum>(&replica), Sum(3));
             }
             for outcome in callers.map(|caller| caller.join().unwrap()) {
@@ -218,7 +218,7 @@ fn a_named_follower_that_is_connected_survives_any_lag_limit() {
         replies
     });
     replies.into_iter().for_each(Result::unwrap);
-    follower.promote().unwrap();
+    follower.promote(u64::MAX).unwrap();
     assert_eq!(reopened::<Sum>(&replica), Sum(9 * 40_000));
 }
 
@@ -260,11 +260,12 @@ fn an_old_leader_is_rewound_to_the_end_of_its_snapshot_although_it_freed_records
     // The last round of the snapshot thread frees what the consumer has held.
     drop(sum);
 
-    let (mut old, last_common) = (Log::builder(&leader).demote().unwrap(), follower.promote());
+    let (mut old, last_common) =
+        (Log::builder(&leader).demote().unwrap(), follower.promote(u64::MAX));
     assert!(old.consumers().state().unwrap().first_seq > 1);
     let inside = old.rewind(last_common.as_ref().unwrap().prev());
     assert_matches!(inside, Err(Error::OutOfRange { .. }));
-    old.rewind(last_common.unwrap()).and_then(|()| old.promote()).unwrap();
+    old.rewind(last_common.unwrap()).and_then(|()| old.promote(u64::MAX)).unwrap();
     assert_eq!(reopened::<Sum>(&leader), Sum(4 * 40_000));
 }
 

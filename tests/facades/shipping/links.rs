@@ -104,7 +104,7 @@ fn damage_to_any_part_of_a_message_after_the_greeting_ends_only_the_connection()
         }
     }
     catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
-    follower.promote().unwrap();
+    follower.promote(u64::MAX).unwrap();
     assert_eq!(contents(&Log::open(replica).unwrap()), contents(&log));
 }
 

@@ -95,7 +95,7 @@ fn consumers_and_other_followers_continue_whenever_the_standby_is_killed_and_pro
     catch_up(&mut follower, &log).unwrap();
     follow(&standby, &log, 12, |round| {
         let promoted = standby.fork();
-        let last = follower_on(&promoted, NAME).promote().unwrap();
+        let last = follower_on(&promoted, NAME).promote(u64::MAX).unwrap();
         let new = open(&promoted);
         assert_eq!(new.consumer("billing").unwrap().next_seq(), last.next());
         new.consumers().remove("billing").unwrap();
@@ -161,7 +161,7 @@ fn a_lack_of_descriptors_at_any_call_of_either_end_ends_only_the_connection() {
                 let struck = short.struck();
                 short.heal();
                 connect().unwrap_or_else(|error| panic!("{is_leader}, {struck:?}: {error}"));
-                follower.promote().unwrap();
+                follower.promote(u64::MAX).unwrap();
                 assert_eq!(contents(&open(&standby)), expected, "{struck:?}");
                 if struck.is_empty() {
                     break;

@@ -217,7 +217,7 @@ fn every_replica_catches_up_and_can_be_promoted() {
         }
         append(root, log, number);
         for name in names {
-            catch_up(root, log, name).promote().unwrap();
+            catch_up(root, log, name).promote(u64::MAX).unwrap();
             append(root, &format!("{log}-{name}"), number + 1);
         }
     });
@@ -229,7 +229,7 @@ fn every_complete_replica_is_promoted_as_it_is() {
         let name = format!("{log}-replica");
         let root = copies(release, &[log]);
         let promoted = builder(root.path(), &name);
-        promoted.clone().replica().unwrap().promote().unwrap();
+        promoted.clone().replica().unwrap().promote(u64::MAX).unwrap();
         if WITH_HISTORY.contains(&release) {
             let next = |log: Builder| log.consumers().open("behind").unwrap().next_seq();
             assert_eq!(next(promoted), next(builder(root.path(), log)));
@@ -284,7 +284,7 @@ fn complete_and_reverse_failover(release: u8) {
     consumer.commit(record.position()).unwrap();
     drop(consumer);
     append(root.path(), "promoted", 11);
-    follow(new(), old(), "old").unwrap().promote().unwrap();
+    follow(new(), old(), "old").unwrap().promote(u64::MAX).unwrap();
     assert!(epochs(old()).starts_with(&stored));
     let record = old().consumer("behind").unwrap().next_timeout(Duration::ZERO).unwrap().unwrap();
     assert_eq!(record.data(), b"record 10");

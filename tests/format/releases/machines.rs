@@ -47,7 +47,7 @@ fn the_standby_of_a_state_machine_is_promoted_as_it_is() {
     for release in sample(&RELEASES) {
         let root = copies(release, &["machine-killed-copy"]);
         let standby = root.path().join("machine-killed-copy");
-        Log::builder(&standby).replica().unwrap().promote().unwrap();
+        Log::builder(&standby).replica().unwrap().promote(u64::MAX).unwrap();
         assert_continues(&standby, 10);
     }
 }
@@ -59,7 +59,10 @@ fn the_standby_of_a_state_machine_catches_up_with_its_upgraded_leader() {
         let leader = root.path().join("machine-killed");
         let standby = root.path().join("machine-killed-copy");
         assert_continues(&leader, 15);
-        follow(Log::builder(&leader), Log::builder(&standby), "copy").unwrap().promote().unwrap();
+        follow(Log::builder(&leader), Log::builder(&standby), "copy")
+            .unwrap()
+            .promote(u64::MAX)
+            .unwrap();
         assert_continues(&standby, 16);
     }
 }

@@ -68,7 +68,7 @@ fn only_another_replica_takes_its_cursor_from_a_table() {
         let mut replica = replica(&disk);
         replica.take_consumers(&table).unwrap();
         assert_eq!(names(consumers(&disk).list_of_leader()).contains(&"db2".into()), has_it);
-        replica.promote().unwrap();
+        replica.promote(u64::MAX).unwrap();
         assert_eq!(names(consumers(&disk).list()).contains(&"db2".into()), has_it);
     }
 }
@@ -80,6 +80,6 @@ fn a_promotion_drops_the_cursor_of_the_replicas_own_follower() {
     let carried = backup_of(&leader).content("s00003-consumer-db2.cursor").unwrap();
     let file = standby.open("s00003-consumer-db2.leader", ringwal::io::Access::Create).unwrap();
     file.write_at(&carried, 0).unwrap();
-    replica(&standby).promote().unwrap();
+    replica(&standby).promote(u64::MAX).unwrap();
     assert_eq!(names(consumers(&standby).list()), [NAME, "db3"]);
 }

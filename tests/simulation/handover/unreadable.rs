@@ -67,7 +67,7 @@ fn one_failed_read_of_a_cursor_changes_no_backup_restore_or_promotion() {
     let (_, standby) = pair(SimDisk::new);
     consume(&standby, NAME, 1, 2);
     at_each_failed_call(&standby, 3, |standby| {
-        builder().replica_sim(standby)?.promote().map(|_| standby.clone())
+        builder().replica_sim(standby)?.promote(u64::MAX).map(|_| standby.clone())
     });
 }
 
@@ -89,7 +89,7 @@ fn the_position_that_replaces_a_damaged_one_survives_every_copy() {
             builder().salvage_sim(&disk).unwrap().write_sim(&salvaged).unwrap();
             let standby = SimDisk::new(5);
             follow(&standby, "db2", &disk).unwrap();
-            replica(&standby).promote().unwrap();
+            replica(&standby).promote(u64::MAX).unwrap();
             let twice = backup_of(&backup_of(&disk));
             for copy in [restored(&disk, &earlier), twice, salvaged, standby] {
                 assert_eq!(next_of(&copy, NAME).unwrap(), next);

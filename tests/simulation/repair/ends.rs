@@ -38,7 +38,7 @@ fn a_lost_end_gets_the_records_beyond_the_watermark_but_not_those_of_a_promoted_
     log.close().unwrap();
     let replica = SimDisk::new(2);
     follow(&disk, &replica);
-    builder().replica_sim(&replica).unwrap().promote().unwrap();
+    builder().replica_sim(&replica).unwrap().promote(u64::MAX).unwrap();
     add(&replica, "promoted", 3);
 
     segments(&crashed).iter().for_each(|name| remove(&crashed, name));

@@ -246,7 +246,7 @@ impl World {
         }
         if rng.percent(if is_complete { 15 } else { 60 }) {
             if copy_kind == Replica {
-                builder().replica_sim(&copy).unwrap().promote().unwrap();
+                builder().replica_sim(&copy).unwrap().promote(u64::MAX).unwrap();
             }
             write(&copy, kind, durability, rng);
             may_differ = true;

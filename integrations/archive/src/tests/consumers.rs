@@ -204,7 +204,7 @@ async fn a_standby_renews_its_leaders_consumers_and_frees_what_the_leader_has_fr
     it.free(7).await;
     standby.catch_up().await.unwrap();
     assert_eq!(consumers.state().unwrap().first_seq, 8);
-    standby.into_replica().promote().unwrap();
+    standby.into_replica().promote(u64::MAX).unwrap();
     assert_eq!(names(consumers.list()), ["archive", "billing"]);
     assert_eq!(consumers.open("billing").unwrap().committed().seq().get(), 8);
     assert!(info(&consumers, "archive").error.is_none());
@@ -223,7 +223,7 @@ fn cut_off(it: &Sample) -> crate::Standby {
 async fn promoted(mut standby: crate::Standby) -> u64 {
     standby.catch_up().await.unwrap();
     let consumers = standby.replica.consumers();
-    standby.into_replica().promote().unwrap();
+    standby.into_replica().promote(u64::MAX).unwrap();
     consumers.open("billing").unwrap().committed().seq().get()
 }
 
@@ -325,7 +325,7 @@ async fn an_older_table_takes_nothing_from_a_replica_that_a_follower_has_written
     assert_eq!(standby.catch_up().await.unwrap().get(), 8);
 
     let consumers = standby.replica.consumers();
-    standby.into_replica().promote().unwrap();
+    standby.into_replica().promote(u64::MAX).unwrap();
     assert_eq!(names(consumers.list()), ["archive", "audit", "billing", "db3"]);
     assert_eq!(consumers.open("billing").unwrap().committed().seq().get(), 8);
 }

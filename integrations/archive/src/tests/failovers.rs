@@ -43,7 +43,7 @@ async fn a_standby_refuses_the_archive_of_a_superseded_leader_until_it_is_rewoun
     let (old, promoted, disk) = (sim_log(), SimDisk::new(2), SimDisk::new(3));
     old.append("common").unwrap();
     follow(&old, &promoted, "new").unwrap();
-    replica_on(&promoted).promote().unwrap();
+    replica_on(&promoted).promote(u64::MAX).unwrap();
     follow(&Log::builder("sim").open_sim(&promoted).unwrap(), &disk, "standby").unwrap();
     old.append("stray").unwrap();
     let archive = archive_of(&old).await.direct();
@@ -94,7 +94,7 @@ async fn a_waiting_archiver_confirms_nothing_and_outlasts_an_outage_at_its_promo
     assert!(archiver.status().is_waiting && store.state().entries.len() == entries);
 
     store.state().is_down = true;
-    replica.promote().unwrap();
+    replica.promote(u64::MAX).unwrap();
     support::poll_until(|| {
         assert!(archiver.wait_archived(seq).now_or_never().is_none());
         archiver.status().failure.is_some()
@@ -113,7 +113,7 @@ async fn a_displaced_archiver_starts_again_only_if_its_log_was_promoted_since() 
     let (archive, consumers) = (archive_of(&log).await.direct(), replica_on(&disk).consumers());
     let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
     let before = source.role().unwrap();
-    replica_on(&disk).promote().unwrap();
+    replica_on(&disk).promote(u64::MAX).unwrap();
     assert!(matches!(source.next_after(Error::Fenced, &archive, before).await, Ok(Next::Start)));
     let next = source.next_after(Error::Fenced, &archive, source.role().unwrap()).await;
     assert_matches!(next, Err(Error::Fenced));
@@ -156,7 +156,7 @@ async fn a_leader_that_may_be_superseded_begins_no_timeline_after_a_gap() {
     let old = Log::builder("sim").open_sim(&disk).unwrap();
     old.append("common").unwrap();
     follow(&old, &promoted, "new").unwrap();
-    replica_on(&promoted).promote().unwrap();
+    replica_on(&promoted).promote(u64::MAX).unwrap();
     let new = Log::builder("sim").open_sim(&promoted).unwrap();
     new.append("archived").unwrap();
     let store = archive_of(&new).await;

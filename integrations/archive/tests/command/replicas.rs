@@ -27,7 +27,7 @@ impl Fixture {
     }
 
     pub fn promote(&self, name: &str) {
-        self.log(name).replica().unwrap().promote().unwrap();
+        self.log(name).replica().unwrap().promote(u64::MAX).unwrap();
     }
 
     fn switch_over(&self, old: &str, new: &str) {

@@ -37,7 +37,7 @@ fn a_standby_follows_resumes_and_can_be_promoted() {
     it.append("log", 13..=14);
     it.json("run log URL --once");
     follow().wait_for("\"last_seq\":14");
-    Log::builder(it.path("standby")).replica().unwrap().promote().unwrap();
+    Log::builder(it.path("standby")).replica().unwrap().promote(u64::MAX).unwrap();
     it.append("standby", 15..=15);
     assert_eq!(it.contents("standby"), records(1..=15));
     assert_eq!(it.json("run standby URL --once --take-over")["archived_seq"], 15);

@@ -49,7 +49,7 @@ pub(crate) struct PromoteArgs {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// The shard. It must be given if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     shard: u16,
 }
@@ -71,21 +71,14 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let of_leader = consumers.list_of_leader().or_else(|_| consumers.list_of_leader());
     let of_leader = of_leader.unwrap_or_default();
     let missing = replica.missing_records();
-    // An incomplete replica has another error, which no option overrides.
-    if replica.is_complete() && missing > args.max_loss {
-        return Err(Failure::Loss(format!(
-            "the replica lacks at least {}, so it was not promoted; if the old leader or an \
-             archive still has them, fetch them and promote again (see \"Failing over\" in the \
-             manual); otherwise give them up (ringwal promote DIR{} --max-loss {missing})",
-            describe_missing(replica.position().map_or(Seq::NONE, |it| it.seq()), missing),
-            shard_option(),
-        )));
-    }
-    let last = replica.promote()?;
+    let last = replica.promote(args.max_loss)?;
     if missing > 0 {
         say(format_args!(
-            "ringwal: the log lacks {}; new records will have those numbers",
-            describe_missing(last, missing)
+            "ringwal: the log lacks {} of its leader ({} to {}); new records will have those \
+             numbers",
+            count(missing, "record"),
+            last.next(),
+            last.get() + missing
         ))?;
     }
     let listed = consumers.list()?;
@@ -134,12 +127,6 @@ fn parse_loss(text: &str) -> Result<u64, &'static str> {
         "any" => Ok(u64::MAX),
         number => number.parse().or(Err("it is neither a number of records nor any")),
     }
-}
-
-/// Counts and names the `missing` records after `last`.
-fn describe_missing(last: Seq, missing: u64) -> String {
-    let records = count(missing, "record");
-    format!("{records} of its leader ({} to {})", last.next(), last.get() + missing)
 }
 
 /// Says which of a consumer's two cursors has become `used`, if they differed.

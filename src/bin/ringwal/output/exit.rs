@@ -186,6 +186,9 @@ fn fmt_error(error: &Error, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Error::Replication(ReplicationError::IsReplica { .. }) => {
             write!(f, "{error} (ringwal promote DIR{})", shard_option())
         }
+        Error::Replication(ReplicationError::MissingRecords { missing, .. }) => {
+            write!(f, "{error} (ringwal promote DIR{} --max-loss {missing})", shard_option())
+        }
         Error::Replication(ReplicationError::Gap { .. }) => {
             write!(f, "{error} (--lag-bytes-max and --idle-max of ringwal ship); {ANEW}")
         }

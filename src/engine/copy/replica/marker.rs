@@ -10,18 +10,18 @@
 //!
 //! Either part may be missing, and counts as missing if it is not valid.
 //!
-//! The *leader's end* lets `ringwal promote` warn of a loss: if the leader had reported record 900
+//! The *leader's end* lets a promotion refuse a loss: if the leader had reported record 900
 //! and the replica ends at 850, a promotion gives up at least 50 records.
 //!
-//! 1. A warning must not slow down or stop a follower, so the end is never synced, and an error in
+//! 1. The end must not slow down or stop a follower, so it is never synced, and an error in
 //!    writing it is ignored. It has a block of its own, so that a torn write cannot damage the
 //!    name.
-//! 2. After a cut or a promotion, record 900 may no longer exist, and the warning would be false.
+//! 2. After a cut or a promotion, record 900 may no longer exist, and the refusal would be false.
 //!    The checksum covers the epoch, so a new epoch voids the end. The end is carried over only
 //!    those epochs that record a restart of the leader.
 //! 3. Within an epoch, the end never decreases. A source that lags, such as an archive, would
 //!    otherwise hide what the leader had.
-//! 4. An end that the replica has reached causes no warning, and need not be current. So a follower
+//! 4. An end that the replica has reached causes no refusal, and need not be current. So a follower
 //!    that keeps up writes the end once in each epoch, not once for each update.
 
 use super::{LeaderEnd, Replica};
@@ -90,7 +90,7 @@ impl Replica {
         })
     }
 
-    /// A record that the leader is known to have reached. For `ringwal promote`; not stable.
+    /// A record that the leader is known to have reached. For tests; not stable.
     #[doc(hidden)]
     pub fn leader_end(&self) -> Option<Seq> {
         let epoch = self.opened().ok()?.state.current().epoch();

@@ -246,25 +246,35 @@ impl Replica {
         end.get().saturating_sub(last.seq.get())
     }
 
-    /// Makes the replica an ordinary log, even if it has
+    /// Makes the replica an ordinary log, unless it has more than `max_loss`
     /// [`missing_records`](Self::missing_records). Returns its last record.
+    ///
+    /// Pass 0, unless the service [confirms its writes]. Then pass `u64::MAX`: the replica has
+    /// every confirmed write, but often knows of later ones.
     ///
     /// The leader's consumers become the log's own, at the positions that the follower last
     /// received. The [manual](crate::manual::failover#consumers-after-a-promotion) says which
     /// cursor is kept if the replica has one of the same name. If the call is interrupted, repeat
     /// it.
     ///
+    /// [confirms its writes]: crate::manual::replication#confirmed-writes
+    ///
     /// # Errors
     ///
-    /// [`ReplicationError::NotReplica`], [`ReplicationError::Incomplete`], [`Error::Io`].
+    /// [`ReplicationError::MissingRecords`], [`ReplicationError::NotReplica`] and
+    /// [`ReplicationError::Incomplete`], which change nothing. [`Error::Io`].
     /// [`Error::NoSpace`] if the history cannot record the promotion; the log stays a replica.
     /// [`InUse`](crate::ConsumerError::InUse) if a consumer is open whose cursor must be replaced
     /// by the leader's; close it, and promote again.
-    pub fn promote(mut self) -> Result<Seq> {
+    pub fn promote(mut self, max_loss: u64) -> Result<Seq> {
         if !self.opened()?.is_complete {
             return Err(ReplicationError::Incomplete { path: self.dir().to_path_buf() }.into());
         }
         let last = self.sync()?;
+        let missing = self.missing_records();
+        if missing > max_loss {
+            return Err(ReplicationError::MissingRecords { last_seq: last.seq, missing }.into());
+        }
         // The history may need the space of the recycled files, which is free only once their
         // removal is durable.
         if self.release_files() {

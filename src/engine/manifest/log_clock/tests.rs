@@ -354,7 +354,7 @@ fn a_replica_receives_a_step_and_a_promotion_keeps_it() {
         replica.sync().unwrap();
         update.point.iter().for_each(|point| replica.retain(point).unwrap());
     }
-    replica.promote().unwrap();
+    replica.promote(u64::MAX).unwrap();
     machine.reboot();
     let log = Log::builder("sim").open_sim(&disk).unwrap();
     assert_eq!(days(&log, &log.consumers().history().unwrap()), [[-3, -3, 0], [0, 0, 0]]);

@@ -361,7 +361,7 @@ impl World {
             let promoted = self.run(at, |world| {
                 let role = std::mem::replace(&mut world.machines[at].role, Role::Off);
                 let Role::Follower(replica) = role else { unreachable!() };
-                replica.promote()
+                replica.promote(u64::MAX)
             });
             match promoted {
                 Some(Err(Error::Replication(ReplicationError::Incomplete { .. }))) => break,
