@@ -13,16 +13,8 @@ const LISTED_MAX: usize = 8;
 pub const CREATE_CONSUMERS: &str = "create each with its limits (`ringwal consumers NEWDIR --set \
     NAME`) before the service, an archiver or a follower starts";
 
-/// The message of a command that works on `shard` alone although the user has named none; `None` if
-/// there is no other shard.
-pub fn other_shards_note(shards: &ShardSet<'_>, shard: ShardId, next_step: &str) -> Option<String> {
-    let others: Vec<_> = shards.logs().iter().filter(|other| **other != shard).collect();
-    let others = list(others.iter().map(ToString::to_string))?;
-    Some(format!("left out: shard {others}; {next_step}"))
-}
-
-/// For a command that copies a log or changes its role, if the user has named no shard. Taking
-/// shard 0 alone would go unnoticed until a restore or a failover needs the others.
+/// For a command that works on one shard, if the user has named none. Taking shard 0 alone would go
+/// unnoticed until somebody needs the others.
 ///
 /// # Errors
 ///

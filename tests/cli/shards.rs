@@ -1,11 +1,11 @@
-//! Directories with several shards: `--all-shards`, the notes of other commands, and the manual.
+//! Directories with several shards: `--all-shards`, the option `--shard`, and the manual.
 
 #[cfg(unix)]
 mod copies;
 mod defaults;
-mod notes;
 #[cfg(unix)]
 mod procedures;
+mod selection;
 mod service;
 
 use std::fs;

@@ -31,7 +31,7 @@ pub(crate) struct DemoteArgs {
     /// Print one JSON object.
     #[arg(long)]
     json: bool,
-    /// The shard. It must be given if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     shard: u16,
 }

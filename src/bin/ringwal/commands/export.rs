@@ -72,7 +72,7 @@ pub(crate) struct ExportArgs {
     pub(crate) dir: PathBuf,
     #[command(flatten)]
     pub(crate) range: RangeArgs,
-    /// The shard. It must be given if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }

@@ -93,7 +93,7 @@ pub(crate) struct EngineArgs {
     /// How disk space for a segment is allocated before it is used.
     #[arg(long, value_enum, default_value_t = PreallocateArg::Auto)]
     preallocate: PreallocateArg,
-    /// The shard to use, if the directory contains several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
     /// How to handle a damaged tail. strict refuses to open the log; tolerate-tail discards the

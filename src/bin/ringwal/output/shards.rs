@@ -8,7 +8,7 @@ use clap::ArgMatches;
 use clap::parser::ValueSource;
 use ringwal::Error;
 use ringwal::cli_support::ShardSet;
-use ringwal::cli_support::left_out::{list, other_shards_note, require_one_shard};
+use ringwal::cli_support::left_out::{list, require_one_shard};
 use ringwal::replication::ShardId;
 use serde_json::Value;
 
@@ -19,8 +19,8 @@ use crate::output::json::exact;
 use crate::output::stdio::{print, say_also};
 use crate::util::text::count;
 
-/// If a command would take shard 0 of several by default, refuses it or names the others. A note
-/// changes no exit code, even if it cannot be written.
+/// Refuses a command that would take shard 0 of several by default. Its success would pass for
+/// that of the whole directory. A command that covers every shard has no default for `--shard`.
 pub(crate) fn check_default_shard(matches: &ArgMatches) -> Result<(), Failure> {
     let Some((name, command)) = matches.subcommand() else { return Ok(()) };
     let is_default = matches!(command.try_get_one::<u16>("shard"), Ok(Some(_)))
@@ -29,32 +29,9 @@ pub(crate) fn check_default_shard(matches: &ArgMatches) -> Result<(), Failure> {
     if !is_default || name == "bench" {
         return Ok(());
     }
-    let next_step = match name {
-        "follow" => "follow each with --shard",
-        _ => "select each with --shard",
-    };
-    let may_create =
-        name == "append" || matches!(command.try_get_one::<bool>("must_exist"), Ok(Some(false)));
     let Ok(Some(dir)) = command.try_get_one::<PathBuf>("dir") else { return Ok(()) };
-    let dir = log_dir(dir);
-    if matches!(name, "export" | "promote" | "demote" | "repair" | "ship") {
-        let whose = if name == "ship" { " for both follow and ship" } else { "" };
-        return require_one_shard(&dir).map_err(|refusal| Failure::Request(refusal + whose));
-    }
-    name_other_shards(&dir, may_create, next_step);
-    Ok(())
-}
-
-/// Names the shards of `dir` other than 0.
-fn name_other_shards(dir: &Path, may_create: bool, next_step: &str) {
-    let Ok(shards) = ShardSet::of(dir) else { return };
-    // Otherwise the command is refused, and the error names them.
-    if (may_create || shards.has(ShardId::SINGLE))
-        && let Some(note) = other_shards_note(&shards, ShardId::SINGLE, next_step)
-    {
-        set_shard(ShardId::SINGLE);
-        say_also(note);
-    }
+    let whose = if matches!(name, "follow" | "ship") { " for both follow and ship" } else { "" };
+    require_one_shard(&log_dir(dir)).map_err(|refusal| Failure::Request(refusal + whose))
 }
 
 /// Judges the shard that is `given`, or else every shard of `dirs`. `judge` prints its report, and

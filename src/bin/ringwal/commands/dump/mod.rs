@@ -71,7 +71,7 @@ pub(crate) struct DumpArgs {
     /// output is limited to 64 MiB plus 16 times the size of the record.
     #[arg(long, value_name = "CMD", conflicts_with_all = ["format", "framing", "timestamps"])]
     pub(crate) decode: Option<String>,
-    /// The shard to use, if the directory contains several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }

@@ -52,7 +52,7 @@ pub(crate) struct FollowArgs {
     /// Print one JSON object per report.
     #[arg(long)]
     pub(super) json: bool,
-    /// The shard, if the directory holds several logs. Give `ship` the same one.
+    /// The shard; required if the directory holds several. Give `ship` the same one.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) shard: u16,
     /// Fail if the replica does not exist, instead of creating it.

@@ -65,7 +65,7 @@ pub(crate) struct InspectArgs {
     /// Print the result as one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// The shard to use, if the directory contains several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }

@@ -57,7 +57,7 @@ pub(crate) struct RepairArgs {
     /// Print the report as one JSON object. Only that has more than 10 items of each list.
     #[arg(long)]
     pub(crate) json: bool,
-    /// The shard, if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
     /// The longest line of an export. Base64 takes 4 bytes for every 3 bytes of a record.

@@ -61,7 +61,7 @@ pub(crate) struct SalvageArgs {
     /// Print the report as one JSON object.
     #[arg(long)]
     pub(crate) json: bool,
-    /// The shard, if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }

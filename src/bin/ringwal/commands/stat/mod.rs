@@ -61,7 +61,7 @@ pub(crate) struct StatArgs {
     /// stream's oldest segment by that segment's first sequence number.
     #[arg(long, conflicts_with_all = ["watch", "segments"])]
     pub(crate) streams: bool,
-    /// The shard to use, if the directory contains several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(crate) shard: u16,
 }

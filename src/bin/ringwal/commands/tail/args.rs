@@ -102,7 +102,7 @@ pub(crate) struct TailArgs {
     pub(crate) follow: bool,
     #[command(flatten)]
     pub(super) style: StyleArgs,
-    /// The shard, if the directory holds several logs.
+    /// The shard; required if the directory holds several.
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub(super) shard: u16,
 }

@@ -1,4 +1,4 @@
-//! What a command that works on one shard says about the others.
+//! A command covers every shard, or needs `--shard`.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -8,15 +8,16 @@ use super::service::{Kind, Service};
 use crate::command::{assert_exit, new_dir, run, stderr};
 use crate::operator::{raw_log, stdout};
 
-const NOTE: &str = "left out: shard 1, 2, 3; ";
-
 /// Every command that works on one shard of an existing directory, in an order in which each
 /// succeeds.
-const COMMANDS: [&str; 15] = [
+const COMMANDS: [&str; 18] = [
     "recover log",
     "append log",
     "dump log",
     "tail log",
+    "recover log --must-exist",
+    "inspect log --damage",
+    "salvage log --to saved",
     "stat log",
     "inspect log --stats",
     "salvage log --dry-run",
@@ -30,15 +31,6 @@ const COMMANDS: [&str; 15] = [
     "promote log",
 ];
 
-/// Those that do not take shard 0 of several by default.
-const NEED_A_SHARD: [&str; 5] = [
-    "export log",
-    "consumers log --set audit",
-    "repair log --from log",
-    "demote log",
-    "promote log",
-];
-
 fn command(root: &Path, line: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
     command.args(line.split(' ')).current_dir(root).stdin(Stdio::null());
@@ -46,31 +38,38 @@ fn command(root: &Path, line: &str) -> Command {
 }
 
 #[test]
-fn without_the_option_every_command_names_the_other_shards_once_or_is_refused() {
-    for kind in [Kind::Raw, Kind::Events] {
-        for (option, notes) in [("", 1), (" --shard 0", 0), (" --shard 2", 0)] {
-            let (parent, dir) = new_dir();
-            Service { kind, count: 4 }.write(&dir, 1..=3);
-            for line in COMMANDS {
-                let done = command(parent.path(), &format!("{line}{option}")).output().unwrap();
-                if option.is_empty() && NEED_A_SHARD.contains(&line) {
-                    assert_exit(&done, 2);
-                    assert!(stderr(&done).contains("has shards 0, 1, 2, 3, and"), "{done:?}");
-                    assert_eq!(stdout(&done), "");
-                    let mut named = command(parent.path(), &format!("{line} --shard 0"));
-                    assert_exit(&named.output().unwrap(), 0);
-                    continue;
-                }
-                assert_exit(
-                    &done,
-                    if (kind, line) == (Kind::Events, "append log") { 2 } else { 0 },
-                );
-                let said = stderr(&done);
-                assert_eq!(said.matches("left out: shard").count(), notes, "{line}: {said}");
-                assert_eq!(said.matches(NOTE).count(), notes, "{line}: {said}");
-                assert!(!stdout(&done).contains(NOTE), "{line}");
-            }
+fn a_command_that_works_on_one_shard_of_several_is_refused_until_it_is_given_one() {
+    for (kind, shard) in [(Kind::Raw, 0), (Kind::Raw, 2), (Kind::Events, 0), (Kind::Events, 2)] {
+        let (parent, dir) = new_dir();
+        Service { kind, count: 4 }.write(&dir, 1..=3);
+        let assert_refused = |line: &str| {
+            let before = support::tree(parent.path());
+            let refused = command(parent.path(), line).output().unwrap();
+            assert_exit(&refused, 2);
+            assert!(stderr(&refused).contains("has shards 0, 1, 2, 3, and"), "{refused:?}");
+            assert_eq!(stdout(&refused), "");
+            assert_eq!(support::tree(parent.path()), before, "{line}");
+        };
+        ["ship log", "follow log --name a -- false", "salvage log --replace"]
+            .into_iter()
+            .for_each(assert_refused);
+        for line in COMMANDS {
+            assert_refused(line);
+            let done = command(parent.path(), &format!("{line} --shard {shard}")).output().unwrap();
+            assert_exit(&done, if (kind, line) == (Kind::Events, "append log") { 2 } else { 0 });
         }
+    }
+}
+
+#[test]
+fn several_shards_need_the_option_even_if_shard_0_is_not_among_them() {
+    let (parent, dir) = new_dir();
+    FOUR.write(&dir, 1..=3);
+    FOUR.remove(&dir, 0, |_| true);
+    for line in ["stat log", "recover log", "append log"] {
+        let done = command(parent.path(), line).output().unwrap();
+        assert_exit(&done, 2);
+        assert!(stderr(&done).contains("has shards 1, 2, 3, and"), "{done:?}");
     }
 }
 
@@ -115,40 +114,8 @@ fn the_advice_for_shard_0_of_several_names_it() {
     let (parent, dir) = new_dir();
     FOUR.write(&dir, 1..=3);
     assert_exit(&run(&["demote", "--shard", "0"], &dir), 0);
-    for line in ["recover log", "recover log --shard 0"] {
-        let said = stderr(&command(parent.path(), line).output().unwrap());
-        assert!(said.contains("(ringwal promote DIR --shard 0)"), "{said}");
-    }
-}
-
-#[test]
-fn without_shard_0_the_others_are_named_once_too() {
-    let (parent, dir) = new_dir();
-    FOUR.write(&dir, 1..=3);
-    FOUR.remove(&dir, 0, |_| true);
-    for (line, code) in [("stat log", 2), ("recover log --must-exist", 2), ("append log", 0)] {
-        let done = command(parent.path(), line).output().unwrap();
-        assert_exit(&done, code);
-        assert_eq!(stderr(&done).matches("shard 1, 2, 3").count(), 1, "{}", stderr(&done));
-    }
-}
-
-#[test]
-#[cfg(target_os = "linux")]
-fn a_note_that_cannot_be_written_neither_fails_nor_blocks_a_command() {
-    use crate::daemons::{Running, stalled};
-
-    let (parent, dir) = new_dir();
-    FOUR.write(&dir, 1..=3);
-    let full = std::fs::File::options().write(true).open("/dev/full").unwrap();
-    assert_exit(&command(parent.path(), "stat log").stderr(full).output().unwrap(), 0);
-
-    let (blocked, _unread) = stalled();
-    let mut tail = command(parent.path(), "tail log --follow --consumer audit --commit-on-read");
-    let mut tail = Running::start(tail.stdout(Stdio::null()).stderr(blocked));
-    let consumers = ringwal::Log::builder(&dir).consumers();
-    let committed = || Some(consumers.list().unwrap().first()?.committed?.seq().get());
-    tail.run_until(|| committed() == Some(3));
+    let said = stderr(&command(parent.path(), "recover log --shard 0").output().unwrap());
+    assert!(said.contains("(ringwal promote DIR --shard 0)"), "{said}");
 }
 
 #[test]
@@ -156,7 +123,7 @@ fn salvage_names_its_shard_and_does_not_send_the_service_to_it() {
     let (parent, dir) = new_dir();
     FOUR.write(&dir, 1..=3);
     FOUR.damage(&dir, 2);
-    let intact = stdout(&run(&["salvage", "--dry-run"], &dir));
+    let intact = stdout(&run(&["salvage", "--dry-run", "--shard", "0"], &dir));
     assert!(intact.starts_with("damage:  shard 0: none;") && !intact.contains("opens"), "{intact}");
     for (shard, code) in [("0", 0), ("2", 1)] {
         // The second salvage reads the first, whose label still counts the other shards.
