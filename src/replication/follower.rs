@@ -422,6 +422,7 @@ impl Session<'_> {
 
     /// Sends the durable position. Without a stream, the request for the next update carries it.
     fn confirm(&mut self) -> Result<()> {
+        assert!(self.deadline.is_none(), "F2: a confirmation follows the sync of every update");
         if self.link.next() == Next::OnRequest {
             self.fetch(if self.latest.is_idle { WAIT_MAX } else { WAIT_AFTER_BATCHES })
         } else {
@@ -477,6 +478,7 @@ impl Session<'_> {
     }
 
     fn fetch(&mut self, wait: Duration) -> Result<()> {
+        assert!(!self.link.is_waiting(), "F4: a follower has at most one open request");
         let after = self.written;
         let durable = self.durable();
         self.link.send(&Request::Fetch { after, durable, wait, replica: None })

@@ -133,10 +133,12 @@ fn released_by(
         };
         if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
-            relied_on.push((name, cursor));
+            relied_on.push((name, cursor, kept));
         }
     }
-    for (name, cursor) in relied_on {
+    let last_freed = oldest[..released.segments].last().map_or(Seq::NONE, |span| span.last_seq);
+    for (name, cursor, kept) in relied_on {
+        assert!(last_freed <= kept, "C2: no record that a consumer holds is released");
         if intent != Intent::Estimate
             && released.segments > 0
             && consumed.dir.sync(name, cursor).is_err()

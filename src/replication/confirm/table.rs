@@ -216,6 +216,7 @@ impl Table {
             if wait.seq < it.start_seq && wait.seq > Seq::NONE {
                 return Err(Error::Truncated { seq: wait.seq, first_seq: it.start_seq });
             }
+            assert!(wait.seq <= it.last_seq, "a write is confirmed only if the copy has it");
             Ok(true)
         })
     }
