@@ -36,7 +36,7 @@ fn append(lines: &str, dir: &Path) {
 fn tail_prints_each_record_once_and_truncate_waits_for_it() {
     let (_parent, dir) = new_dir();
     append("one\ntwo\n", &dir);
-    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"one\ntwo\n");
+    assert_eq!(expect(0, "tail --consumer audit --commit-on-read", &dir).stdout, b"one\ntwo\n");
     append("three\n", &dir);
     for line in ["", " --execute"].map(|it| format!("truncate --before 4 --beyond-checkpoint{it}"))
     {
@@ -45,9 +45,10 @@ fn tail_prints_each_record_once_and_truncate_waits_for_it() {
     }
     assert_eq!(json(0, "consumers", &dir)["consumers"][0]["lag_records"], 1);
 
-    let mut follower = Writer::start(&["tail", "--consumer", "audit", "--follow"], &dir);
+    let mut follower =
+        Writer::start(&["tail", "--consumer", "audit", "--commit-on-read", "--follow"], &dir);
     assert_eq!(follower.stdout.by_ref().lines().next().unwrap().unwrap(), "three");
-    for line in ["tail --consumer audit", "consumers --remove audit"] {
+    for line in ["tail --consumer audit --commit-on-read", "consumers --remove audit"] {
         let said = stderr(&expect(1, line, &dir));
         assert!(said.contains("consumer audit is in use"), "{said}");
         assert!(cfg!(windows) || said.contains(&follower.child.id().to_string()), "{said}");
@@ -58,7 +59,7 @@ fn tail_prints_each_record_once_and_truncate_waits_for_it() {
     }
     follower.child.kill().unwrap();
     follower.end();
-    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"");
+    assert_eq!(expect(0, "tail --consumer audit --commit-on-read", &dir).stdout, b"");
     expect(0, "consumers --remove audit", &dir);
     assert_eq!(expect(0, "consumers", &dir).stdout, b"the log has no consumers\n");
 }
@@ -76,27 +77,27 @@ fn a_lost_consumer_fails_until_it_is_reset() {
     );
     append("two\n", &dir);
     expect(0, "truncate --before 2 --beyond-checkpoint --execute", &dir);
-    let said = stderr(&expect(1, "tail --consumer audit", &dir));
+    let said = stderr(&expect(1, "tail --consumer audit --commit-on-read", &dir));
     assert!(said.contains("missed records 1 to 1") && said.contains("--reset audit"), "{said}");
     assert_eq!(json(1, "consumers", &dir)["consumers"][0]["status"], "lost");
     for bad in ["--set ../x", "--reset audit", "--reset typo --from end", "--reset audit --from 9"]
     {
         expect(2, &format!("consumers {bad}"), &dir);
     }
-    assert!(!stderr(&expect(2, "tail --consumer \x1b[2J", &dir)).contains('\x1b'));
+    assert!(!stderr(&expect(2, "tail --commit-on-read --consumer \x1b[2J", &dir)).contains('\x1b'));
     expect(0, "consumers --reset audit --from first", &dir);
-    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"two\n");
+    assert_eq!(expect(0, "tail --consumer audit --commit-on-read", &dir).stdout, b"two\n");
     std::fs::remove_file(dir.join("consumer-audit.cursor")).unwrap();
-    for line in ["tail --consumer audit", "consumers --set audit --from end"] {
+    for line in ["tail --consumer audit --commit-on-read", "consumers --set audit --from end"] {
         let said = stderr(&expect(1, line, &dir));
         assert!(said.contains("has vanished") && said.contains("--reset audit"), "{said}");
     }
     assert_eq!(json(1, "consumers", &dir)["consumers"][0]["status"], "damaged");
     expect(0, "consumers --reset audit --from 2", &dir);
-    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout, b"two\n");
+    assert_eq!(expect(0, "tail --consumer audit --commit-on-read", &dir).stdout, b"two\n");
     std::fs::remove_file(dir.join("consumer-audit.cursor")).unwrap();
     expect(0, "consumers --remove audit", &dir);
-    let said = stderr(&expect(0, "tail --consumer audit", &dir));
+    let said = stderr(&expect(0, "tail --consumer audit --commit-on-read", &dir));
     assert!(said.contains("created consumer audit; the log begins at record 2"), "{said}");
 }
 
@@ -143,7 +144,7 @@ fn reading_an_incomplete_replica_gives_a_warning() {
     expect(0, "demote", &dir);
     assert!(!stderr(&expect(0, "tail", &dir)).contains("incomplete"));
     std::fs::rename(dir.join("replica"), dir.join("replica.incomplete")).unwrap();
-    for line in ["tail", "tail --consumer audit"] {
+    for line in ["tail", "tail --consumer audit --commit-on-read"] {
         let said = stderr(&expect(0, line, &dir));
         assert!(said.contains("is an incomplete replica"), "{line}: {said}");
     }
@@ -159,7 +160,7 @@ fn truncating_a_damaged_log_waits_for_its_consumers_too() {
     assert!(stderr(&expect(1, truncate, &dir)).contains("consumer audit still needs"));
     expect(0, "consumers --reset audit --from 3", &dir);
     expect(0, truncate, &dir);
-    assert_eq!(expect(0, "tail --consumer audit", &dir).stdout.len(), 251);
+    assert_eq!(expect(0, "tail --consumer audit --commit-on-read", &dir).stdout.len(), 251);
 }
 
 #[test]
@@ -242,7 +243,7 @@ fn a_full_spool_stops_append_and_no_command_frees_what_its_consumer_needs() {
     let backup = run(&["backup", dir.with_extension("copy").to_str().unwrap()], &dir);
     assert!(!stderr(&backup).contains("other files"), "{}", stderr(&backup));
 
-    expect(0, "tail --consumer audit", &dir);
+    expect(0, "tail --consumer audit --commit-on-read", &dir);
     expect(0, &format!("{spool} 5 --beyond-checkpoint"), &dir);
     assert_eq!(json(0, "consumers", &dir)["consumers"][0]["status"], "ok");
 }

@@ -251,7 +251,7 @@ fn the_two_sides_swap_roles_and_an_old_leader_that_is_ahead_keeps_its_records() 
     let second = first.with_extension("second");
     let compare = || ringwal(&["history"], &first).arg(&second).output().unwrap();
     append("one\n", &first);
-    assert_exit(&run(&["tail", "--consumer", "billing"], &first), 0);
+    assert_exit(&run(&["tail", "--consumer", "billing", "--commit-on-read"], &first), 0);
     append("two\n", &first);
     assert_exit(&once(&second, &first), 0);
     assert_says(&run(&["promote"], &second), 0, "billing continues at record 2");

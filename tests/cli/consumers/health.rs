@@ -75,7 +75,7 @@ fn a_follower_is_open_until_it_is_killed_and_then_falls_behind() {
 fn a_replica_does_not_know_whether_a_consumer_of_its_leader_is_open() {
     let (parent, dir) = new_dir();
     append("one\n", &dir);
-    expect(0, "tail --consumer billing", &dir);
+    expect(0, "tail --consumer billing --commit-on-read", &dir);
     let _open = Log::builder(&dir).consumer("billing").unwrap();
     let replica = parent.path().join("replica");
     let leader = dir.to_str().unwrap();
@@ -105,7 +105,7 @@ fn stat_names_a_consumer_that_damage_has_stopped_and_the_command_that_says_more(
     for damaged in ["consumer-billing.cursor", "wal-00000000000000000002.seg"] {
         let (_parent, dir) = new_dir();
         append("one\n", &dir);
-        expect(0, "tail --consumer billing", &dir);
+        expect(0, "tail --consumer billing --commit-on-read", &dir);
         append("two\n", &dir);
         append("three\n", &dir);
         let bytes = fs::read(dir.join(damaged)).unwrap().len();

@@ -54,7 +54,7 @@ fn the_files_of_a_consumer_that_root_creates_belong_to_the_owner_of_the_log() {
     raw_log(&dir, 1);
     if give_to_service(&dir, "the_files_of_a_consumer_that_root_creates") {
         chmod(&dir.join("state"), 0o640);
-        assert_exit(&run(&["tail", "--consumer", "audit"], &dir), 0);
+        assert_exit(&run(&["tail", "--consumer", "audit", "--commit-on-read"], &dir), 0);
         assert_owned_by_service(&dir);
         assert_eq!(mode(&dir.join("consumer-audit.cursor")), 0o640);
     }

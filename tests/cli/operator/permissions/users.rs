@@ -47,7 +47,8 @@ fn the_service_can_open_each_file_that_joins_its_log_and_nobody_new_can() {
         step("ringwal repair log --from backup");
         step("rm log/lock; ringwal recover log");
         step(APPEND);
-        step("ringwal consumers log --set billing; ringwal tail log --consumer audit");
+        step("ringwal consumers log --set billing");
+        step("ringwal tail log --consumer audit --commit-on-read");
         step("ringwal follow replica --name db2 --once -- ringwal ship log");
         // Each file that has another link is copied before it changes.
         site.must(Root, 0o022, "cp -al log linked");
@@ -246,7 +247,7 @@ fn a_restore_does_not_lock_out_a_service_that_writes_through_a_group() {
 fn a_consumer_that_can_only_read_the_log_keeps_its_files_when_root_looks_at_them() {
     let Some(site) = site("a_consumer_that_can_only_read_the_log_keeps_its_files") else { return };
     begin(&site, "chgrp -R 6000 $1; chmod g+r $1/*; chmod g+rwx $1");
-    let tail = "ringwal tail log --consumer audit";
+    let tail = "ringwal tail log --consumer audit --commit-on-read";
     site.must(Member, 0o077, tail);
     site.must(Root, 0o022, &format!("{APPEND}; ringwal consumers log; {tail}; {APPEND}"));
     site.must(Member, 0o077, tail);
