@@ -163,7 +163,10 @@ pub(crate) fn print_to_reader(text: impl fmt::Display) -> Result<bool, Failure> 
 /// Standard output, if it is a regular file.
 pub(crate) fn regular_stdout() -> io::Result<Option<std::fs::File>> {
     let file = stdout_file()?;
-    let is_regular = file.metadata()?.is_file();
+    let is_regular = cfg_select! {
+        windows => winapi_util::file::typ(&file)?.is_disk(),
+        _ => file.metadata()?.is_file(),
+    };
     Ok(is_regular.then_some(file))
 }
 
