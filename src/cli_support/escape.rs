@@ -1,5 +1,6 @@
-//! Escapes the characters with which untrusted text could control a terminal.
+//! Escapes the characters with which untrusted text could control a terminal, or split a line.
 
+use std::borrow::Cow;
 use std::fmt;
 
 /// Displays bytes with control characters escaped, except for tabs.
@@ -52,6 +53,24 @@ pub fn is_control(c: char) -> bool {
         '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}'
     );
     (c.is_control() && c != '\t') || is_bidi || matches!(c, '\u{2028}' | '\u{2029}')
+}
+
+/// Escapes the characters that JSON allows in a string, but at which some readers end a line, such
+/// as Node's `readline`. `json` is JSON, or a part of one of its strings. [`Escaped`] covers them
+/// too, but is too slow for every record.
+#[inline]
+pub fn without_line_separators(json: &str) -> Cow<'_, str> {
+    let mut json = Cow::Borrowed(json);
+    if !json.is_ascii() {
+        for (raw, escape) in
+            [("\u{85}", r"\u0085"), ("\u{2028}", r"\u2028"), ("\u{2029}", r"\u2029")]
+        {
+            if json.contains(raw) {
+                json = Cow::Owned(json.replace(raw, escape));
+            }
+        }
+    }
+    json
 }
 
 #[cfg(test)]

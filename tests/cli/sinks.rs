@@ -4,6 +4,7 @@ mod bookmarks;
 mod input;
 #[cfg(unix)]
 mod manual;
+mod separators;
 
 use std::io::BufRead;
 use std::ops::RangeInclusive;

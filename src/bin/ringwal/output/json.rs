@@ -1,4 +1,4 @@
-//! Numbers in the command's JSON, written so that every reader recovers the exact value.
+//! The values in the command's JSON, written so that every reader recovers them exactly.
 //!
 //! 1. An integer up to 2^53 - 1 is a number. A larger one is a string of decimal digits, because
 //!    `jq` and JavaScript would silently round it to floating point.
@@ -7,12 +7,17 @@
 //!    of -0.0.
 //! 3. Values without a JSON number are strings: `inf`, `-inf`, `NaN`, and a NaN with other bits as
 //!    `NaN:0xffc00001`.
+//! 4. No string has a raw character at which a reader may end a line.
 
 use std::fmt;
+use std::io::{self, Write};
 
 use ringwal::Kind;
+use ringwal::cli_support::escape::without_line_separators;
 use ringwal::streams::{CutStream, StreamId};
+use serde::Serializer as _;
 use serde_json::Value;
+use serde_json::ser::{Formatter, Serializer};
 
 /// The largest integer that every JSON reader represents exactly.
 const EXACT_MAX: u64 = (1 << 53) - 1;
@@ -70,17 +75,48 @@ pub(crate) fn kind_of(name: &str) -> Option<Kind> {
     KINDS.iter().find(|known| known.1 == name).map(|known| known.0)
 }
 
+/// Writes `text` as a JSON string.
+pub(crate) fn write_string(out: &mut dyn Write, text: &str) -> io::Result<()> {
+    struct OneLine;
+
+    impl Formatter for OneLine {
+        fn write_string_fragment<W>(&mut self, out: &mut W, fragment: &str) -> io::Result<()>
+        where
+            W: ?Sized + Write,
+        {
+            out.write_all(without_line_separators(fragment).as_bytes())
+        }
+    }
+
+    Ok(Serializer::with_formatter(out, OneLine).serialize_str(text)?)
+}
+
+/// A value that is ready to be printed; with `{:#}`, on several lines.
+pub(crate) struct Json(pub(crate) Value);
+
+impl fmt::Display for Json {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let text = if f.alternate() { format!("{:#}", self.0) } else { self.0.to_string() };
+        f.write_str(&without_line_separators(&text))
+    }
+}
+
+/// Prepares `value` so that every reader recovers it.
+pub(crate) fn exact(value: Value) -> Json {
+    Json(with_exact_integers(value))
+}
+
 /// Replaces every integer that some JSON readers would round by a string.
-pub(crate) fn exact(value: Value) -> Value {
+fn with_exact_integers(value: Value) -> Value {
     match value {
         Value::Number(number) => match (number.as_u64(), number.as_i64()) {
             (Some(large), _) if large > EXACT_MAX => Value::String(large.to_string()),
             (None, Some(low)) if low.unsigned_abs() > EXACT_MAX => Value::String(low.to_string()),
             _ => Value::Number(number),
         },
-        Value::Array(values) => values.into_iter().map(exact).collect(),
+        Value::Array(values) => values.into_iter().map(with_exact_integers).collect(),
         Value::Object(fields) => {
-            fields.into_iter().map(|(name, value)| (name, exact(value))).collect()
+            fields.into_iter().map(|(name, value)| (name, with_exact_integers(value))).collect()
         }
         other => other,
     }
@@ -143,11 +179,11 @@ mod tests {
     fn integers_come_back_exactly_also_through_floating_point() {
         for number in [0, 1, EXACT_MAX - 1, EXACT_MAX, 1 << 53, (1 << 53) + 1, u64::MAX] {
             assert_eq!(read_integer(&Integer(number).to_string()), number);
-            let value = exact(json!({ "a": [number] }));
+            let value = exact(json!({ "a": [number] })).0;
             assert_eq!(read_integer(&value["a"][0].to_string()), number);
         }
-        assert_eq!(exact(json!(i64::MIN)), json!(i64::MIN.to_string()));
-        assert_eq!(exact(json!([-1, 1.5, null])), json!([-1, 1.5, null]));
+        assert_eq!(exact(json!(i64::MIN)).0, json!(i64::MIN.to_string()));
+        assert_eq!(exact(json!([-1, 1.5, null])).0, json!([-1, 1.5, null]));
         assert_eq!(Integer(EXACT_MAX).to_string(), "9007199254740991");
     }
 

@@ -13,12 +13,12 @@ use ringwal::{Log, Result};
 use rmpv::ValueRef;
 use serde_json::{Value, json};
 
-use crate::output::json::{LineHead, exact};
+use crate::output::json::{Integer, LineHead, exact, write_string};
 use crate::util::text::count;
 
 /// Writes an entry as a line of JSON. The bytes of a snapshot are left out.
 pub(super) fn write_entry(out: &mut dyn Write, head: LineHead, entry: Entry<'_>) -> io::Result<()> {
-    let number = exact(entry.number.into());
+    let number = Integer(entry.number);
     write!(out, "{{{head},")?;
     match entry.body {
         Body::Command { version, bytes } | Body::Discarded { version, bytes } => {
@@ -37,12 +37,12 @@ pub(super) fn write_entry(out: &mut dyn Write, head: LineHead, entry: Entry<'_>)
             }
         }
         Body::Chunk { offset, bytes } => {
-            let offset = exact(offset.into());
+            let offset = Integer(offset);
             let bytes = bytes.len();
             write!(out, r#""type":"chunk","covers":{number},"offset":{offset},"bytes":{bytes}"#)?;
         }
         Body::End { version, bytes, .. } => {
-            let bytes = exact(bytes.into());
+            let bytes = Integer(bytes);
             write!(out, r#""type":"end","covers":{number},"version":{version},"bytes":{bytes}"#)?;
         }
     }
@@ -55,16 +55,14 @@ fn write_value(out: &mut dyn Write, value: &ValueRef<'_>) -> io::Result<()> {
     match value {
         ValueRef::Nil | ValueRef::Ext(SOME_EXTENSION, [_]) => out.write_all(b"null"),
         ValueRef::Boolean(truth) => write!(out, "{truth}"),
-        ValueRef::Integer(number) => {
-            let number = number.as_u64().map_or_else(|| json!(number.as_i64()), Value::from);
-            write!(out, "{}", exact(number))
-        }
+        ValueRef::Integer(number) => match number.as_u64() {
+            Some(number) => write!(out, "{}", Integer(number)),
+            None => write!(out, "{}", exact(json!(number.as_i64()))),
+        },
         ValueRef::F32(number) if number.is_finite() => write!(out, "{number:?}"),
         ValueRef::F64(number) if number.is_finite() => write!(out, "{number:?}"),
         ValueRef::F32(_) | ValueRef::F64(_) => write!(out, "\"{value}\""),
-        ValueRef::String(text) => {
-            write!(out, "{}", json!(String::from_utf8_lossy(text.as_bytes())))
-        }
+        ValueRef::String(text) => write_string(out, &String::from_utf8_lossy(text.as_bytes())),
         ValueRef::Binary(bytes) | ValueRef::Ext(_, bytes) => write_hex(out, bytes),
         ValueRef::Array(values) => write_list(out, *b"[]", values, write_value),
         ValueRef::Map(pairs) if pairs.iter().all(|(key, _)| is_name(key)) => {
@@ -196,6 +194,8 @@ mod tests {
         let maps = (BTreeMap::from([(1, "\"\n")]), BTreeMap::from([((1, 2), 3)]));
         let json = r#""command":[{"1":"\"\n"},[[[1,2],3]]]"#;
         assert_eq!(shown(&rmp_serde::to_vec(&maps).unwrap()), json);
+        let separators = rmp_serde::to_vec(&BTreeMap::from([("\u{85}", "\u{2028}")])).unwrap();
+        assert_eq!(shown(&separators), r#""command":{"\u0085":"\u2028"}"#);
         assert_eq!(shown(b"\xdd\xff\xff\xff\xff"), r#""hex":"ddffffffff""#);
         assert_eq!(shown(b"\xc1\x02\x01\x91\xd4\x80\x01"), r#""command":[null]"#);
         assert!(shown(&[0x91; 5000]).starts_with(r#""hex":"9191"#));

@@ -15,7 +15,7 @@ use ringwal::{Error, Record, Result};
 
 use crate::options::format::{Format, Framing, Style};
 use crate::output::exit::Failure;
-use crate::output::json::{Integer, LineHead, Weight};
+use crate::output::json::{Integer, LineHead, Weight, write_string};
 use crate::output::machine::write_entry;
 use crate::output::stdio::{say_also, stdout_is_terminal, unless_closed};
 use crate::output::whole_records::RecordWriter;
@@ -110,7 +110,7 @@ pub(crate) fn write_formatted(
     if style.format == Format::Text {
         return Ok(writeln!(out, "{}", Escaped::one_line(record.data())));
     }
-    // JSON itself escapes only the C0 controls.
+    // JSON escapes only the C0 controls and the line separators.
     let mut line = Vec::new();
     let written = write_unescaped(&mut line, record, dir, style)?;
     Ok(written.and_then(|()| write!(out, "{}", Escaped::lines(&line))))
@@ -170,14 +170,14 @@ fn write_json(out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()
 
 /// Writes a field named `text_name`, or `hex_name` in hex if the bytes are not UTF-8.
 fn write_bytes(
-    mut out: &mut dyn Write,
+    out: &mut dyn Write,
     (text_name, hex_name): (&str, &str),
     bytes: &[u8],
 ) -> io::Result<()> {
     match std::str::from_utf8(bytes) {
         Ok(text) => {
             write!(out, "\"{text_name}\":")?;
-            Ok(serde_json::to_writer(&mut out, text)?)
+            write_string(out, text)
         }
         Err(_) => write!(out, "\"{hex_name}\":\"{}\"", hex(bytes)),
     }
@@ -222,12 +222,12 @@ impl StepFields<'_> {
 }
 
 /// Writes a record of a log of streams. Other records fall back to [`write_json`].
-fn write_step(mut out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()> {
+fn write_step(out: &mut dyn Write, head: LineHead, data: &[u8]) -> io::Result<()> {
     let Some((stream, step)) = Step::of(data) else { return write_json(out, head, data) };
     write!(out, r#"{{{head},"stream":"#)?;
     match &stream {
         StreamId::Number(number) => write!(out, "{}", Integer(*number))?,
-        StreamId::Name(name) => serde_json::to_writer(&mut out, &**name)?,
+        StreamId::Name(name) => write_string(out, name)?,
     }
     let StepFields { name, index, data } = StepFields::of(step);
     write!(out, r#","step":"{name}""#)?;

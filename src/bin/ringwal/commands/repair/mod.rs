@@ -17,7 +17,7 @@ use crate::output::advice::log_arguments;
 use crate::output::damage::{ExportRange, damage_to_json};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::export_file::ExportFile;
-use crate::output::json::exact;
+use crate::output::json::{Json, exact};
 use crate::output::progress::Progress;
 use crate::output::stdio::print;
 use crate::output::view::warn_of_lost_history;
@@ -159,7 +159,7 @@ fn print_some<T>(label: &str, items: &[T], show: impl Fn(&T) -> String) -> Resul
     Ok(())
 }
 
-fn to_json(done: &Repair, args: &RepairArgs) -> Value {
+fn to_json(done: &Repair, args: &RepairArgs) -> Json {
     let ranges = |all: &[RangeInclusive<Seq>]| Vec::from_iter(all.iter().map(range_to_json));
     let paths = |paths: &[PathBuf]| Vec::from_iter(paths.iter().map(|it| it.display().to_string()));
     exact(json!({

@@ -109,7 +109,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         let data = exact(json::to_json(args, &environment, &results));
         json.map_or(Ok(()), |file| file.replace(&format!("{data:#}\n")))?;
         if let Some(file) = html {
-            let page = page::page(&results, &environment, facts::of(scratch.path()), data);
+            let page = page::page(&results, &environment, facts::of(scratch.path()), data.0);
             file.replace(&page.html()?)?;
         }
     }
