@@ -134,7 +134,7 @@ fn without_an_option_only_a_file_or_a_terminal_gets_the_records() {
     };
     let (_reader, socket) = UnixStream::pair().unwrap();
     let mut closed = Command::new("sh");
-    closed.args(["-c", "exec \"$0\" tail \"$1\" --consumer sink --follow >&-"]);
+    closed.args(["-c", "exec \"$0\" tail \"$1\" --consumer sink >&-"]);
     for refused in [
         tail("sink", Stdio::piped()),
         tail("sink", Stdio::null()),

@@ -4,7 +4,10 @@ mod bookmarks;
 mod input;
 #[cfg(unix)]
 mod manual;
+mod restarts;
 mod separators;
+#[cfg(unix)]
+mod stops;
 
 use std::io::BufRead;
 use std::ops::RangeInclusive;
@@ -67,6 +70,23 @@ impl Sink {
         self.0.send(format!("{bookmark}\n").as_bytes());
     }
 
+    /// Reads the lines that ask for an undo of the records after `seq`, and returns their bookmark.
+    #[track_caller]
+    fn undo(&mut self, seq: u64) -> String {
+        let (lines, bookmark) = self.part();
+        assert_eq!(lines, [serde_json::json!({ "undo_after": seq })]);
+        bookmark
+    }
+
+    /// Waits for a run that prints nothing, and returns why it has failed.
+    #[track_caller]
+    fn refusal(mut self) -> String {
+        assert_eq!(self.line(), None);
+        let output = self.wait();
+        assert_exit(&output, 1);
+        stderr(&output)
+    }
+
     /// Waits for the command to end by itself, while both pipes stay as they are.
     fn wait(self) -> Output {
         let Writer { mut child, stdout: _open } = self.0;
@@ -111,6 +131,12 @@ fn log_of(records: u64) -> (TempDir, PathBuf) {
     let dir = parent.path().join("log");
     raw_log(&dir, records);
     (parent, dir)
+}
+
+/// Frees the segments before record `seq`.
+fn free_before(seq: u64, dir: &Path) {
+    let truncate = ["truncate", "--before", &seq.to_string(), "--beyond-checkpoint", "--execute"];
+    assert_exit(&run(&truncate, dir), 0);
 }
 
 const BATCH_RECORDS: u64 = 7;
@@ -234,32 +260,19 @@ fn the_records_before_damage_get_their_bookmark_and_the_damage_is_reported() {
 }
 
 #[test]
-#[cfg(unix)]
-fn a_signal_ends_the_command_with_success_and_commits_only_what_was_acknowledged() {
-    let (_parent, dir) = backlog_of(9);
-    let mut blocked = Sink::start(&["--acks"], &dir);
-    let bookmark = blocked.read(1..=4 * BATCH_RECORDS);
-    blocked.ack(&bookmark);
-    blocked.0.signal(libc::SIGTERM);
-    assert_exit(&blocked.wait(), 0);
-    assert_eq!(committed(&dir), 4 * BATCH_RECORDS);
+fn bookmark_every_splits_batches_and_each_of_its_bookmarks_commits() {
+    let (_parent, dir) = backlog_of(2);
+    let mut sink = Sink::start(&["--acks", "--bookmark-every", "5"], &dir);
+    sink.read(1..=5);
+    let inside = sink.read(6..=10);
+    sink.ack(&inside);
+    assert_fails(&sink.leave(), 1, &["the last committed record is 10"]);
 
-    let (_parent, dir) = log_of(1);
-    let mut idle = Sink::start(&["--acks", "--follow"], &dir);
-    idle.read(1..=1);
-    idle.0.signal(libc::SIGTERM);
-    assert_eq!(idle.line(), None);
-    assert_exit(&idle.leave(), 0);
-    assert_eq!(committed(&dir), 0);
-
-    // This answer ends the run, so only the last commit can store it.
-    let mut late = Sink::start(&["--acks", "--follow"], &dir);
-    let bookmark = late.read(1..=1);
-    late.0.signal(libc::SIGTERM);
-    assert_eq!(late.line(), None);
-    late.ack(&bookmark);
-    assert_exit(&late.wait(), 0);
-    assert_eq!(committed(&dir), 1);
+    let mut sink = Sink::start(&["--bookmark", &inside, "--bookmark-every", "1"], &dir);
+    for seq in 11..=13 {
+        sink.read(seq..=seq);
+    }
+    sink.finish(14..=14);
 }
 
 #[test]

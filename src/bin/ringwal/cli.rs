@@ -143,7 +143,7 @@ impl Command {
         match self {
             Command::Follow(args) => args.rewind_to.is_none(),
             Command::Ship(_) => true,
-            Command::Tail(args) => args.follow,
+            Command::Tail(args) => args.follow || args.has_acks(),
             _ => false,
         }
     }

@@ -7,6 +7,7 @@
 //! | `activity` | shows who runs each one, and how long its records have waited |
 //! | `handle` | an open consumer: reads and commits |
 //! | `sink` | opens a consumer after a bookmark |
+//! | `restart` | what `ringwal tail` must know before it moves a sink's consumer |
 //! | `bookmark` | a cursor that a sink stores, and where its record is |
 //! | `feed` | a consumer for a copy of the log: batches and retention points |
 //! | `confirmed` | what the cursor of a copy confirms |
@@ -64,6 +65,7 @@ mod place;
 mod precedence;
 pub(crate) mod registry;
 pub(crate) mod replaced;
+mod restart;
 mod sink;
 mod table;
 pub(crate) mod unlimited;

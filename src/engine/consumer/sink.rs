@@ -36,9 +36,10 @@ impl Consumers {
     ///   `last_common`, store the result of [`bookmark_past`](Self::bookmark_past) in the same
     ///   transaction, and call again.
     /// - [`ConsumerError::Lost`] if a record that the sink needs was freed. To skip it,
-    ///   store the result of `bookmark_past`.
+    ///   store the result of `bookmark_past`. Empty a mirror of a store or streams first.
     /// - [`Error::Unmatched`] if the log cannot tell which of its records the sink has. Find that
-    ///   out, and store the result of [`bookmark_before`](Self::bookmark_before).
+    ///   out, and store the result of [`bookmark_before`](Self::bookmark_before). If the
+    ///   bookmark is another log's, keep the sink's effects, which may be their only copy.
     ///
     /// Otherwise as [`open`](Self::open).
     pub fn open_after(

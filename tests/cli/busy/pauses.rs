@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
+use std::process::{Command, Output};
 
 use tempfile::TempDir;
 
@@ -39,7 +39,8 @@ impl Paused {
         strace.arg(env!("CARGO_BIN_EXE_ringwal")).args(words(line)).arg(dir);
         // With cargo's paths, most traced calls would be those of the loader.
         strace.env_remove("LD_LIBRARY_PATH");
-        strace.stdin(Stdio::null()).stdout(file("out")).stderr(file("err"));
+        // An empty pipe, because `tail --bookmark` refuses any other input.
+        strace.stdin(std::io::pipe().unwrap().0).stdout(file("out")).stderr(file("err"));
         Paused { process: Running::start(&mut strace), files, pauses: 0 }
     }
 

@@ -54,6 +54,31 @@ fn a_new_consumer_begins_later_but_an_old_one_is_lost() {
 }
 
 #[test]
+fn a_writer_that_opens_the_log_fails_no_undo() {
+    if !can_pause("a_writer_that_opens_the_log_fails_no_undo") {
+        return;
+    }
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    nine_records(&dir);
+    let mut sink = ringwal(&["tail", "--consumer", "sink", "--acks"], &dir);
+    let mut sink = sink.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let printed = std::io::read_to_string(sink.stdout.take().unwrap()).unwrap();
+    sink.wait().unwrap();
+    let line = format!("tail --consumer sink --bookmark {}", printed.rsplit('"').nth(1).unwrap());
+    Log::open(&dir).unwrap().truncate_after(Seq::new(2)).unwrap();
+
+    let mut command = Paused::at_each_close(&line, &dir, &segments(&dir)[0]);
+    for _ in 0..8 {
+        if command.run_to_pause() {
+            Log::open(&dir).unwrap().append("new").unwrap();
+        }
+    }
+    let output = command.finish();
+    assert!(output.stdout.starts_with(b"{\"undo_after\":2}\n"), "{}", stderr(&output));
+}
+
+#[test]
 fn an_overtaken_tail_fails_and_the_advised_consumer_gets_every_record() {
     for line in ["tail --shard 3 --from first", "tail --shard 3 --follow"] {
         let parent = memory_dir();
@@ -72,7 +97,7 @@ fn an_overtaken_tail_fails_and_the_advised_consumer_gets_every_record() {
 
         let [set, tail] = advised(&failed, &dir).try_into().unwrap();
         assert_exit(&run(&words(&set.replace("NAME", "job")), &dir), 0);
-        let output = blocked(&tail.replace("NAME", "job"), &dir, |_| overtake());
+        let output = blocked(&tail.replace("NAME", "job --commit-on-read"), &dir, |_| overtake());
         assert_exit(&output, 0);
         assert_eq!(lines(&output), 2);
     }

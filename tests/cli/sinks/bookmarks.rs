@@ -3,16 +3,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE;
 use ringwal::{Bookmark, Seq};
-use serde_json::json;
 
 use super::*;
 
 /// The options at the end of the `next:` line of a run that has printed nothing.
-fn advised_options(mut sink: Sink, cause: &str) -> String {
-    assert_eq!(sink.line(), None);
-    let output = sink.wait();
-    assert_fails(&output, 1, &[cause, "\nnext: "]);
-    let said = stderr(&output);
+fn advised_options(sink: Sink, cause: &str) -> String {
+    let said = sink.refusal();
+    assert!(said.contains(cause) && said.contains("\nnext: "), "{said}");
     let options = said.rsplit_once(" with ").unwrap().1;
     options.split(',').next().unwrap().trim().to_owned()
 }
@@ -59,8 +56,7 @@ fn after_a_restore_the_cursor_moves_only_once_the_undo_is_acknowledged() {
 
     let begin_undo = || {
         let mut sink = Sink::start(&["--bookmark", &stored], &dir);
-        let (lines, bookmark) = sink.part();
-        assert_eq!(lines, [json!({"undo_after": 2})]);
+        let bookmark = sink.undo(2);
         (sink, bookmark)
     };
     assert_fails(&begin_undo().0.leave(), 1, &["undo of the records after 2"]);
@@ -86,8 +82,7 @@ fn a_cut_during_a_run_leads_to_an_undo_in_the_next() {
     assert_fails(&sink.wait(), 1, &["the log was cut", "start the sink again"]);
 
     let mut sink = Sink::start(&["--bookmark", &stored], &dir);
-    let (lines, bookmark) = sink.part();
-    assert_eq!(lines, [json!({"undo_after": 1})]);
+    let bookmark = sink.undo(1);
     sink.ack(&bookmark);
     assert_exit(&sink.wait(), 0);
     assert_eq!(committed(&dir), 1);
@@ -100,7 +95,7 @@ fn a_sink_whose_records_were_freed_continues_with_the_advised_options() {
     raw_log(&dir, 2);
     raw_log(&dir, 1);
     Sink::start(&["--acks"], &dir).finish(3..=5);
-    assert_exit(&run(&["truncate", "--before", "5", "--beyond-checkpoint", "--execute"], &dir), 0);
+    free_before(5, &dir);
 
     for stale in [&["--bookmark", &old][..], &["--bookmark", "none", "--from", "3"]] {
         let options = advised_options(Sink::start(stale, &dir), "needs records 3 to 4");
@@ -112,9 +107,6 @@ fn a_sink_whose_records_were_freed_continues_with_the_advised_options() {
         sink.finish(5..=5);
         Sink::start(&["--bookmark", &start], &dir).finish(5..=5);
     }
-    let mut sink = Sink::start(&["--bookmark", "none"], &dir);
-    sink.bookmark();
-    assert!(stderr(&sink.leave()).contains("the log begins at record 5"));
 }
 
 #[test]

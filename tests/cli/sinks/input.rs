@@ -88,6 +88,8 @@ fn a_bad_request_is_refused_before_the_consumer_is_created() {
         (&["--bookmark", "none", "--framing", "len32"], "remove --framing"),
         (&["--acks", "--from", "1"], "pass --bookmark none"),
         (&["--from", "1"], "remove --from"),
+        (&["--bookmark-every", "1"], "needs --acks or --bookmark"),
+        (&["--acks", "--bookmark-every", "0"], "--bookmark-every"),
         (&["--acks", "--commit-on-read"], "cannot be used with"),
         (&["--bookmark", &bookmark, "--from", "1"], "remove --from"),
         (&["--bookmark", ""], "is empty; pass the bare string"),

@@ -8,7 +8,7 @@ use crate::output::stdio::{Sink, stdout_sink};
 use crate::util::system::{self, ATOMIC_WRITE_BYTES};
 
 /// The longest write. Only one that returns shows that a slow disk is taking bytes.
-pub(super) const WRITE_BYTES_MAX: usize = 256 << 10;
+pub(crate) const WRITE_BYTES_MAX: usize = 256 << 10;
 
 static WRITTEN_BYTES: AtomicU64 = AtomicU64::new(0);
 static SINK: OnceLock<Sink> = OnceLock::new();

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use crate::output::intake;
 #[cfg(unix)]
-use crate::util::signal::{STOP_TICK, STOP_TICKS_MAX, defer_signals, die_of};
+use crate::util::signal::{STOP_TICKS_MAX, defer_signals, die_of};
 use crate::util::system;
 
 /// The signal that is ending the process, or 0.
@@ -24,22 +24,10 @@ static IS_INSIDE: AtomicBool = AtomicBool::new(false);
 static IS_DELAYED: AtomicBool = AtomicBool::new(false);
 /// Set when a signal has waited long enough for the end of a record.
 static MAY_TEAR: AtomicBool = AtomicBool::new(false);
-/// Whether a first signal ends the process with exit code 0.
-static SUCCEEDS: AtomicBool = AtomicBool::new(false);
 
 /// Runs `print`. Meanwhile, a first signal ends the process at the end of a record.
 pub(crate) fn end_between_records<T>(print: impl FnOnce() -> T) -> T {
-    with_signals_deferred(|| system::interruptible(print))
-}
-
-/// Like [`end_between_records`], but the signal ends the process with exit code 0. Any one thread
-/// may print, inside [`system::interruptible`].
-pub(crate) fn succeed_on_signal<T>(work: impl FnOnce() -> T) -> T {
-    SUCCEEDS.store(true, SeqCst);
-    with_signals_deferred(work)
-}
-
-fn with_signals_deferred<T>(work: impl FnOnce() -> T) -> T {
+    let work = || system::interruptible(print);
     intake::identify_sink();
     #[cfg(unix)]
     let result = defer_signals(&SIGNAL, wait_for_writer, work);
@@ -80,17 +68,13 @@ pub(super) fn end_writes() -> io::Result<()> {
 /// Ends the process once the record is whole or its reader has stalled, and any delay is over.
 /// Another signal ends it at once.
 #[cfg(unix)]
-fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
+fn wait_for_writer(signal: i32, next_tick: &mut dyn FnMut() -> bool) {
     SIGNAL.store(signal as usize, SeqCst);
-    let mut is_first_tick = true;
     let mut tick = || {
         system::interrupt();
-        std::thread::park_timeout(STOP_TICK);
-        // `timeout` sends its one signal twice. Asking comes first, because it consumes the repeat.
-        if has_another() && !is_first_tick {
+        if next_tick() {
             die_of(signal);
         }
-        is_first_tick = false;
     };
     let mut seen = intake::reader_progress();
     let mut idle_ticks = 0;
@@ -104,21 +88,13 @@ fn wait_for_writer(signal: i32, has_another: &mut dyn FnMut() -> bool) -> ! {
     for _ in (0..STOP_TICKS_MAX).take_while(|_| IS_DELAYED.load(SeqCst)) {
         tick();
     }
-    end_after(signal)
-}
-
-#[cfg(unix)]
-fn end_after(signal: i32) -> ! {
-    if SUCCEEDS.load(SeqCst) {
-        signal_hook::low_level::exit(0);
-    }
     die_of(signal)
 }
 
 fn end_if_signalled() {
     #[cfg(unix)]
     if let signal @ 1.. = SIGNAL.load(SeqCst) {
-        end_after(signal as i32);
+        die_of(signal as i32);
     }
 }
 

@@ -43,9 +43,15 @@ impl RecordWriter {
         if self.is_torn { self.flush() } else { Ok(()) }
     }
 
+    /// Like `flush`, but asks `end` before each write whether the output ends early: at an
+    /// [`offset`](Self::offset) that follows a record, and is not passed. The rest is discarded.
+    pub(crate) fn flush_until(&mut self, end: impl FnMut() -> Option<u64>) -> io::Result<()> {
+        self.flush_to(self.buffer.len(), end)
+    }
+
     /// Writes the buffer up to `limit`, at or after its last end of a record, and keeps the rest.
-    fn flush_to(&mut self, limit: usize) -> io::Result<()> {
-        let written = self.write_buffer(limit);
+    fn flush_to(&mut self, limit: usize, end: impl FnMut() -> Option<u64>) -> io::Result<()> {
+        let written = self.write_buffer(limit, end);
         self.buffer.drain(..limit);
         self.ends.clear();
         // After an error, there is nothing that a signal could wait for.
@@ -63,11 +69,22 @@ impl RecordWriter {
         ends.get(fitting.saturating_sub(1)).copied()
     }
 
-    fn write_buffer(&mut self, limit: usize) -> io::Result<()> {
+    fn write_buffer(
+        &mut self,
+        mut limit: usize,
+        mut early_end: impl FnMut() -> Option<u64>,
+    ) -> io::Result<()> {
+        let first_offset = written_bytes();
         let mut done = 0;
-        while done < limit {
+        loop {
+            if let Some(offset) = early_end() {
+                limit = (offset - first_offset) as usize;
+            }
+            if done == limit {
+                return Ok(());
+            }
             begin_write(self.is_torn)?;
-            let end = self.end_of_write(done).unwrap_or(limit);
+            let end = self.end_of_write(done).map_or(limit, |end| end.min(limit));
             let bytes = match self.out.write_once(&self.buffer[done..end], sink()) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => bytes,
@@ -78,7 +95,6 @@ impl RecordWriter {
             add_written(bytes);
             self.is_torn = self.ends.binary_search(&done).is_err();
         }
-        Ok(())
     }
 }
 
@@ -91,7 +107,7 @@ impl Write for RecordWriter {
         // A full buffer waits until more comes, so that the end of a record is always in it.
         while bytes.len() > BUFFER_BYTES - self.buffer.len() {
             if let Some(&end) = self.ends.last() {
-                self.flush_to(end)?;
+                self.flush_to(end, || None)?;
                 continue;
             }
             let (fitting, rest) = bytes.split_at(BUFFER_BYTES - self.buffer.len());
@@ -104,6 +120,6 @@ impl Write for RecordWriter {
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        self.flush_to(self.buffer.len())
+        self.flush_until(|| None)
     }
 }

@@ -196,15 +196,15 @@ pub(crate) fn without_signals<T>(work: impl FnOnce() -> T) -> T {
     with_blocked(&SIGNALS, work)
 }
 
-/// While `work` runs, leaves it to `finish` to end the process after the first SIGINT, SIGTERM or
-/// SIGHUP. It runs on a new thread, and gets that signal and a test for a further one. Ignored
-/// signals stay ignored.
+/// While `work` runs, leaves the first SIGINT, SIGTERM or SIGHUP to `finish`, which ends the
+/// process or returns after `work`. It runs on a new thread, and gets that signal and a function
+/// that waits for a tick and tells whether another has come. Ignored signals stay ignored.
 ///
 /// The handler itself stores each signal in `caught`, which the caller must check afterwards.
 #[cfg(unix)]
 pub(crate) fn defer_signals<T>(
     caught: &'static AtomicUsize,
-    finish: fn(i32, &mut dyn FnMut() -> bool) -> !,
+    finish: fn(i32, &mut dyn FnMut() -> bool),
     work: impl FnOnce() -> T,
 ) -> T {
     // Without a thread or descriptors to spare, a signal that acts at once beats not working.
@@ -216,7 +216,13 @@ pub(crate) fn defer_signals<T>(
         let _running = running;
         let first = signals.forever().next();
         if let Some(signal) = first {
-            finish(signal, &mut || signals.pending().next().is_some());
+            let mut is_first_tick = true;
+            finish(signal, &mut || {
+                std::thread::park_timeout(STOP_TICK);
+                // `timeout` sends its one signal twice, so the first tick only consumes a repeat.
+                let has_another = signals.pending().next().is_some();
+                !std::mem::take(&mut is_first_tick) && has_another
+            });
         }
     });
     if started.is_err() {

@@ -1,9 +1,10 @@
 //! The options and the help of `ringwal tail`.
 
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 
-use ringwal::TailFrom;
 use ringwal::cli_support::parse::parse_time;
+use ringwal::{Bookmark, TailFrom};
 
 use crate::commands::tail::bookmark::{Stored, parse_stored};
 use crate::options::format::StyleArgs;
@@ -17,8 +18,6 @@ Examples:
   ringwal tail /var/lib/app/log -n 100 --timestamps
   # The last 15 minutes, and what follows.
   ringwal tail /var/lib/app/log --since 15m --follow
-  # What comes from now on.
-  ringwal tail /var/lib/app/log --from end --follow
   # From record 4711 on.
   ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
   # What is new since the last such call.
@@ -26,40 +25,33 @@ Examples:
   # The same for a program, which writes back each bookmark once it has processed the records.
   mkfifo pipe && my-sink < pipe | ringwal tail /var/lib/app/log --consumer billing --acks > pipe
 
-Only durable records are printed. On Linux, a writer shows them to --follow at once. Otherwise the
-last ones appear with its next batch, after an idle second, or when it closes the log. Standard
-error names the records that are withheld; `ringwal dump` prints them.
-
-Without --follow, tail ends with the records that were written when it began. With --since, standard
-error says if records of that time may have been freed.
-
-If the writer overtakes the output and frees its next record, the exit code is 1. To keep those
-records, use a consumer (see `ringwal help consumers`).
-
-With --follow, the exit code is 1 if the log is deleted, moved, replaced or rolled back. Without
---acks, a lack of threads or descriptors only delays the records.
+Only durable records are printed; standard error names the others, which `ringwal dump` prints.
+Without --follow, tail ends with the records that were written when it began. The exit code is 1 if
+the next record is freed, or if a followed log is deleted, moved, replaced or rolled back.
+Without --acks, --follow waits out a lack of threads or descriptors.
 
 --consumer alone needs a terminal, or a regular file, which it syncs before each commit. With
 --commit-on-read, tail commits what its reader takes, even if that program then fails, and outside
 Linux all that it writes. It waits until all is read, the reader closes its end, or a signal
-arrives. Either stops at a record that contains a newline, unless you pass --format or --framing.
+arrives. Both stop at a record that contains a newline, unless you pass --format or --framing.
 
-With --acks, a line {\"bookmark\":\"...\"} follows whenever no more records are ready, and after
-about each MiB, but never inside an atomic batch. Once the program has processed the records before
-it, it writes the bare string as a line to tail's standard input, a pipe or a socket, and flushes
-it. A later bookmark covers the earlier ones. Without --follow, tail closes its output after the
-last bookmark, and waits for that one. The exit code is 1 if the program goes away first or writes
-any other line, and 0 after a signal.
+With --acks, a line {\"bookmark\":\"...\"} follows whenever no more records are ready, and between
+batches after about each MiB. Once the program has processed the records before it, it writes the
+bare string as a line to tail's standard input, a pipe or a socket, and flushes it. A later bookmark
+covers the earlier ones. Without --follow, tail closes its output after the last bookmark, and waits
+for that one. The exit code is 1 if the program goes away first or writes any other line.
 
 With --bookmark, the program stores each bookmark in one transaction with the effects of the records
 before it, and then writes it back. If a restore or a failover has lost some of those records, the
 first lines are {\"undo_after\":SEQ} and a bookmark: the program undoes the records after SEQ in
-that bookmark's transaction. With --bookmark none, the first line is the bookmark of the start,
-which replaces any that the program has.
+that bookmark's transaction. With none, the first line is the bookmark of the start, which replaces
+any that the program has. To rewind a program, add --bookmark none --from SEQ after its own
+bookmark. If that is in this log, it first gets an undo_after.
 
 SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
-for 2 seconds or a second signal arrives over 50 ms later. A kill or a crash can tear the last
-record.";
+for 2 seconds or a second signal arrives over 50 ms later. With --acks or --bookmark, tail instead
+finishes the batch, prints its bookmark, waits for the answer, and exits 0. That wait also ends if
+the program goes away or neither reads nor answers for 30 seconds, or at a second signal.";
 
 /// `ringwal tail`.
 #[derive(Clone, Debug, clap::Args)]
@@ -92,8 +84,11 @@ pub(crate) struct TailArgs {
     /// is repeated, the last one counts.
     #[arg(long, value_name = "BOOKMARK|none", value_parser = parse_stored)]
     #[arg(requires = "consumer", conflicts_with_all = ["last", "since"])]
-    #[arg(overrides_with = "bookmark")]
-    pub(super) bookmark: Option<Stored>,
+    pub(super) bookmark: Vec<Stored>,
+    /// Also print a bookmark after every N records, and stop at the next one after a signal. This
+    /// can split an atomic batch.
+    #[arg(long, value_name = "N")]
+    pub(super) bookmark_every: Option<NonZeroU64>,
     /// Commit each record once it is read from any output. This can skip and repeat records.
     #[arg(long, requires = "consumer", conflicts_with_all = ["acks", "bookmark", "last", "since"])]
     pub(super) commit_on_read: bool,
@@ -110,7 +105,8 @@ pub(crate) struct TailArgs {
 impl TailArgs {
     /// Fails if the options contradict each other.
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.consumer.is_some() && self.from.is_some() && self.bookmark != Some(Stored::None) {
+        let starts_anew = self.bookmark.last() == Some(&Stored::None);
+        if self.consumer.is_some() && self.from.is_some() && !starts_anew {
             let told = "a consumer continues where it left off, so remove --from; to start \
                         elsewhere, move it with `ringwal consumers --reset`, or if its sink stores \
                         bookmarks, pass --bookmark none";
@@ -121,12 +117,23 @@ impl TailArgs {
                         --format or choose jsonl";
             return Err(told.to_owned());
         }
+        if self.bookmark_every.is_some() && !self.has_acks() {
+            return Err("--bookmark-every needs --acks or --bookmark".to_owned());
+        }
         self.style.check()
     }
 
     /// Whether the sink says what is committed.
-    pub(super) fn has_acks(&self) -> bool {
-        self.acks || self.bookmark.is_some()
+    pub(crate) fn has_acks(&self) -> bool {
+        self.acks || !self.bookmark.is_empty()
+    }
+
+    /// The bookmark that the sink has passed, before any options of its operator.
+    pub(super) fn own_bookmark(&self) -> Option<&Bookmark> {
+        match self.bookmark.first()? {
+            Stored::None => None,
+            Stored::Bookmark(own) => Some(own),
+        }
     }
 
     /// Whether `--last` says where the output starts.

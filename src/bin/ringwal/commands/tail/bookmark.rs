@@ -4,6 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::{URL_SAFE, URL_SAFE_NO_PAD};
 use ringwal::Bookmark;
 
+use crate::output::json::Integer;
+
 /// The value of `--bookmark`.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Stored {
@@ -27,6 +29,12 @@ pub(super) fn parse_stored(text: &str) -> Result<Stored, String> {
 /// The line that gives `bookmark` to the sink.
 pub(super) fn line_of(bookmark: &Bookmark) -> String {
     format!("{{\"bookmark\":\"{}\"}}\n", URL_SAFE.encode(bookmark.to_bytes()))
+}
+
+/// The lines that take the sink back to `bookmark`.
+pub(super) fn undo_lines(bookmark: &Bookmark) -> String {
+    let seq = Integer(bookmark.position().seq().get());
+    format!("{{\"undo_after\":{seq}}}\n{}", line_of(bookmark))
 }
 
 /// Ignores what a database column or a text stream may add or drop: blanks, a carriage return, a

@@ -13,6 +13,7 @@
 //!    read.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use ringwal::{Position, Record};
 
@@ -20,6 +21,7 @@ use crate::output::exit::Failure;
 use crate::output::intake::{sink, written_bytes};
 use crate::output::stdio::{Sink, regular_stdout, stdout_is_terminal, stdout_sends_datagrams};
 use crate::output::stopping::{delay_signals, is_signalled};
+use crate::util::signal::STOP_TICK;
 use crate::util::system::{Peer, stdout_backlog};
 
 /// The output between two looks at the reader, which bounds the list of unread records.
@@ -52,6 +54,21 @@ pub(super) fn require_stream() -> Result<(), Failure> {
 /// show it.
 pub(super) fn has_reader_gone() -> bool {
     backlog().is_some_and(|(_, peer)| peer != Peer::Open)
+}
+
+/// Waits until the reader is not known to have bytes left to take.
+pub(super) fn wait_until_read() {
+    for pause in pauses() {
+        if !matches!(backlog(), Some((1.., Peer::Open))) {
+            return;
+        }
+        std::thread::park_timeout(pause);
+    }
+}
+
+/// The pauses of a wait for the reader. The kernel wakes no writer when a pipe becomes empty.
+pub(super) fn pauses() -> impl Iterator<Item = Duration> {
+    std::iter::successors(Some(Duration::from_millis(1)), |pause| Some(STOP_TICK.min(2 * *pause)))
 }
 
 fn backlog() -> Option<(u64, Peer)> {

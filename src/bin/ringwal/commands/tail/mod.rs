@@ -4,10 +4,11 @@
 //! that is in use or whose writer was killed.
 //!
 //! The records are its work, so it waits for their reader. A signal ends it at the end of a
-//! record. A consumer commits only what that reader has taken ([`delivery`]), or with `--acks`,
-//! what it has acknowledged ([`acks`]).
+//! record. A consumer commits only what that reader has taken ([`delivery`]). With `--acks`, it
+//! commits what the reader has acknowledged, and a signal waits for that ([`acks`]).
 
 mod acks;
+mod advice;
 mod args;
 mod bookmark;
 mod delivery;
@@ -22,6 +23,7 @@ use std::time::Duration;
 use ringwal::replication::ShardId;
 use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
+use crate::commands::tail::advice::with_mirror_step;
 pub(crate) use crate::commands::tail::args::TailArgs;
 use crate::commands::tail::delivery::{
     Delivery, has_reader_gone, require_file_or_terminal, require_stream,
@@ -35,7 +37,7 @@ use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::records::write_formatted;
 use crate::output::stdio::{say, say_also};
-use crate::output::stopping::{delay_signals, end_between_records, succeed_on_signal};
+use crate::output::stopping::{delay_signals, end_between_records};
 use crate::output::whole_records::RecordWriter;
 use crate::util::signal::STOP_TICK;
 
@@ -75,13 +77,6 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
         }
         require_stream()?;
     }
-    if args.has_acks() {
-        return succeed_on_signal(|| print_log(args));
-    }
-    end_between_records(|| print_log(args))
-}
-
-fn print_log(args: &TailArgs) -> Result<ExitCode, Failure> {
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);
     require_log(&dir, shard)?;
@@ -93,19 +88,25 @@ fn print_log(args: &TailArgs) -> Result<ExitCode, Failure> {
         ))?;
     }
     let log = Log::builder(&dir).shard(shard);
+    let printed = match &args.consumer {
+        Some(name) if args.has_acks() => {
+            acks::serve(args, &dir, &log, name).map(|()| ExitCode::SUCCESS)
+        }
+        _ => end_between_records(|| print_log(args, &dir, &log)),
+    };
+    printed.map_err(|failure| with_mirror_step(failure, &log))
+}
+
+fn print_log(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, Failure> {
     let (source, since) = match (&args.consumer, args.from, args.since) {
-        (Some(name), ..) if args.has_acks() => {
-            return acks::serve(args, &dir, &log, name).map(|()| ExitCode::SUCCESS);
-        }
-        (Some(name), ..) => (Source::open_consumer(&log, name)?, None),
-        (_, Some(from), _) => (Source::open_tail(&log, from)?, None),
-        (.., Some(nanos)) => {
-            Since::open(&dir, shard, nanos).map(|(it, since)| (it, Some(since)))?
-        }
-        (None, None, None) => return last_records(args, &dir, &log),
+        (Some(name), ..) => (Source::open_consumer(log, name)?, None),
+        (_, Some(from), _) => (Source::open_tail(log, from)?, None),
+        (.., Some(nanos)) => Since::open(dir, ShardId::new(args.shard), nanos)
+            .map(|(it, since)| (it, Some(since)))?,
+        (None, None, None) => return last_records(args, dir, log),
     };
     let bounds = Bounds { since: since.as_ref(), ..Bounds::of(args, &source) };
-    print_tail(args, &dir, source, bounds)?;
+    print_tail(args, dir, source, bounds)?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -237,7 +238,7 @@ fn overtaken(error: &Error, dir: &Path) -> Failure {
     let log = log_arguments(dir);
     let advice = format!(
         "run `ringwal consumers {log} --set NAME` to keep the records for a consumer, and read \
-         them with `ringwal tail {log} --consumer NAME`"
+         them with `ringwal tail {log} --consumer NAME`; a program adds --acks"
     );
     Failure::overtaken(error, &advice)
 }

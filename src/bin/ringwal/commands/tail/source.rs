@@ -9,7 +9,7 @@ use ringwal::{
     Builder, Consumer, ConsumerError, Error, Kind, Position, Record, Seq, Tail, TailFrom,
 };
 
-use crate::commands::tail::delivery::Delivery;
+use crate::commands::tail::delivery::{Delivery, pauses};
 use crate::output::exit::Failure;
 use crate::output::records::print_through;
 use crate::output::shortage::lacks_threads_or_descriptors;
@@ -17,13 +17,9 @@ use crate::output::stdio::{say, sync_stdout};
 use crate::output::stopping::is_signalled;
 use crate::output::view::RESTARTS_MAX;
 use crate::output::whole_records::RecordWriter;
-use crate::util::signal::STOP_TICK;
 
 /// A consumer that is catching up commits after this many bytes of records.
 const COMMIT_BYTES: usize = 16 << 20;
-
-/// The first pause of the wait for a reader. It doubles up to [`STOP_TICK`].
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
 
 /// What has been printed. It outlives a source that must be opened again.
 #[derive(Default)]
@@ -138,16 +134,14 @@ impl Source {
 
     /// Waits until the reader has taken every record or has gone, and commits what it has taken.
     pub(super) fn finish(&mut self, printed: &mut Printed) -> Result<(), Failure> {
-        let mut pause = FIRST_PAUSE;
-        loop {
+        for pause in pauses() {
             self.commit(printed)?;
             if !printed.delivery.is_awaited() {
-                return Ok(());
+                break;
             }
-            // The kernel wakes no writer when a pipe becomes empty.
             std::thread::park_timeout(pause);
-            pause = STOP_TICK.min(2 * pause);
         }
+        Ok(())
     }
 
     /// Prints the available records up to `end` with `show`. A consumer commits those that have
@@ -236,6 +230,6 @@ pub(super) fn open_or_create<T>(
     Ok(begun)
 }
 
-pub(super) fn is_lost<T>(result: &ringwal::Result<T>) -> bool {
+fn is_lost<T>(result: &ringwal::Result<T>) -> bool {
     matches!(result, Err(Error::Consumer(ConsumerError::Lost { .. })))
 }

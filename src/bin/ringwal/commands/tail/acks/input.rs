@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Read};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use ringwal::Bookmark;
 
+use crate::commands::tail::acks::signals::note_answer;
 use crate::commands::tail::bookmark::parse;
 use crate::output::exit::Failure;
 use crate::output::stdio::{stdin, stdin_is_stream};
@@ -68,6 +69,7 @@ fn forward(sender: &Sender<Result<Ack, Failure>>) -> Result<(), Failure> {
                 return Err(refused(line, &format!("{cause} (`{start}`)")));
             }
         };
+        note_answer();
         if sender.send(Ok(Ack { line, bookmark })).is_err() {
             break;
         }

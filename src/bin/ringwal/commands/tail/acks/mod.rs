@@ -7,9 +7,15 @@
 //!    that comes back is compared with the log instead.
 //! 2. Whatever ends the run, the bookmarks that were accepted before are committed.
 //! 3. Only an output that ends with a bookmark makes the command wait for the sink without a limit.
+//! 4. After a signal, the output ends with a bookmark ([`output`]), and the consumer stays open
+//!    until the sink has answered it ([`signals`]).
 
+mod anew;
 mod input;
+mod output;
 mod printer;
+mod shared;
+mod signals;
 mod start;
 
 use std::io::ErrorKind;
@@ -21,67 +27,90 @@ use crossbeam_channel::{Receiver, bounded, never, select, tick};
 use ringwal::{Bookmark, Builder, Position, Seq};
 
 use crate::commands::tail::acks::input::{Ack, Acks, read_acks, refused};
-use crate::commands::tail::acks::printer::{Printer, Shared};
+use crate::commands::tail::acks::printer::{Printed, Printer};
+use crate::commands::tail::acks::shared::Shared;
+use crate::commands::tail::acks::signals::{is_signalled, is_wait_over};
+use crate::commands::tail::acks::start::Start;
+use crate::commands::tail::advice::interrupted;
 use crate::commands::tail::args::TailArgs;
-use crate::commands::tail::bookmark::Stored;
-use crate::commands::tail::delivery::has_reader_gone;
+use crate::commands::tail::delivery::{has_reader_gone, wait_until_read};
 use crate::output::exit::Failure;
 use crate::output::stdio::{close_stdout, say_also};
-use crate::output::stopping::{delay_signals, is_signalled};
 use crate::util::signal::{STOP_TICK, STOP_TICKS_MAX};
-use crate::util::system::interruptible;
 
 /// The least time between two commits, but for the last. A sync for each bookmark would hold up the
 /// printer, and compete with the log's writer.
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long acknowledgements are awaited after the output has broken off. A signal leaves twice as
-/// long, so the commit fits too.
+/// How long acknowledgements are awaited after the output has broken off: one second.
 const LAST_ACKS_TICKS: u64 = STOP_TICKS_MAX as u64 / 2;
 
 /// The result of [`Printer::print`].
-type Printed = Result<ringwal::Result<()>, Failure>;
+type Outcome = Result<Printed, Failure>;
+
+/// How a run has ended.
+struct Ending {
+    /// Whether the sink stayed to the end.
+    result: Result<bool, Failure>,
+    /// Names the last committed record.
+    commit: String,
+}
 
 /// Serves the sink at the other end of the standard streams.
 pub(super) fn serve(args: &TailArgs, dir: &Path, log: &Builder, name: &str) -> Result<(), Failure> {
+    // Ctrl-C also ends the sink, and only after this call is it certain to have been noticed.
+    match signals::defer(|| run(args, dir, log, name)) {
+        Ok(Ending { result, commit }) => {
+            if is_signalled() {
+                say_also(format_args!("ringwal: stopped by a signal; {commit}"));
+            }
+            let has_stayed = result.map_err(|failure| match failure {
+                Failure::Advised(told) => Failure::Advised(format!("{told}; {commit}")),
+                Failure::Log(error) if !args.bookmark.is_empty() => interrupted(error),
+                failure => failure,
+            })?;
+            if !has_stayed && !is_signalled() {
+                return Err(Failure::Advised(format!(
+                    "the sink went away before the end, and {commit}; start it again to continue"
+                )));
+            }
+        }
+        Err(stopped @ Failure::Stopped(_)) => say_also(format_args!("ringwal: {stopped}")),
+        Err(failure) => return Err(failure),
+    }
+    signals::die_if_repeated();
+    Ok(())
+}
+
+/// Fails if the consumer cannot be opened.
+fn run(args: &TailArgs, dir: &Path, log: &Builder, name: &str) -> Result<Ending, Failure> {
     let acks = read_acks()?;
-    let (consumer, start) = start::open(args, log, name, &acks)?;
-    let is_start_printed = args.bookmark == Some(Stored::None);
-    let acked = (!is_start_printed).then(|| consumer.committed());
+    let Start { consumer, bookmark, lines } = start::open(args, log, name, &acks)?;
+    let acked = lines.is_empty().then(|| consumer.committed());
     let consumer = Shared::new(consumer);
     let printer = Printer {
         args: args.clone(),
         dir: dir.to_owned(),
         consumer: consumer.clone(),
-        start: is_start_printed.then(|| start.clone()),
+        first_lines: lines,
     };
-    let mut session = Session { consumer, start, acked, committed_at: None };
+    let mut session = Session { consumer, start: bookmark, acked, committed_at: None };
 
-    delay_signals(true);
+    signals::begin_output();
     let served = spawn(printer)
         .and_then(|(thread, printed)| session.exchange(acks, &thread, printed, args.follow));
-    let ended = session.commit().and(served);
-    delay_signals(false);
-    match ended {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(Failure::Advised(format!(
-            "the sink went away before the end, and {}; start it again to continue",
-            session.describe_commit()
-        ))),
-        Err(Failure::Advised(told)) => {
-            Err(Failure::Advised(format!("{told}; {}", session.describe_commit())))
-        }
-        Err(Failure::Log(error)) if args.bookmark.is_some() => Err(start::interrupted(error)),
-        Err(failure) => Err(failure),
-    }
+    let result = session.commit().and(served);
+    Ok(Ending { result, commit: session.describe_commit() })
 }
 
 /// Starts the printer's thread. It is never joined, because the sink may keep it blocked.
-fn spawn(printer: Printer) -> Result<(Thread, Receiver<Printed>), Failure> {
+fn spawn(printer: Printer) -> Result<(Thread, Receiver<Outcome>), Failure> {
     let (sender, printed) = bounded(1);
     let started = std::thread::Builder::new().name("printer".into()).spawn(move || {
         // First, or a sink that leaves at the end of the output would be taken for its cause.
-        let _ended = sender.send(interruptible(|| printer.print()));
+        let _ended = sender.send(printer.print());
+        // A closed output no longer shows a stop that a slow sink is still reading.
+        wait_until_read();
         if let Err(failure) = close_stdout() {
             say_also(format_args!("ringwal: {failure}"));
         }
@@ -105,10 +134,10 @@ impl Session {
         &mut self,
         mut acks: Acks,
         printer: &Thread,
-        mut printed: Receiver<Printed>,
+        mut printed: Receiver<Outcome>,
         follows: bool,
     ) -> Result<bool, Failure> {
-        let mut output: Option<Printed> = None;
+        let mut output: Option<Outcome> = None;
         let mut has_input = true;
         let mut has_heard = false;
         let ticker = tick(STOP_TICK);
@@ -148,7 +177,7 @@ impl Session {
                     }
                 },
             }
-            let owes_none = self.owes_none();
+            let owes_none = self.owes_none(output.as_ref());
             if output.is_some() && owes_none {
                 break true;
             }
@@ -156,8 +185,8 @@ impl Session {
             if !has_input && (follows || !owes_none) {
                 break false;
             }
-            let has_broken_off = matches!(output, Some(Err(_))) || is_signalled();
-            if has_broken_off && ticks >= LAST_ACKS_TICKS {
+            let has_broken_off = matches!(output, Some(Err(_))) && ticks >= LAST_ACKS_TICKS;
+            if has_broken_off || is_wait_over() && acks.is_empty() {
                 break false;
             }
             if self.committed_at.is_none_or(|at| at.elapsed() >= COMMIT_INTERVAL) {
@@ -166,7 +195,10 @@ impl Session {
         };
         match output.or_else(|| printed.try_recv().ok()) {
             Some(Err(Failure::Output(error))) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-            Some(printed) => Ok(printed?.map(|()| is_whole)?),
+            Some(printed) => match printed?.error {
+                Some(error) => Err(error.into()),
+                None => Ok(is_whole),
+            },
             None => Ok(false),
         }
     }
@@ -188,9 +220,14 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the sink has acknowledged all that the printer has read.
-    fn owes_none(&self) -> bool {
-        self.acked.is_some_and(|acked| acked.seq().next() == self.consumer.lock().next_seq())
+    /// Whether the sink has acknowledged all that was printed, or until that is known, all that the
+    /// printer has read.
+    fn owes_none(&self, output: Option<&Outcome>) -> bool {
+        let last = match output {
+            Some(Ok(printed)) => printed.last,
+            _ => self.consumer.lock().next_seq().prev(),
+        };
+        self.acked.is_some_and(|acked| acked.seq() >= last)
     }
 
     fn commit(&mut self) -> Result<(), Failure> {

@@ -1,142 +1,116 @@
 //! Opens the consumer where the sink continues, after the sink has undone what the log has lost.
 
-use std::path::Path;
+use crossbeam_channel::RecvTimeoutError;
+use ringwal::{Bookmark, Builder, Consumer, ConsumerOptions, Consumers, Error};
 
-use ringwal::{
-    Bookmark, Builder, Consumer, ConsumerError, ConsumerOptions, Consumers, Error, Seq, TailFrom,
-};
-
+use crate::commands::tail::acks::anew::open_anew;
 use crate::commands::tail::acks::input::{Acks, refused};
+use crate::commands::tail::acks::signals::{begin_output, is_signalled, is_wait_over};
+use crate::commands::tail::advice::{cannot_resume, interrupted};
 use crate::commands::tail::args::TailArgs;
-use crate::commands::tail::bookmark::{Stored, line_of};
-use crate::commands::tail::source::{is_lost, open_or_create};
-use crate::output::advice::log_arguments;
+use crate::commands::tail::bookmark::{Stored, line_of, undo_lines};
+use crate::commands::tail::source::open_or_create;
 use crate::output::exit::Failure;
-use crate::output::json::Integer;
 use crate::output::stdio::{print_to_reader, say};
-use crate::output::view::RESTARTS_MAX;
+use crate::util::signal::STOP_TICK;
 
-/// Opens the consumer `name`. Also returns the bookmark of its start, as the sink has or gets it.
+/// How often a start begins again because a writer has opened or cut the log. One that a script
+/// runs for each record can win many races in a row.
+const ATTEMPTS_MAX: u32 = 1000;
+
+pub(super) struct Start {
+    pub(super) consumer: Consumer,
+    /// The bookmark before the first record, as the sink has or gets it.
+    pub(super) bookmark: Bookmark,
+    /// What precedes the records. Unless it is empty, it ends with that bookmark.
+    pub(super) lines: String,
+}
+
 pub(super) fn open(
     args: &TailArgs,
     log: &Builder,
     name: &str,
     acks: &Acks,
-) -> Result<(Consumer, Bookmark), Failure> {
-    let consumers = log.clone().consumers();
-    let consumer = match &args.bookmark {
-        None => open_or_create(log, name, Ok)?,
-        Some(Stored::None) => open_at(&consumers, name, args.from)?,
+) -> Result<Start, Failure> {
+    match args.bookmark.last() {
+        None => {
+            let consumer = open_or_create(log, name, Ok)?;
+            let bookmark = consumer.bookmark(consumer.committed());
+            Ok(Start { consumer, bookmark, lines: String::new() })
+        }
+        Some(Stored::None) => {
+            let (consumer, undoes) = open_anew(args, log, name)?;
+            let bookmark = consumer.bookmark(consumer.committed());
+            let lines = if undoes { undo_lines(&bookmark) } else { line_of(&bookmark) };
+            Ok(Start { consumer, bookmark, lines })
+        }
         Some(Stored::Bookmark(stored)) => {
-            return open_after(&consumers, name, Bookmark::clone(stored), acks, &args.dir);
-        }
-    };
-    let start = consumer.bookmark(consumer.committed());
-    Ok((consumer, start))
-}
-
-/// Opens the consumer of a sink that has no bookmark.
-fn open_at(consumers: &Consumers, name: &str, from: Option<TailFrom>) -> Result<Consumer, Failure> {
-    let open = || {
-        let start = consumers.bookmark_before(from.unwrap_or(TailFrom::First))?;
-        consumers.open_after(name, start, ConsumerOptions::new())
-    };
-    let mut opened = open();
-    // Nothing holds the start between those two calls.
-    for _ in 0..RESTARTS_MAX {
-        if is_lost(&opened) {
-            opened = open();
+            let consumers = log.clone().consumers();
+            let mut bookmark = Bookmark::clone(stored);
+            let placed = consumers.placed_at(name)?;
+            let consumer = open_after(&consumers, name, &mut bookmark, acks)?
+                .map_err(|it| cannot_resume(it, bookmark.position().seq(), log, &args.dir))?;
+            let next = consumer.next_seq();
+            if let Some(placed) = placed
+                && placed != next
+            {
+                say(format_args!(
+                    "ringwal: consumer {name} was created at or reset to record {placed}, but the \
+                     sink's bookmark decides, so it continues at record {next}; to move a sink, \
+                     run it once with --bookmark none --from SEQ"
+                ))?;
+            }
+            Ok(Start { consumer, bookmark, lines: String::new() })
         }
     }
-    let consumer = opened.map_err(|error| match error {
-        Error::Truncated { seq, first_seq } => freed(seq, first_seq.prev(), ""),
-        error => error.into(),
-    })?;
-    // A sink that has lost its data must not look like one that has missed nothing.
-    let next = consumer.next_seq();
-    if from.is_none() && next > Seq::FIRST {
-        say(format_args!("ringwal: the sink has no bookmark; the log begins at record {next}"))?;
-    }
-    Ok(consumer)
 }
 
+/// Moves `stored` back with each undo. The inner error is why the log has refused it.
 fn open_after(
     consumers: &Consumers,
     name: &str,
-    mut stored: Bookmark,
+    stored: &mut Bookmark,
     acks: &Acks,
-    dir: &Path,
-) -> Result<(Consumer, Bookmark), Failure> {
-    // Each round moves the bookmark back, and another follows only if the log was cut meanwhile.
+) -> Result<ringwal::Result<Consumer>, Failure> {
+    let mut attempts = 0;
     loop {
-        match consumers.open_after(name, &stored, ConsumerOptions::new()) {
-            Ok(consumer) => return Ok((consumer, stored)),
-            Err(error @ Error::Diverged { .. }) => {
-                stored = consumers.bookmark_past(&stored, &error).map_err(interrupted)?;
-                await_undo(&stored, acks)?;
+        let diverged = match consumers.open_after(name, &*stored, ConsumerOptions::new()) {
+            Err(error @ Error::Diverged { .. }) => error,
+            opened => return Ok(opened),
+        };
+        attempts += 1;
+        match consumers.bookmark_past(&*stored, &diverged) {
+            Ok(common) => {
+                await_undo(&common, acks)?;
+                *stored = common;
             }
-            Err(error) => return Err(cannot_resume(error, stored.position().seq(), dir)),
+            Err(Error::Diverged { .. }) if attempts < ATTEMPTS_MAX => {}
+            Err(error) => return Err(interrupted(error)),
         }
     }
 }
 
 /// Asks the sink to undo the records after `common`, and waits until it has.
 fn await_undo(common: &Bookmark, acks: &Acks) -> Result<(), Failure> {
-    let seq = common.position().seq();
-    let lines = format!("{{\"undo_after\":{}}}\n{}", Integer(seq.get()), line_of(common));
-    if print_to_reader(lines)?
-        && let Ok(ack) = acks.recv()
-    {
-        let ack = ack?;
+    begin_output();
+    let has_reader = print_to_reader(undo_lines(common))?;
+    while has_reader && !is_wait_over() {
+        let ack = match acks.recv_timeout(STOP_TICK) {
+            Ok(ack) => ack?,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => break,
+        };
         if ack.bookmark != *common {
             return Err(refused(ack.line, "is not the bookmark that followed undo_after"));
         }
         return Ok(());
     }
-    Err(Failure::Advised(format!(
-        "the sink went away before it had acknowledged the undo of the records after {seq}, so \
-         nothing was committed; start it again"
-    )))
-}
-
-/// Replaces the advice of an error that the next run deals with. The library advises a reset, which
-/// has no effect on a sink with a bookmark.
-pub(super) fn interrupted(error: Error) -> Failure {
-    let cause = match error {
-        Error::Diverged { .. } | Error::Unmatched { .. } => "the log was cut while it was read",
-        Error::Consumer(ConsumerError::Lost { .. }) => "the log has freed the next record",
-        error => return error.into(),
-    };
-    Failure::Advised(format!("{cause}; start the sink again with the bookmark that it has stored"))
-}
-
-/// The failure for a sink that stands after record `seq`, with the options that continue.
-fn cannot_resume(error: Error, seq: Seq, dir: &Path) -> Failure {
-    match error {
-        // The log was also restored or cut.
-        Error::Consumer(ConsumerError::Lost { first_seq, last_seq, .. }) if first_seq <= seq => {
-            freed(first_seq, last_seq, &format!("undo the sink's records {first_seq} to {seq}; "))
-        }
-        Error::Consumer(ConsumerError::Lost { first_seq, last_seq, .. }) => {
-            freed(first_seq, last_seq, "")
-        }
-        Error::Unmatched { .. } => Failure::Advised(format!(
-            "the log lacks record {seq} of this bookmark, and cannot tell which of its records the \
-             sink has; the bookmark may be another log's or shard's\n\
-             next: find the first record that the sink lacks with `ringwal dump {}`, and delete \
-             any that it has from that number on; then run once with --bookmark none --from SEQ",
-            log_arguments(dir)
-        )),
-        error => error.into(),
+    if is_signalled() {
+        return Err(Failure::Stopped("a signal during an undo, so nothing was committed"));
     }
-}
-
-fn freed(first: Seq, last: Seq, first_step: &str) -> Failure {
-    Failure::Advised(format!(
-        "the sink needs records {first} to {last}, which the log has freed\n\
-         next: {first_step}load the freed records from an archive or a backup, or do without them; \
-         then run once with --bookmark none --from {}, or --from first to skip all that are \
-         freed by then",
-        last.next()
-    ))
+    Err(Failure::Advised(format!(
+        "the sink went away before it had acknowledged the undo of the records after {}, so \
+         nothing was committed; start it again",
+        common.position().seq()
+    )))
 }
