@@ -55,7 +55,8 @@ pub(crate) struct ConsumersArgs {
     /// Create this consumer if it is missing, and store the given limits.
     #[arg(long, value_name = "NAME")]
     set: Option<String>,
-    /// Move this consumer, forwards or backwards. This repairs a lost, diverged or damaged one.
+    /// Move this consumer, forwards or backwards. This repairs a lost, diverged or damaged one. If
+    /// its sink stores a bookmark, that decides instead; see `ringwal help tail`.
     #[arg(long, value_name = "NAME", requires = "start")]
     reset: Option<String>,
     /// Remove this consumer, so that its records can be freed. On a replica, it may be one of
