@@ -1,14 +1,16 @@
 //! Child processes, and the memory and CPU time of a process. The measurements need Linux.
 
-#[allow(dead_code, unused_imports, reason = "only the command's CPU clock is needed here")]
-#[path = "../../src/bin/ringwal/util/system.rs"]
-mod system;
+#[allow(dead_code, unsafe_code, reason = "only the command's clock of the process is needed here")]
+#[path = "../../src/bin/ringwal/util/system/cpu_clock.rs"]
+mod cpu_clock;
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::rounds::Outcome;
+
+use cpu_clock::CpuClock;
 
 /// Runs a step in a child process, and returns the numbers that it prints. Then kills it. `child`
 /// is one of the names in `CHILDREN`.
@@ -32,6 +34,6 @@ pub(crate) fn memory_mib(field: &str) -> Outcome<f64> {
 
 /// The CPU time of this process, including the kernel's io_uring workers, in seconds.
 pub(crate) fn cpu_seconds() -> Outcome<f64> {
-    let time = system::CpuClock::of_process().and_then(system::CpuClock::read);
+    let time = CpuClock::of_process().and_then(CpuClock::read);
     Ok(time.ok_or("this case needs Linux")?.as_secs_f64())
 }

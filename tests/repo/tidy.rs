@@ -73,7 +73,7 @@ const UNSAFE_ISLANDS: [&str; 14] = [
     "examples/minimal_ring.rs",
     "integrations/archive/tests/fork.rs",
     // The command sees only the public API, so it cannot use `src/sys.rs`.
-    "src/bin/ringwal/util/system.rs",
+    "src/bin/ringwal/util/system",
     "src/buf.rs",
     "src/crc.rs",
     "src/io/uring/",

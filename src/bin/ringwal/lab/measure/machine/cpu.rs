@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use crate::output::exit::Failure;
-use crate::util::system::CpuClock;
+use crate::util::system::cpu_clock::CpuClock;
 
 /// The CPU clocks of the running busy loops.
 static BUSY: Mutex<Vec<CpuClock>> = Mutex::new(Vec::new());
