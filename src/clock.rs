@@ -94,10 +94,10 @@ std::thread_local! {
 
 impl SimClock {
     fn get() -> SimClock {
-        #[cfg(any(test, feature = "sim"))]
-        return SIMULATED.get();
-        #[cfg(not(any(test, feature = "sim")))]
-        SimClock::default()
+        cfg_select! {
+            any(test, feature = "sim") => SIMULATED.get(),
+            _ => SimClock::default(),
+        }
     }
 
     /// Applies to the calling thread from now on.

@@ -65,10 +65,10 @@ fn set_up_with_fallback(entries: u32) -> io::Result<(IoUring, &'static str)> {
     }
     crate::sys::fill_standard_streams();
     let mut error = None;
-    #[cfg(test)]
-    let sets = FLAG_SETS.iter().skip(FIRST_FLAG_SET.get());
-    #[cfg(not(test))]
-    let sets = FLAG_SETS.iter();
+    let sets = cfg_select! {
+        test => FLAG_SETS.iter().skip(FIRST_FLAG_SET.get()),
+        _ => FLAG_SETS.iter(),
+    };
     for &(flags, set) in sets {
         let mut builder = IoUring::builder();
         set(&mut builder);
