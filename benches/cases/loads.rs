@@ -150,7 +150,7 @@ fn round(setup: &Setup, row: &mut Row) -> Outcome<()> {
         }
     }
     for (subject, results) in subjects.into_iter().zip(&mut row.logs) {
-        results.verified.push(subject.close_and_verify(row.plan)?);
+        results.verified.push(subject.close_and_verify(row.plan.load)?);
     }
     Ok(())
 }

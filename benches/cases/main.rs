@@ -39,6 +39,19 @@ mod shipping;
 mod unattended;
 mod unsynced;
 
+// The loops that generate a load are those of `ringwal bench`.
+#[cfg(target_os = "linux")]
+#[allow(dead_code, unused_imports, reason = "its tests do not run here")]
+#[path = "../../src/bin/ringwal/lab/measure/load/arrivals.rs"]
+mod arrivals;
+#[cfg(target_os = "linux")]
+#[path = "../../src/bin/ringwal/util"]
+mod util {
+    pub(crate) mod random;
+}
+#[path = "../../src/bin/ringwal/lab/measure/load/window.rs"]
+mod window;
+
 use std::env;
 use std::path::Path;
 use std::process::ExitCode;

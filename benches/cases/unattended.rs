@@ -1,6 +1,5 @@
 //! The cost of consumers and retention.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use ringwal::{Consumer, Log, Retention, Seq};
@@ -10,6 +9,7 @@ use crate::records::{
     INGEST_TICKETS, INGEST_WINDOW_BYTES, RECORD_BYTES, check, checked, fill, numbered,
 };
 use crate::rounds::{Bound, Figure, Outcome, Setup, interleave_for, seconds};
+use crate::window::keep_in_flight;
 
 const MIB: u64 = 1 << 20;
 /// The consumer commits after this many records.
@@ -22,20 +22,11 @@ const COMMIT_EVERY: u64 = 16_384;
 fn ingest(log: &Log, last: u64) -> Outcome<()> {
     const BYTES: usize = 1024;
     const RECORDS_PER_TICKET: u64 = (INGEST_WINDOW_BYTES / INGEST_TICKETS / BYTES) as u64;
-    let mut in_flight = VecDeque::new();
-    for seq in 1..=last {
-        let commit = log.submit(numbered::<BYTES>(seq))?;
-        if seq.is_multiple_of(RECORDS_PER_TICKET) || seq == last {
-            in_flight.push_back(commit);
-        }
-        if in_flight.len() == INGEST_TICKETS {
-            in_flight.pop_front().expect("the window is full").wait()?;
-        }
-    }
-    for commit in in_flight {
-        commit.wait()?;
-    }
-    Ok(())
+    let tickets = (1..=last).filter_map(|seq| {
+        let ticket = log.submit(numbered::<BYTES>(seq));
+        (seq.is_multiple_of(RECORDS_PER_TICKET) || seq == last || ticket.is_err()).then_some(ticket)
+    });
+    Ok(keep_in_flight(INGEST_TICKETS, tickets, |commit| commit.wait().map(drop))?)
 }
 
 /// Checks the records up to `last`, and commits as it goes.

@@ -1,19 +1,17 @@
 //! Runs a load on a log for one time slice, and waits for all of its records.
 
-#[path = "../../../src/bin/ringwal/util/random.rs"]
-mod random;
-
-use std::collections::VecDeque;
-use std::sync::{OnceLock, mpsc};
-use std::thread;
+use std::cell::{Cell, LazyCell};
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
+use std::{iter, thread};
 
+use crate::arrivals::Arrivals;
 use crate::loads::load::{Load, Plan};
 use crate::loads::subject::{FILLER, Subject, Ticket};
 use crate::records::{INGEST_TICKETS, INGEST_WINDOW_BYTES, RECORD_BYTES};
 use crate::rounds::Outcome;
-
-use random::exponential;
+use crate::util::random::exponential;
+use crate::window::keep_in_flight;
 
 /// A task's own work between two appends.
 const TASK_WORK: Duration = Duration::from_nanos(300);
@@ -59,9 +57,10 @@ impl<'a> Timed<'a> {
         Ok(Timed { submitted: Instant::now(), ticket: log.submit(record)? })
     }
 
-    fn wait(self) -> Outcome<Duration> {
+    fn wait(self, latencies: &mut Vec<Duration>) -> Outcome<()> {
         self.ticket.wait()?;
-        Ok(self.submitted.elapsed())
+        latencies.push(self.submitted.elapsed());
+        Ok(())
     }
 }
 
@@ -110,64 +109,51 @@ fn threads(
 
 /// Latency counts from the submission, which never waits for the disk here. Counting from the due
 /// time would add the overshoot of a sleep to all logs, and hide their difference on a fast disk.
-fn arrivals(log: &Subject, plan: Plan, gap: Duration, mut seed: u64) -> Outcome<Vec<Duration>> {
-    thread::scope(|scope| {
-        let (sender, receiver) = mpsc::channel();
-        let waiter = scope.spawn(move || receiver.into_iter().map(Timed::wait).collect());
-        let end = End::from_now(log, plan);
-        let mut due = Instant::now();
-        while !end.is_reached(log, due) {
-            sleep_until(due);
-            if sender.send(Timed::submit(log, &mut [FILLER; RECORD_BYTES])?).is_err() {
-                break;
-            }
-            due += exponential(&mut seed, gap);
-        }
-        drop(sender);
-        waiter.join().expect("the waiter does not panic")
-    })
+fn arrivals(log: &Subject, plan: Plan, gap: Duration, seed: u64) -> Outcome<Vec<Duration>> {
+    // The slice begins with its first arrival, so it always has a record.
+    let end = LazyCell::new(|| End::from_now(log, plan));
+    let mut latencies = Vec::new();
+    Arrivals::new(gap, plan.slice_records(), seed).run(
+        |due| !end.is_reached(log, due),
+        || Timed::submit(log, &mut [FILLER; RECORD_BYTES]),
+        |timed, _| timed.wait(&mut latencies),
+        Into::into,
+    )?;
+    Ok(latencies)
 }
 
 /// Arrivals that may outrun the disk, until `is_over`. Those beyond [`INGEST_WINDOW_BYTES`] have to
-/// wait, so latency counts from the due time.
+/// wait, so latency counts from the due time. Returns its mean in milliseconds.
 pub(super) fn paced(
     log: &Subject,
     record_bytes: usize,
     gap: Duration,
-    mut seed: u64,
+    seed: u64,
     is_over: impl Fn() -> bool,
-) -> Outcome<Vec<Duration>> {
-    thread::scope(|scope| {
-        let (sender, receiver) = mpsc::sync_channel(INGEST_WINDOW_BYTES / record_bytes);
-        let waiter = scope.spawn(move || receiver.into_iter().map(Timed::wait).collect());
-        let mut record = vec![FILLER; record_bytes];
-        let mut due = Instant::now();
-        loop {
-            let timed = Timed { submitted: due, ticket: log.submit(&mut record)? };
-            if sender.send(timed).is_err() || is_over() {
-                break;
-            }
-            due += exponential(&mut seed, gap);
-            sleep_until(due);
-        }
-        drop(sender);
-        waiter.join().expect("the waiter does not panic")
-    })
+) -> Outcome<f64> {
+    let mut record = vec![FILLER; record_bytes];
+    let mut latencies = Vec::new();
+    Arrivals::new(gap, INGEST_WINDOW_BYTES / record_bytes, seed).run(
+        |_| !is_over(),
+        || log.submit(&mut record),
+        |ticket, due| Timed { submitted: due, ticket }.wait(&mut latencies),
+        Into::into,
+    )?;
+    Ok(latencies.iter().sum::<Duration>().as_secs_f64() * 1e3 / latencies.len() as f64)
 }
 
 fn window(log: &Subject, plan: Plan, records: usize) -> Outcome<Vec<Duration>> {
+    let mut latencies = Vec::with_capacity(plan.slice_records());
+    let resumed = Cell::new(Instant::now());
     let end = End::from_now(log, plan);
     let submit = || Timed::submit(log, &mut [FILLER; RECORD_BYTES]);
-    let mut in_flight = (0..records).map(|_| submit()).collect::<Outcome<VecDeque<_>>>()?;
-    let mut latencies = Vec::with_capacity(plan.slice_records());
-    while let Some(oldest) = in_flight.pop_front() {
-        latencies.push(oldest.wait()?);
-        let resumed = Instant::now();
-        while resumed.elapsed() < TASK_WORK {}
-        if !end.is_reached(log, resumed) {
-            in_flight.push_back(submit()?);
-        }
-    }
+    let tickets = iter::from_fn(|| (!end.is_reached(log, resumed.get())).then(submit));
+    keep_in_flight(records, tickets, |timed| {
+        timed.wait(&mut latencies)?;
+        resumed.set(Instant::now());
+        while resumed.get().elapsed() < TASK_WORK {}
+        Ok(())
+    })?;
     Ok(latencies)
 }
 
@@ -182,22 +168,17 @@ fn ingest(log: &Subject, plan: Plan, record_bytes: usize) -> Outcome<Vec<Duratio
         }
         Outcome::Ok(())
     };
+    let mut submit = || {
+        for _ in 1..records_per_ticket {
+            log.submit(&mut record)?;
+        }
+        Timed::submit(log, &mut record)
+    };
     thread::scope(|scope| {
         let truncator = scope.spawn(truncate);
-        let mut in_flight = VecDeque::new();
         let mut latencies = Vec::new();
-        while Instant::now() < end {
-            for _ in 1..records_per_ticket {
-                log.submit(&mut record)?;
-            }
-            in_flight.push_back(Timed::submit(log, &mut record)?);
-            if in_flight.len() == INGEST_TICKETS {
-                latencies.push(in_flight.pop_front().expect("the window is full").wait()?);
-            }
-        }
-        for timed in in_flight {
-            latencies.push(timed.wait()?);
-        }
+        let tickets = iter::from_fn(|| (Instant::now() < end).then(&mut submit));
+        keep_in_flight(INGEST_TICKETS, tickets, |timed| timed.wait(&mut latencies))?;
         truncator.join().expect("the truncator does not panic")?;
         Ok(latencies)
     })

@@ -14,6 +14,7 @@ use ringwal::Log;
 use crate::loads::appenders;
 use crate::loads::hand_written::HandWritten;
 use crate::loads::hand_written::files::{FIRST_FILE, preallocate};
+use crate::loads::load::Load;
 use crate::loads::subject::{FILL_STEP_BYTES, Subject, Wal};
 use crate::records::checked;
 use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for, seconds};
@@ -109,16 +110,9 @@ impl Backlog {
         let end = Instant::now() + Duration::from_secs(SECONDS_MAX);
         let consumer = thread::spawn(|| seconds(drain));
         let is_over = || consumer.is_finished() || Instant::now() >= end;
-        let latencies = appenders::paced(&log, RECORD_BYTES, gap, round as u64, is_over)?;
+        let mean_millis = appenders::paced(&log, RECORD_BYTES, gap, round as u64, is_over)?;
         let drain_seconds = consumer.join().expect("the records are intact")?;
-
-        let acknowledged = log.records();
-        let (numbers, _) = log.close_and_read(RECORD_BYTES)?;
-        assert!(numbers.into_iter().eq(1..=acknowledged), "records are lost or misplaced");
-        let total: Duration = latencies.iter().sum();
-        Ok(Round {
-            mean_millis: total.as_secs_f64() * 1e3 / latencies.len() as f64,
-            drained_mb_per_second: self.bytes as f64 / 1e6 / drain_seconds,
-        })
+        log.close_and_verify(Load::Ingest { record_bytes: RECORD_BYTES })?;
+        Ok(Round { mean_millis, drained_mb_per_second: self.bytes as f64 / 1e6 / drain_seconds })
     }
 }

@@ -10,6 +10,7 @@ use ringwal::{Log, Seq};
 
 use crate::confirmed::{self, NAME, confirm, with_commands};
 use crate::loads::appenders;
+use crate::loads::load::Load;
 use crate::loads::subject::{Subject, Wal};
 use crate::records::check;
 use crate::rounds::{Bound, Figure, Outcome, Samples, Setup, interleave_for};
@@ -89,24 +90,21 @@ fn mean_millis(setup: &Setup, reader: Reader, rate_mb: u64, round: usize) -> Out
         arrivals(WARM_UP)?;
         arrivals(TIME)
     };
-    let latencies = match reader {
+    let millis = match reader {
         Reader::None => run()?,
         Reader::Ship { .. } => {
             let replica = tempfile::tempdir_in(&setup.tmpfs)?;
-            let latencies = with_commands(&leader, replica.path(), || {
+            let millis = with_commands(&leader, replica.path(), || {
                 confirm(Some(&shipper), Seq::NONE)?;
-                let latencies = run()?;
+                let millis = run()?;
                 confirm(Some(&shipper), Seq::NONE)?;
-                Ok(latencies)
+                Ok(millis)
             })?;
             Follower::open(replica.path(), NAME)?.promote(0)?;
             check(replica.path(), subject.records())?;
-            latencies
+            millis
         }
     };
-    let acknowledged = subject.records();
-    let (numbers, _) = subject.close_and_read(RECORD_BYTES)?;
-    assert!(numbers.into_iter().eq(1..=acknowledged), "records are lost or misplaced");
-    let total: Duration = latencies.iter().sum();
-    Ok(total.as_secs_f64() * 1e3 / latencies.len() as f64)
+    subject.close_and_verify(Load::Ingest { record_bytes: RECORD_BYTES })?;
+    Ok(millis)
 }

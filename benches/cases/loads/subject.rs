@@ -54,8 +54,7 @@ impl Ticket<'_> {
 pub(super) struct Verified {
     pub(super) acknowledged: u64,
     pub(super) compared: u64,
-    /// Whether it needed more than its prepared file, which makes the comparison unfair.
-    pub(super) is_outgrown: bool,
+    pub(super) written_bytes: usize,
 }
 
 impl Subject {
@@ -147,9 +146,12 @@ impl Subject {
         Ok(())
     }
 
-    /// Checks the filler of each stored record. Returns their numbers, and the bytes written.
-    pub(super) fn close_and_read(self, record_bytes: usize) -> Outcome<(Vec<u64>, usize)> {
-        let filler = vec![FILLER; record_bytes - 8];
+    /// Checks that the files contain every acknowledged record once, byte for byte, and in order if
+    /// one thread has submitted them. Only the oldest records may be gone, and only if they were
+    /// truncated.
+    pub(super) fn close_and_verify(self, load: Load) -> Outcome<Verified> {
+        let acknowledged = self.records();
+        let filler = vec![FILLER; load.record_bytes() - 8];
         let mut numbers = Vec::new();
         let mut check = |record: &[u8]| {
             let (number, rest) = record.split_first_chunk().expect("a record has a number");
@@ -167,22 +169,11 @@ impl Subject {
             }
             Wal::HandWritten(log) => log.close_and_read(check)?,
         };
-        Ok((numbers, written_bytes))
-    }
-
-    /// Checks that the files contain every acknowledged record once, byte for byte, and in order if
-    /// one thread has submitted them. Only the oldest records may be gone, and only if they were
-    /// truncated.
-    pub(super) fn close_and_verify(self, plan: Plan) -> Outcome<Verified> {
-        let acknowledged = self.records();
-        let kept_seq = self.kept_seq.load(Ordering::Relaxed);
-        let (mut numbers, written_bytes) = self.close_and_read(plan.load.record_bytes())?;
-        if let Load::Threads { .. } = plan.load {
+        if let Load::Threads { .. } = load {
             numbers.sort_unstable();
         }
-        let first = kept_seq.min(numbers[0]);
+        let first = self.kept_seq.into_inner().min(numbers[0]);
         assert!(numbers.iter().copied().eq(first..=acknowledged), "records are lost or misplaced");
-        let is_outgrown = !plan.load.is_ingest() && written_bytes > plan.file_bytes();
-        Ok(Verified { acknowledged, compared: numbers.len() as u64, is_outgrown })
+        Ok(Verified { acknowledged, compared: numbers.len() as u64, written_bytes })
     }
 }

@@ -116,7 +116,8 @@ impl Row {
             cell(self.on_backends(), |log| self.median_ratio(log).to_string()),
             cell(&self.logs, |log| format!("{:.2}", log.median_seconds().median() * 1e3)),
         );
-        if verified().any(|round| round.is_outgrown) {
+        let is_outgrown = |round: &Verified| round.written_bytes > self.plan.file_bytes();
+        if !self.plan.load.is_ingest() && verified().any(is_outgrown) {
             println!("  warning: a log outgrew its prepared file, which slowed it; run this again");
         }
     }

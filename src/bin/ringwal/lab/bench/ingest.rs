@@ -8,14 +8,14 @@
 //! A time slice appends half of the retained bytes. So every record is still in the log when the
 //! slice ends, and is verified then, outside the measured time.
 
-use std::collections::VecDeque;
 use std::path::Path;
 use std::time::Instant;
 
 use crossbeam_channel::Sender;
-use ringwal::{Commit, Log, Metrics, Seq};
+use ringwal::{Log, Metrics, Seq};
 
 use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
+use crate::lab::measure::load::window::keep_in_flight;
 use crate::lab::measure::machine::Mark;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::records::check::mismatch;
@@ -148,24 +148,22 @@ impl Ingest<'_> {
 
     fn append(&mut self, records: u64, truncate: Sender<()>) -> Result<Sample, Failure> {
         let mut sample = Sample { records, ..Sample::empty() };
-        let mut pending: VecDeque<(Commit, Option<Instant>)> = VecDeque::new();
-        let mut wait = |(commit, since): (Commit, Option<Instant>)| {
-            commit.wait().map(|_| since.into_iter().for_each(|at| sample.latencies.note(at)))
-        };
+        let window = self.case.window;
         let mark = Mark::now(self.setting.device);
-        for part in 0..TRUNCATIONS {
+        let parts = (0..TRUNCATIONS).flat_map(|part| {
             // If the truncator has failed, joining it returns the error.
             let _failed = truncate.send(());
-            for _ in records * part / TRUNCATIONS..records * (part + 1) / TRUNCATIONS {
-                if pending.len() == self.case.window {
-                    pending.pop_front().map_or(Ok(()), &mut wait)?;
-                }
-                let since = self.appended.is_multiple_of(TIMED_EVERY).then(Instant::now);
-                pending.push_back((self.log.submit(self.content.record(self.appended))?, since));
-                self.appended += 1;
-            }
-        }
-        pending.into_iter().try_for_each(wait)?;
+            records * part / TRUNCATIONS..records * (part + 1) / TRUNCATIONS
+        });
+        let tickets = parts.map(|_| {
+            let since = self.appended.is_multiple_of(TIMED_EVERY).then(Instant::now);
+            let commit = self.log.submit(self.content.record(self.appended))?;
+            self.appended += 1;
+            Ok((commit, since))
+        });
+        keep_in_flight(window, tickets, |(commit, since)| {
+            commit.wait().map(|_| since.into_iter().for_each(|at| sample.latencies.note(at)))
+        })?;
         // At a lower durability the tickets do not wait for the sync, but the baseline does.
         self.log.flush()?;
         sample.spent = mark.spent(self.setting.device, mark.elapsed());

@@ -5,19 +5,19 @@
 //! 2. The process's own memory use is constant: one window of tickets and a few counters.
 //! 3. At the end of standard input, it closes the log and exits.
 
-use std::collections::VecDeque;
 use std::io::{BufRead, BufReader, Write};
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
-use ringwal::{Builder, Commit, Log, Seq};
+use ringwal::{Builder, Log, Seq};
 
 use crate::lab::bench::aged::check::check_live;
 use crate::lab::bench::aged::plan::Plan;
 use crate::lab::bench::aged::protocol::{Appended, Opened, Request, Usage, answer};
 use crate::lab::bench::args::BenchArgs;
+use crate::lab::measure::load::window::keep_in_flight;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::{Device, Mark};
 use crate::lab::measure::records::check::mismatch;
@@ -102,26 +102,21 @@ impl AgedLog {
     /// Appends records and waits for all of them.
     fn append(&mut self, records: u64) -> Result<Appended, Failure> {
         let mark = Mark::now(&self.device);
-        let mut pending: VecDeque<Commit> = VecDeque::with_capacity(self.plan.window);
-        for _ in 0..records {
-            if pending.len() == self.plan.window {
-                pending.pop_front().map_or(Ok(Seq::NONE), |oldest| oldest.wait())?;
-            }
+        let window = self.plan.window;
+        let tickets = (0..records).map(|_| {
             let commit = self.log.submit(self.content.record(self.appended))?;
             self.appended += 1;
             if commit.seq().get() != self.appended {
                 let seq = commit.seq();
                 return mismatch(format!("record {} got sequence number {seq}", self.appended));
             }
-            pending.push_back(commit);
             if self.appended == self.truncate_at {
                 self.keep(self.plan.live_records())?;
                 self.truncate_at += self.plan.segment_records();
             }
-        }
-        for commit in pending {
-            commit.wait()?;
-        }
+            Ok(commit)
+        });
+        keep_in_flight(window, tickets, |commit| Ok(commit.wait().map(drop)?))?;
         let elapsed = mark.elapsed();
         let spent = mark.spent(&self.device, elapsed);
         let cpu_seconds = spent.cpu.map(|cpu| cpu.as_secs_f64());

@@ -1,9 +1,8 @@
 //! The appending threads, and their loop for each mode.
 
-use std::collections::VecDeque;
 use std::ops::RangeInclusive;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{iter, thread};
 
 use ringwal::{Batch, Commit};
 
@@ -13,6 +12,7 @@ use crate::lab::measure::load::arrivals::Arrivals;
 use crate::lab::measure::load::offered_load::OfferedLoad;
 use crate::lab::measure::load::subject::{Subject, Tally, Target};
 use crate::lab::measure::load::time_slices::{Follower, TimeSlices};
+use crate::lab::measure::load::window::keep_in_flight;
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::content::Content;
 use crate::lab::measure::sample::Latencies;
@@ -72,7 +72,7 @@ fn follow_slices(
         times: Times::new(),
     };
     let mut all: Vec<Stats> = subjects.iter().map(stats).collect();
-    let arrivals = |_| Some(Arrivals::new(case.rate()?, case.window, run));
+    let arrivals = |_| Some(Arrivals::new(Duration::from_secs(1) / case.rate()?, case.window, run));
     let mut arrivals: Vec<_> = subjects.iter().map(arrivals).collect();
     while let Some(subject) = follower.next() {
         let (content, offered, stats) = (&mut content, &mut offered, &mut all[subject]);
@@ -208,7 +208,8 @@ impl Appender<'_> {
             self.stats.note(seq..=seq, Some(due), self.follower.counts(self.subject));
             Ok(())
         };
-        arrivals.run(|| self.follower.is_on(self.subject), submit, wait)
+        let no_thread = |error| Failure::Setup("waiter thread", error);
+        arrivals.run(|_| self.follower.is_on(self.subject), submit, wait, no_thread)
     }
 
     fn is_on(&self) -> bool {
@@ -242,34 +243,27 @@ impl Appender<'_> {
         submit: impl Fn(&[u8]) -> Result<T, Failure>,
         wait: impl Fn(T) -> Result<u64, Failure>,
     ) -> Result<(), Failure> {
-        let mut pending: VecDeque<T> = VecDeque::with_capacity(self.case.window);
-        let mut timed = VecDeque::new();
         let mut submitted = self.appended();
         loop {
-            let ends = !self.is_on();
-            if ends || pending.len() == self.case.window || self.offered.is_due() {
-                let Some(oldest) = pending.pop_front() else {
-                    if ends {
-                        return Ok(());
-                    }
-                    self.offered.pause();
-                    continue;
-                };
-                let seq = wait(oldest)?;
-                let since = match self.appended().is_multiple_of(TIMED_EVERY) {
-                    true => timed.pop_front(),
-                    false => None,
-                };
-                self.note(seq..=seq, since);
-                continue;
+            let tickets = iter::from_fn(|| {
+                if !self.follower.is_on(self.subject) || self.offered.is_due() {
+                    return None;
+                }
+                let record = self.content.record(submitted);
+                let since = submitted.is_multiple_of(TIMED_EVERY).then(Instant::now);
+                submitted += 1;
+                self.offered.count();
+                Some(submit(record).map(|ticket| (ticket, since)))
+            });
+            keep_in_flight(self.case.window, tickets, |(ticket, since)| {
+                let seq = wait(ticket)?;
+                self.stats.note(seq..=seq, since, self.follower.counts(self.subject));
+                Ok(())
+            })?;
+            if !self.is_on() {
+                return Ok(());
             }
-            let record = self.content.record(submitted);
-            if submitted.is_multiple_of(TIMED_EVERY) {
-                timed.push_back(Instant::now());
-            }
-            pending.push_back(submit(record)?);
-            submitted += 1;
-            self.offered.count();
+            self.offered.pause();
         }
     }
 

@@ -7,15 +7,14 @@
 //!    backlog of a log that cannot keep up is still there in its next slice.
 //! 3. At most `window` records are outstanding. The rest of a backlog takes no memory.
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use crossbeam_channel::{bounded, unbounded};
 
-use crate::output::exit::Failure;
 use crate::util::random::exponential;
 
-pub(super) struct Arrivals {
+pub(crate) struct Arrivals {
     mean_gap: Duration,
     window: usize,
     random: u64,
@@ -26,20 +25,20 @@ pub(super) struct Arrivals {
 }
 
 impl Arrivals {
-    pub(super) fn new(per_second: u32, window: usize, seed: u64) -> Arrivals {
-        let mean_gap = Duration::from_secs(1) / per_second;
+    pub(crate) fn new(mean_gap: Duration, window: usize, seed: u64) -> Arrivals {
         Arrivals { mean_gap, window, random: seed, elapsed: Duration::ZERO, next: Duration::ZERO }
     }
 
     /// Runs one time slice: calls `submit` on schedule while `is_on`, and passes each ticket to
-    /// `wait`, with the time at which it was due.
+    /// `wait`. `is_on` and `wait` get the time at which the record was due.
     #[expect(clippy::disallowed_methods, reason = "the pause is the load; it waits for no event")]
-    pub(super) fn run<T: Send>(
+    pub(crate) fn run<T: Send, E: Send>(
         &mut self,
-        is_on: impl Fn() -> bool,
-        mut submit: impl FnMut() -> Result<T, Failure>,
-        mut wait: impl FnMut(T, Instant) -> Result<(), Failure> + Send,
-    ) -> Result<(), Failure> {
+        is_on: impl Fn(Instant) -> bool,
+        mut submit: impl FnMut() -> Result<T, E>,
+        mut wait: impl FnMut(T, Instant) -> Result<(), E> + Send,
+        no_thread: impl FnOnce(io::Error) -> E,
+    ) -> Result<(), E> {
         thread::scope(|scope| {
             let (take_slot, taken_slots) = bounded(self.window);
             let (send_ticket, tickets) = unbounded();
@@ -51,15 +50,14 @@ impl Arrivals {
                 Ok(())
             };
             let waiter = thread::Builder::new().name("wait".to_owned());
-            let waiter = waiter.spawn_scoped(scope, wait_for_all);
-            let waiter = waiter.map_err(|error| Failure::Setup("waiter thread", error))?;
+            let waiter = waiter.spawn_scoped(scope, wait_for_all).map_err(no_thread)?;
 
             let origin = Instant::now() - self.elapsed;
             // A send fails only if the waiter has failed, and the join returns its error.
             while take_slot.send(()).is_ok() {
                 let due = origin + self.next;
                 thread::sleep(due.saturating_duration_since(Instant::now()));
-                if !is_on() || send_ticket.send((submit()?, due)).is_err() {
+                if !is_on(due) || send_ticket.send((submit()?, due)).is_err() {
                     break;
                 }
                 self.next += exponential(&mut self.random, self.mean_gap);
@@ -79,10 +77,12 @@ mod tests {
 
     use super::*;
 
+    const GAP: Duration = Duration::from_micros(1);
+
     /// Keeps a slice on for this many records.
-    fn for_records(records: usize) -> impl Fn() -> bool {
+    fn for_records(records: usize) -> impl Fn(Instant) -> bool {
         let asked = Cell::new(0);
-        move || asked.replace(asked.get() + 1) < records
+        move |_| asked.replace(asked.get() + 1) < records
     }
 
     #[test]
@@ -102,32 +102,32 @@ mod tests {
             outstanding.fetch_sub(1, Ordering::SeqCst);
             Ok(())
         };
-        Arrivals::new(1_000_000, 8, 1).run(for_records(100), submit, wait).unwrap();
+        Arrivals::new(GAP, 8, 1).run(for_records(100), submit, wait, drop).unwrap();
         assert_eq!((submissions.len(), outstanding.into_inner()), (92, 0));
     }
 
     #[test]
     fn a_stall_counts_for_the_records_that_it_delays_even_in_the_next_slice() {
         const STALL: Duration = Duration::from_millis(10);
-        let mut arrivals = Arrivals::new(1_000_000, 1, 1);
+        let mut arrivals = Arrivals::new(GAP, 1, 1);
         let stall = |(), due: Instant| {
             while due.elapsed() < STALL {}
             Ok(())
         };
-        arrivals.run(for_records(1), || Ok(()), stall).unwrap();
+        arrivals.run(for_records(1), || Ok(()), stall, drop).unwrap();
         let wait = |submitted: Instant, due| {
             assert!(submitted - due > STALL / 2);
             Ok(())
         };
-        arrivals.run(for_records(100), || Ok(Instant::now()), wait).unwrap();
+        arrivals.run(for_records(100), || Ok(Instant::now()), wait, drop).unwrap();
         assert!((70..140).contains(&arrivals.next.as_micros()), "{:?}", arrivals.next);
     }
 
     #[test]
     fn a_failure_of_either_thread_ends_the_slice() {
-        let fail = || Err(Failure::Invariant("failed".to_owned()));
-        let mut arrivals = Arrivals::new(1_000_000, 1, 1);
-        assert!(arrivals.run(for_records(100), fail, |(), _| Ok(())).is_err());
-        assert!(arrivals.run(for_records(100), || Ok(()), |(), _| fail()).is_err());
+        let fail = || Err(());
+        let mut arrivals = Arrivals::new(GAP, 1, 1);
+        assert!(arrivals.run(for_records(100), fail, |(), _| Ok(()), drop).is_err());
+        assert!(arrivals.run(for_records(100), || Ok(()), |(), _| fail(), drop).is_err());
     }
 }

@@ -9,6 +9,9 @@
 //! | `appender`, `tasks` | the threads and the tasks |
 //! | `offered_load`, `timer` | their think times |
 //! | `arrivals` | independent arrivals at a fixed rate |
+//! | `window` | a fixed number of records in flight |
+//!
+//! `benches/cases` includes the last two files, so they use nothing of the command but `random`.
 //!
 //! 1. A record counts if it is acknowledged in the measured part of a slice, whenever its append
 //!    began. Verification covers all acknowledged records.
@@ -26,6 +29,7 @@ mod subject;
 mod tasks;
 mod time_slices;
 mod timer;
+pub(crate) mod window;
 
 use std::path::Path;
 use std::sync::Arc;
