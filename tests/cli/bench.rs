@@ -108,6 +108,14 @@ fn a_run_prints_a_table_and_writes_all_of_it_as_json() {
 }
 
 #[test]
+fn a_run_prints_the_options_that_are_not_the_default() {
+    let table = &lab::BENCH.stdout;
+    let options = "options: --threads 1,4 --size 100 --secs 0.02 --rounds 2 --drop-caches false \
+                   --segment-bytes 4MiB";
+    assert!(table.lines().any(|line| line == options), "{table}");
+}
+
+#[test]
 fn the_default_report_fits_in_120_columns_and_keeps_what_distinguishes_the_cases() {
     let args = "bench --secs 0.001 --rounds 1 --threads 1 --size 100 --drop-caches false \
                 --mode async,recovery,age --think-us 0,10 --burst 2 --grow --beside-std --ages 1";
@@ -168,7 +176,7 @@ fn every_mode_is_compared_with_the_baseline_wal() {
         assert!(row.contains(&("compared".into(), compared.to_string())), "{table}");
     }
     let (table, results) = bench(&["--by-hand", "false"]);
-    assert!(!table.contains("by-hand") && results["with_by_hand"] == false, "{table}");
+    assert!(!table.contains("\nby-hand ") && results["with_by_hand"] == false, "{table}");
     assert!(results["cases"][0]["rounds"][0]["by_hand"].is_null());
 }
 
@@ -347,7 +355,7 @@ fn recovery_is_compared_with_a_raw_read() {
     let found = rows(&table, "recovery ");
     assert_eq!(found.len(), 1, "{table}");
     assert!(found[0].contains(&("records".into(), "656".into())), "{table}");
-    assert!(!table.contains("mode "), "{table}");
+    assert!(!table.contains("\nmode "), "{table}");
     let recovery = &results["recoveries"][0];
     let figures = [
         "raw_read_seconds",
@@ -416,7 +424,7 @@ fn an_old_log_is_compared_with_a_young_one() {
         let live = rows(table, "live ");
         let shares: Vec<&str> = live.iter().map(|row| &*row[0].1).collect();
         assert_eq!(shares, ["1", "1", "1/2", "1/4"], "{table}");
-        assert!(!table.contains("mode "), "{table}");
+        assert!(!table.contains("\nmode "), "{table}");
 
         let of_size = &results["ages"][0];
         assert_keys(of_size, &["size", "live_bytes", "segment_bytes", "window", "ages"]);

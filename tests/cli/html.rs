@@ -257,6 +257,32 @@ fn a_comparison_names_the_run_and_the_case_of_each_warning() {
 }
 
 #[test]
+fn a_comparison_has_the_mean_and_names_the_options_that_differ() {
+    let dir = memory_dir();
+    let [first, second, html] = ["a.json", "b.json", "c.html"].map(|name| dir.path().join(name));
+    let synced = &lab::BENCH.json;
+    fs::write(&first, synced.to_string()).unwrap();
+    for (more, warning) in [
+        ("--durability=synced", None),
+        ("--durability=written", Some("differ: only the second run has --durability written")),
+        ("--of-another-release", Some("were not compared")),
+    ] {
+        let mut other = synced.clone();
+        other["command"].as_array_mut().unwrap().push(json!(more));
+        fs::write(&second, other.to_string()).unwrap();
+        let output = compare(&first, &second, &html);
+        assert_exit(&output, 0);
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(text.contains("\nMean latency: all differences are noise\n"), "{text}");
+        assert_eq!(text.contains("\nthe options "), warning.is_some(), "{text}");
+        if let Some(warning) = warning {
+            assert!(text.contains(warning), "{text}");
+            assert!(fs::read_to_string(&html).unwrap().contains(warning), "{warning}");
+        }
+    }
+}
+
+#[test]
 fn the_page_of_a_soak_names_the_seed_and_the_backend_like_the_terminal() {
     let page = Page::of("soak --operations 10 --backend std");
     let seed = between(&page.html, "<dt>seed</dt><dd>", "</dd>").next().unwrap();

@@ -5,7 +5,7 @@
 //! | `bench`, `probe`, `soak` | one command each; none imports another |
 //! | `measure` | load generators, baselines, verification of records, machine statistics |
 //! | `html` | self-contained HTML reports with charts |
-//! | `report` | number formats, table rows and result files |
+//! | `report` | number formats, table rows, options and result files |
 //! | `process` | child processes, and their memory and descriptor counts |
 //!
 //! The lab is feature-complete: it takes bug fixes and simplifications.

@@ -18,7 +18,6 @@ pub(crate) mod scale;
 use std::fmt::Write as _;
 use std::time::SystemTime;
 
-use clap::ArgAction;
 use serde_json::Value;
 
 use crate::lab::html::bars::Bars;
@@ -26,6 +25,7 @@ use crate::lab::html::colors::ChartColor;
 use crate::lab::html::escape::{Data, Escaped, Heading, Prose};
 use crate::lab::html::lines::Lines;
 use crate::lab::process::command_line;
+use crate::lab::report::options::options_in;
 use crate::lab::report::quantity::Date;
 use crate::output::exit::Failure;
 
@@ -232,23 +232,10 @@ pub(crate) fn run_facts(facts: Facts, at: SystemTime) -> Vec<(String, String)> {
 /// Appends the effective options of the command `A` to `facts`, including defaults and values from
 /// the environment.
 pub(crate) fn with_options<A: clap::Args>(mut facts: Facts) -> Facts {
-    let mut command = A::augment_args(clap::Command::new(""));
-    // The subcommand acts as the program name. These arguments have already been parsed once.
-    let Ok(given) = command.try_get_matches_from_mut(std::env::args_os().skip(1)) else {
-        return facts;
-    };
-    let options = command.get_arguments().filter(|arg| !arg.is_hide_set()).filter_map(|arg| {
-        let (id, flag) = (arg.get_id().as_str(), arg.get_long()?);
-        match arg.get_action() {
-            ArgAction::SetTrue => given.get_flag(id).then(|| format!("--{flag}")),
-            action if action.takes_values() => {
-                let values = given.get_raw(id)?.map(|value| value.to_string_lossy());
-                Some(format!("--{flag} {}", values.collect::<Vec<_>>().join(",")))
-            }
-            _ => None,
-        }
-    });
-    facts.push(("options", options.collect::<Vec<_>>().join(" ")));
+    if let Some(options) = options_in::<A>(&command_line()) {
+        let words: Vec<String> = options.iter().map(ToString::to_string).collect();
+        facts.push(("options", words.join(" ")));
+    }
     facts
 }
 

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 
 use serde_json::json;
 
+use crate::lab::bench::report::changed_options::ChangedOptions;
 use crate::lab::html::bars::{Bars, Row, Span};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
@@ -25,7 +26,7 @@ use crate::output::stdio::print;
 use runs::{Difference, Run, Verdict, differences};
 
 /// The compared metrics: JSON list, JSON field, title, formatter, and whether higher is better.
-const FIGURES: [Compared; 5] = [
+const FIGURES: [Compared; 6] = [
     ("cases", "acked_per_second", "Throughput (appends/s)", count, true),
     (
         "cases",
@@ -34,6 +35,7 @@ const FIGURES: [Compared; 5] = [
         |it| format!("{it:.2}"),
         true,
     ),
+    ("cases", "mean_micros", "Mean latency", micros, false),
     ("cases", "p99_micros", "p99 latency", micros, false),
     ("ingests", "mib_per_second", "Sustained ingest (MiB/s)", count, true),
     ("floors", "acked_per_second", "Raw baseline throughput (per second)", count, true),
@@ -129,13 +131,30 @@ fn cells(difference: &Difference, show: fn(f64) -> String) -> Vec<String> {
 impl Comparison {
     fn warnings(&self) -> Vec<String> {
         let [first, second] = &self.runs;
-        let mut warnings = [first.warnings("first"), second.warnings("second")].concat();
+        let mut warnings = Vec::from_iter(self.different_options());
+        warnings.extend(first.warnings("first"));
+        warnings.extend(second.warnings("second"));
         warnings.extend(first.unmatched(second, "first"));
         warnings.extend(second.unmatched(first, "second"));
         if [first, second].iter().any(|run| run.has("recoveries") || run.has("ages")) {
             warnings.push("left out: the results of --mode recovery and --mode age".to_owned());
         }
         warnings
+    }
+
+    fn different_options(&self) -> Option<String> {
+        let [Some(first), Some(second)] =
+            self.runs.each_ref().map(|run| ChangedOptions::of(&run.command()))
+        else {
+            let unknown = "the options were not compared: this release does not accept the \
+                           \"command\" of one of the files, so compare those fields yourself";
+            return Some(unknown.to_owned());
+        };
+        let lists = [("first", first.not_in(&second)), ("second", second.not_in(&first))];
+        let own =
+            |(which, list): (_, Option<_>)| Some(format!("only the {which} run has {}", list?));
+        let lists: Vec<String> = lists.into_iter().filter_map(own).collect();
+        (!lists.is_empty()).then(|| format!("the options differ: {}", lists.join("; ")))
     }
 
     fn page(&self) -> Page {
@@ -155,11 +174,8 @@ impl Comparison {
             ],
         });
         let paths = self.runs.each_ref().map(|run| run.path.display().to_string());
-        let commands = self.runs.iter().zip(["first run", "second run"]).map(|(run, name)| {
-            let words = run.json["command"].as_array().into_iter().flatten();
-            let words: Vec<&str> = words.filter_map(|word| word.as_str()).collect();
-            (name.to_owned(), words.join(" "))
-        });
+        let commands = self.runs.iter().zip(["first run", "second run"]);
+        let commands = commands.map(|(run, name)| (name.to_owned(), run.command().join(" ")));
         let mut facts: Vec<_> = commands.collect();
         facts.extend(run_facts(Vec::new(), std::time::SystemTime::now()));
         let [first, second] = &self.runs;

@@ -68,6 +68,11 @@ impl Run {
         Ok(Run { path: path.to_path_buf(), json })
     }
 
+    /// The words of its command line.
+    pub(crate) fn command(&self) -> Vec<String> {
+        self.entries("command").filter_map(Value::as_str).map(str::to_owned).collect()
+    }
+
     /// The warnings of this run, with the cases that they apply to. `which` names the run.
     pub(crate) fn warnings(&self, which: &str) -> Vec<String> {
         let warning = |(flag, text): (&str, &str)| {

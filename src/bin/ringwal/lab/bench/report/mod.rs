@@ -1,6 +1,7 @@
 //! The reports of `bench`: terminal tables, JSON and the HTML page.
 
 pub(crate) mod aged;
+pub(crate) mod changed_options;
 mod columns;
 pub(crate) mod json;
 pub(crate) mod page;

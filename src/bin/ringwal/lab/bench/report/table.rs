@@ -10,6 +10,7 @@ use crate::lab::bench::args::BenchArgs;
 use crate::lab::bench::ingest::{INGEST_FIGURES, Ingested};
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged::write_ages;
+use crate::lab::bench::report::changed_options::ChangedOptions;
 use crate::lab::bench::report::columns::{Named, write_named};
 use crate::lab::bench::report::results::{
     BaselineResult, CaseResult, CaseRound, Environment, IngestResult, Ratio, RecoveryResult,
@@ -17,6 +18,7 @@ use crate::lab::bench::report::results::{
 };
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::sample::Figure;
+use crate::lab::process::command_line;
 use crate::lab::report::rows::{number, range};
 use crate::util::text::count;
 
@@ -34,6 +36,11 @@ impl fmt::Display for Table<'_> {
         let (rounds, secs) = (count(rounds.into(), "round"), secs.as_secs_f64());
         let background = count(background.into(), "busy loop");
         writeln!(f, "medians of {rounds} of {secs} s, with {background}")?;
+        if let Some(changed) = ChangedOptions::of(&command_line())
+            && let Some(options) = changed.not_in(&ChangedOptions::default())
+        {
+            writeln!(f, "options: {options}")?;
+        }
         writeln!(f, "file system: {}; {}", environment.filesystem, WriteOuts(environment.device))?;
         let logs = results.cases.iter().flat_map(|case| &case.rounds);
         for pinning in BTreeSet::from_iter(logs.map(|round| &round.backend.pinning)) {
