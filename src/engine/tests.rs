@@ -402,6 +402,36 @@ impl IoQueue for Panicking {
 }
 
 #[test]
+fn a_panic_in_the_supply_fails_the_batch_that_has_just_left_the_queue() {
+    use crate::engine::supply::gate::{Allowance, Quota};
+
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::builder(dir.path()).backend(BackendKind::Std).gather(false).open().unwrap();
+    log.append("one").unwrap();
+    // With this lock held, the ring thread finds the batch and the request in the same round.
+    let mut committer;
+    spin_until!({
+        committer = Some(log.shared().committer()).filter(|it| !it.is_working());
+        committer.is_some()
+    });
+    let commit = log.submit("two").unwrap();
+    // The next spare divides by zero.
+    let quota = Quota {
+        limit: 0,
+        free_bytes: 0,
+        segment_bytes: 0,
+        block_bytes: 0,
+        spare_bytes_max: 0,
+        reason: String::new(),
+    };
+    log.shared().queue().supply.allow(Allowance { quota: Some(quota), ..Allowance::default() });
+    log.shared().queue().supply.want(0);
+    drop(committer);
+    let error = commit.wait_timeout(Duration::from_secs(300)).unwrap_err();
+    assert!(error.root_cause().to_string().contains("panicked"), "{error}");
+}
+
+#[test]
 fn a_panic_in_an_inline_commit_ends_the_log_and_hangs_no_thread() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("log");

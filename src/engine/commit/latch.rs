@@ -184,6 +184,11 @@ impl Latch {
         }
     }
 
+    /// Whether nothing has raised the latch, not even an offer to lead.
+    pub(crate) fn is_pending(&self) -> bool {
+        self.word.get() == PENDING
+    }
+
     pub(crate) fn is_lead_offered(&self) -> bool {
         self.offer.load(Ordering::SeqCst) != NO_OFFER
     }

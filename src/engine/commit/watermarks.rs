@@ -58,7 +58,7 @@ impl Watermarks {
 
     /// Stores new values without waking any waiter.
     pub(crate) fn publish(&self, written: u64, durable: u64) {
-        debug_assert!(durable <= written);
+        assert!(durable <= written, "W1: a record is durable before it is written");
         self.written.store(written, Ordering::Release);
         self.durable.store(durable, Ordering::Release);
     }

@@ -161,7 +161,10 @@ impl WriteQueue {
         if self.owner != Owner::Appointed {
             return None;
         }
-        next.map(|next| Arc::clone(&next.latch))
+        let latch = &next?.latch;
+        // A second offer would not change the word, so an appender could sleep through it.
+        assert!(latch.is_pending(), "L4: a second offer to lead");
+        Some(Arc::clone(latch))
     }
 
     /// Leaves the oldest batch to the ring thread, which the caller must wake.
