@@ -14,6 +14,7 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::task::{Poll, Waker};
 
 use crate::engine::Log;
@@ -68,7 +69,7 @@ pub(crate) enum Attempted<'a> {
 /// out the appender's role. If this is dropped instead, the ring thread takes over.
 pub(crate) struct Admitted<'a> {
     pushed: Pushed,
-    lead: LeadGuard<'a>,
+    lead: DropGuard<&'a Shared, fn(&Shared)>,
 }
 
 /// A wait list entry that is not asleep yet. It holds the queue lock, so use it at once.
@@ -228,7 +229,8 @@ impl<'a> Admission<'a> {
         if let AdmissionMode::Permit(permit) = &mut self.mode {
             permit.spend();
         }
-        Attempted::Taken(Admitted { pushed, lead: LeadGuard(self.at.log().shared()) })
+        let lead = DropGuard::new(self.at.log().shared(), withdraw as fn(&Shared));
+        Attempted::Taken(Admitted { pushed, lead })
     }
 
     /// Repeats the attempt until it succeeds or fails, for a caller without a lock of its own.
@@ -298,7 +300,7 @@ impl Admitted<'_> {
 
     #[inline(always)]
     fn into_pushed(self) -> Pushed {
-        std::mem::forget(self.lead);
+        DropGuard::dismiss(self.lead);
         self.pushed
     }
 }
@@ -312,11 +314,7 @@ impl Queued<'_> {
 }
 
 /// Hands the batch to the ring thread if an admitted appender does not carry out its role.
-struct LeadGuard<'a>(&'a Shared);
-
-impl Drop for LeadGuard<'_> {
-    fn drop(&mut self) {
-        self.0.queue().withdraw();
-        self.0.wake_ring();
-    }
+fn withdraw(shared: &Shared) {
+    shared.queue().withdraw();
+    shared.wake_ring();
 }
