@@ -114,7 +114,7 @@ impl fmt::Display for ConsumerError {
                 f,
                 "consumer {name} missed records {first_seq} to {last_seq}, which are no longer in \
                  the log; reset the consumer to continue without them, or if its sink stores a \
-                 bookmark, replace that"
+                 bookmark, replace that; empty a mirror of a store or streams first"
             ),
             ConsumerError::InUse { name, pid: Some(pid) } => {
                 f.write_str(&ConsumerError::in_use_by(name, *pid))?;

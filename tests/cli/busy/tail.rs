@@ -62,13 +62,15 @@ fn a_writer_that_opens_the_log_fails_no_undo() {
     let dir = parent.path().join("log");
     nine_records(&dir);
     let mut sink = ringwal(&["tail", "--consumer", "sink", "--acks"], &dir);
-    let mut sink = sink.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    sink.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
+    let mut sink = sink.spawn().unwrap();
     let printed = std::io::read_to_string(sink.stdout.take().unwrap()).unwrap();
     sink.wait().unwrap();
     let line = format!("tail --consumer sink --bookmark {}", printed.rsplit('"').nth(1).unwrap());
     Log::open(&dir).unwrap().truncate_after(Seq::new(2)).unwrap();
 
-    let mut command = Paused::at_each_close(&line, &dir, &segments(&dir)[0]);
+    // Each look at the log begins with its history.
+    let mut command = Paused::at_each_close(&line, &dir, &dir.join("history"));
     for _ in 0..8 {
         if command.run_to_pause() {
             Log::open(&dir).unwrap().append("new").unwrap();

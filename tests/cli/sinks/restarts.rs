@@ -193,9 +193,12 @@ fn a_lost_mirror_of_a_store_or_streams_is_told_to_empty_itself() {
         if !is_mirrored {
             free_before(4, &dir);
         }
-        for options in [&["--bookmark", &old][..], &["--acks"], &["--commit-on-read"]] {
-            let said = Sink::start(options, &dir).refusal();
-            assert_eq!(said.contains("mirror, empty it first"), is_mirrored, "{said}");
+        let said = Sink::start(&["--bookmark", &old], &dir).refusal();
+        assert_eq!(said.contains("mirror, empty it first"), is_mirrored, "{said}");
+        // The library's message, which does not know the kind of log.
+        let listed = stdout(&run(&["consumers", "--json"], &dir));
+        for said in [Sink::start(&["--acks"], &dir).refusal(), listed] {
+            assert_says(&said, &["empty a mirror of a store or streams"]);
         }
     }
 }

@@ -8,23 +8,10 @@ use ringwal::{Builder, ConsumerError, Error, Kind, Seq, TailFrom};
 use crate::output::advice::log_arguments;
 use crate::output::exit::Failure;
 
-const EMPTY_A_MIRROR: &str = "if the sink is a mirror, empty it first, or it keeps what was \
-                              deleted meanwhile";
-
 /// Whether the log may be a store or streams, whose retained records restore a whole mirror.
 fn may_compact(log: &Builder) -> bool {
     let kind = log.clone().tail(TailFrom::First).ok().and_then(|tail| tail.kind());
     matches!(kind, None | Some(Kind::Kv | Kind::Streams))
-}
-
-/// Adds the step for a mirror to the library's advice for a lost consumer.
-pub(super) fn with_mirror_step(failure: Failure, log: &Builder) -> Failure {
-    match failure {
-        Failure::Log(Error::Consumer(ConsumerError::Lost { .. })) if may_compact(log) => {
-            Failure::Advised(format!("{failure}; {EMPTY_A_MIRROR}"))
-        }
-        failure => failure,
-    }
 }
 
 /// Replaces the advice of an error that the next run deals with. The library advises a reset, which
@@ -73,7 +60,11 @@ fn unmatched(cause: &str, dir: &Path) -> Failure {
 }
 
 pub(super) fn freed(first: Seq, last: Seq, first_step: &str, log: &Builder) -> Failure {
-    let mirror = if may_compact(log) { format!("{EMPTY_A_MIRROR}; otherwise ") } else { "".into() };
+    let mirror = if may_compact(log) {
+        "if the sink is a mirror, empty it first, or it keeps what was deleted since; otherwise "
+    } else {
+        ""
+    };
     Failure::Advised(format!(
         "the sink needs records {first} to {last}, which the log has freed\n\
          next: {mirror}{first_step}load the freed records from an archive or a backup, or do \

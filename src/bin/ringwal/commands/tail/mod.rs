@@ -23,7 +23,6 @@ use std::time::Duration;
 use ringwal::replication::ShardId;
 use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
-use crate::commands::tail::advice::with_mirror_step;
 pub(crate) use crate::commands::tail::args::TailArgs;
 use crate::commands::tail::delivery::{
     Delivery, has_reader_gone, require_file_or_terminal, require_stream,
@@ -88,13 +87,12 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
         ))?;
     }
     let log = Log::builder(&dir).shard(shard);
-    let printed = match &args.consumer {
+    match &args.consumer {
         Some(name) if args.has_acks() => {
             acks::serve(args, &dir, &log, name).map(|()| ExitCode::SUCCESS)
         }
         _ => end_between_records(|| print_log(args, &dir, &log)),
-    };
-    printed.map_err(|failure| with_mirror_step(failure, &log))
+    }
 }
 
 fn print_log(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, Failure> {
