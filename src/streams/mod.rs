@@ -39,10 +39,9 @@
 //! | [`set_meta`](Stream::set_meta) | the metadata is replaced |
 //! | [`delete`](Stream::delete) | the stream does not exist |
 //!
-//! A change takes effect as soon as it is queued, and [`range`](Stream::range) and
-//! [`meta`](Stream::meta) show it then. [`read`](Stream::read) and the iterators return a record
-//! only once it is durable, and wait for that. A [`StreamBatch`] applies several changes, to any
-//! streams, atomically.
+//! A change takes effect as soon as it is queued, and [`range`](Stream::range) shows it then.
+//! [`read`](Stream::read), the iterators and [`meta`](Stream::meta) return only what is durable,
+//! and wait for that. A [`StreamBatch`] applies several changes, to any streams, atomically.
 //!
 //! # Durability
 //!
@@ -75,7 +74,7 @@
 //! | append entries | [`StreamBatch::append`] each, `submit_async`, and `Commit::on_done` |
 //! | remove entries that conflict | [`StreamBatch::truncate_after`], and await the `Commit` |
 //! | purge | [`StreamBatch::truncate_before`], with the purged log id in the metadata |
-//! | read entries | [`Stream::with_queued_reads`], and [`Stream::entries`] of that handle |
+//! | read | [`Stream::with_queued_reads`], and `entries` or `meta` of that handle |
 //!
 //! That handle reads entries when `submit_async` returns; they are durable when the `on_done`
 //! callback runs. A purge may go beyond the last entry, as it does after a snapshot is installed.

@@ -120,6 +120,9 @@ pub(crate) struct StreamState {
     descents: Vec<u64>,
     /// The newest `Beginning`, unless the records imply the bounds.
     beginning: Option<Slot>,
+    /// No crash undoes the metadata once this record is durable. It need not be `beginning`, which
+    /// truncations and copies move, and which a deleted stream lacks.
+    pub(crate) meta_seq: Seq,
     pub(crate) queued: QueuedBytes,
 }
 
@@ -134,7 +137,7 @@ impl StreamState {
         let queued = QueuedBytes::default();
         let pairs = (bounds.first + 1..).zip(slots.iter().zip(slots.iter().skip(1)));
         let descents = pairs.filter(|(_, (a, b))| a.seq() > b.seq()).map(|(at, _)| at).collect();
-        StreamState { bounds, slots, descents, beginning, queued }
+        StreamState { bounds, slots, descents, beginning, meta_seq: Seq::NONE, queued }
     }
 
     pub(crate) fn bounds(&self) -> &Bounds {
@@ -204,7 +207,11 @@ impl StreamState {
         let first = self.bounds.first;
         let mut dead = BySegment::default();
         let mark_dead = |slot: Slot| dead.add(&slot);
+        let meta = Arc::clone(&self.bounds.meta);
         self.bounds.apply(step);
+        if self.bounds.meta != meta {
+            self.meta_seq = slot.place().seq();
+        }
         match step {
             Step::Record { .. } => unreachable!("a record is pushed, not applied"),
             Step::Copy { .. } | Step::BeginningCopy { .. } => unreachable!("a copy is relocated"),

@@ -9,7 +9,7 @@ use crate::Log;
 use crate::streams::batch::{checked_meta, truncation_after, truncation_before};
 use crate::streams::open::OpenStreams;
 use crate::streams::shared::StreamCell;
-use crate::streams::state::{Bounds, Change};
+use crate::streams::state::{Change, StreamState};
 use crate::streams::write::Write;
 use crate::streams::{Entries, Entry, StreamId};
 use crate::wakers::budget::cooperate;
@@ -40,7 +40,7 @@ pub struct Stream {
     /// Held until the handle is dropped.
     cell: Arc<StreamCell>,
     durability: Durability,
-    /// The durability that a record needs before a read returns it.
+    /// The durability that a record or the metadata needs before a read returns it.
     read_level: Durability,
 }
 
@@ -101,9 +101,10 @@ impl Stream {
         Ok(index)
     }
 
-    /// Returns a handle whose reads never wait for a write or a sync. They return a record as soon
-    /// as it is queued, so **a crash can undo it, and give its index to another record**. This is
-    /// for Raft, whose leader sends entries while it syncs them. Changes keep their durability.
+    /// Returns a handle whose reads never wait for a write or a sync. They return a record or the
+    /// metadata as soon as it is queued, so **a crash can undo it, and give the record's index to
+    /// another one**. This is for Raft, whose leader sends entries while it syncs them. Changes
+    /// keep their durability.
     ///
     /// ```
     /// let dir = tempfile::tempdir()?;
@@ -182,25 +183,29 @@ impl Stream {
     ///
     /// [`Error::Closed`] or [`Error::Poisoned`].
     pub fn range(&self) -> Result<Range<u64>> {
-        self.with_bounds(|bounds| bounds.first..bounds.next)
+        self.with_state(|state| state.bounds().first..state.bounds().next)
     }
 
-    /// The current metadata, even if it is only queued; empty if it was never set.
+    /// The current metadata; empty if it was never set. Like [`read`](Self::read), this blocks
+    /// until the metadata has the durability of this handle.
     ///
     /// # Errors
     ///
-    /// [`Error::Closed`] or [`Error::Poisoned`].
+    /// [`Error::Closed`] or [`Error::Poisoned`]. [`Error::InWaker`] in a callback, if it would
+    /// block.
     pub fn meta(&self) -> Result<Arc<[u8]>> {
-        self.with_bounds(|bounds| Arc::clone(&bounds.meta))
+        let (meta, seq) = self.with_state(|it| (Arc::clone(&it.bounds().meta), it.meta_seq))?;
+        self.open.log.wait_until_at(seq, self.read_level)?;
+        Ok(meta)
     }
 
     pub(crate) fn exists(&self) -> Result<bool> {
-        self.with_bounds(Bounds::exists)
+        self.with_state(|state| state.bounds().exists())
     }
 
-    fn with_bounds<T>(&self, read: impl FnOnce(&Bounds) -> T) -> Result<T> {
+    fn with_state<T>(&self, read: impl FnOnce(&StreamState) -> T) -> Result<T> {
         self.open.log.require_own_process()?;
-        let seen = read(self.cell.state().bounds());
+        let seen = read(&self.cell.state());
         self.open.check_usable()?;
         Ok(seen)
     }
@@ -211,8 +216,8 @@ impl Stream {
 
     /// Replaces the metadata: up to [`META_BYTES_MAX`](crate::streams::META_BYTES_MAX) bytes, such
     /// as a vote or a consumer's position. Like [`submit`](Self::submit), this returns a
-    /// [`Commit`] without waiting for the disk. The metadata is visible immediately, and durable
-    /// once that `Commit`, or any later change, is acknowledged.
+    /// [`Commit`] without waiting for the disk. The metadata is durable once that `Commit`, or any
+    /// later change, is acknowledged.
     ///
     /// # Errors
     ///
@@ -269,15 +274,18 @@ impl Stream {
 
     /// Deletes the stream with its records and metadata. A later append creates a new stream at
     /// index 0. Like a truncation, this blocks until the change is durable.
+    /// [`compact`](crate::streams::Streams::compact) then removes its records from the files.
     ///
     /// # Errors
     ///
     /// [`Error::NoStream`], and as [`append`](Self::append).
     pub fn delete(&self) -> Result<()> {
-        match self.exists()? {
-            true => self.write_change(&Change::Delete).map(drop),
-            false => Err(self.no_stream()),
+        if self.exists()? {
+            return self.write_change(&Change::Delete).map(drop);
         }
+        // A change in flight may be what has removed the stream, and a crash would undo it.
+        self.open.log.wait_until_at(self.open.log.appended_seq(), self.durability)?;
+        Err(self.no_stream())
     }
 
     fn truncate(&self, change: &Change<'_>) -> Result<()> {

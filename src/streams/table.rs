@@ -9,13 +9,13 @@
 //! Threading: any thread. The table is locked before a stream.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use crate::Error;
 use crate::buf::prefetch;
 use crate::streams::id::{ById, StreamId};
 use crate::streams::state::StreamState;
 use crate::sync::plain::{Mutex, MutexGuard, RwLock};
+use crate::{Error, Seq};
 
 /// A stream, which exists once something was written to it.
 #[derive(Debug)]
@@ -57,6 +57,9 @@ impl StreamCell {
 #[derive(Debug, Default)]
 pub(crate) struct StreamTable {
     cells: RwLock<ById<Arc<StreamCell>>>,
+    /// The highest `meta_seq` of a removed cell. A new cell begins with it, because its stream may
+    /// be one whose deletion is only queued. It changes under the table's lock.
+    removed_meta_seq: AtomicU64,
 }
 
 impl StreamTable {
@@ -75,6 +78,7 @@ impl StreamTable {
             return found.hold();
         }
         let cell = StreamCell::new(id.clone(), StreamState::default());
+        cell.state().meta_seq = Seq::new(self.removed_meta_seq.load(Ordering::Relaxed));
         cells.insert(id.clone(), Arc::clone(&cell));
         cell.hold()
     }
@@ -88,6 +92,7 @@ impl StreamTable {
         let mut cells = self.cells.write();
         let is_listed = cells.get(cell.id.as_ref()).is_some_and(|found| Arc::ptr_eq(found, cell));
         if is_listed && cell.holders.load(Ordering::Acquire) == 0 && !cell.exists() {
+            self.removed_meta_seq.fetch_max(cell.state().meta_seq.get(), Ordering::Relaxed);
             cells.remove(cell.id.as_ref());
         }
     }

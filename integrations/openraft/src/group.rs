@@ -32,6 +32,9 @@ pub struct GroupLog<C: RaftTypeConfig> {
 
 impl<C: RaftTypeConfig> GroupLog<C> {
     pub(crate) fn new(streams: Streams, stream: Stream, lease: Lease) -> GroupLog<C> {
+        // No read may block a task: a leader replicates its entries while it syncs them, and
+        // `save_committed` leaves the hard state unsynced.
+        let stream = stream.with_queued_reads();
         GroupLog { streams, stream, _lease: lease, _types: PhantomData }
     }
 

@@ -26,8 +26,7 @@ pub struct GroupReader<C> {
 
 impl<C: RaftTypeConfig> GroupReader<C> {
     pub(crate) fn new(stream: &Stream) -> GroupReader<C> {
-        // A leader replicates its entries while it syncs them.
-        GroupReader { stream: stream.with_queued_reads(), _types: PhantomData }
+        GroupReader { stream: stream.clone(), _types: PhantomData }
     }
 
     /// The log id of the last entry, if there is one.

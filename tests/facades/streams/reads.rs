@@ -1,14 +1,15 @@
-//! A read returns a record only once it has the durability of the reading handle.
+//! A read returns a record or metadata only once it has the durability of the reading handle.
 
 use std::assert_matches;
 use std::sync::mpsc::channel;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ringwal::Durability::{self, Queued, Synced, Written};
-use ringwal::streams::{Entry, Stream, Streams};
+use ringwal::streams::{Entry, Stream, StreamBatch, Streams};
 use ringwal::{Error, Result, SimDisk, SimFault};
 
 type Read = fn(&Stream, u64) -> Result<Entry>;
+type Change = fn(&mut StreamBatch) -> Result<&mut StreamBatch>;
 
 const READS: [Read; 3] = [
     Stream::read,
@@ -138,15 +139,95 @@ fn a_read_reports_the_failure_of_the_write_that_it_waits_for() {
     }
 }
 
+/// Each change with the metadata that it leaves. After the last two, the stream does not exist.
+const META_CHANGES: [(Change, &str); 4] = [
+    (|batch| batch.set_meta("jobs", "new"), "new"),
+    (|batch| batch.set_meta("jobs", "new")?.truncate_before("jobs", 5), "new"),
+    (|batch| batch.set_meta("jobs", ""), ""),
+    (|batch| batch.delete("jobs"), ""),
+];
+
+// Checks promise 24.
 #[test]
-fn a_record_in_a_delayed_batch_is_read_on_a_real_disk() {
-    for level in [Written, Synced] {
+fn no_crash_undoes_metadata_that_was_read() {
+    for (seed, (change, expected)) in (0..).zip(META_CHANGES) {
+        for (writer, reader) in [Written, Synced].into_iter().flat_map(with_each_level) {
+            let disk = SimDisk::new(seed);
+            let streams = open(&disk, writer);
+            drop(jobs(&streams, Synced).set_meta("old").unwrap());
+            streams.flush().unwrap();
+            drop(streams.submit(change(&mut StreamBatch::new()).unwrap()).unwrap());
+            assert_eq!(*jobs(&streams, reader).meta().unwrap(), *expected.as_bytes());
+            let disk = if reader == Synced { disk.crash() } else { disk.kill() };
+            let kept = jobs(&open(&disk, writer), Synced).meta().unwrap();
+            assert_eq!(*kept, *expected.as_bytes(), "{seed}: {writer:?} writer, {reader:?} reader");
+        }
+    }
+}
+
+#[test]
+fn metadata_waits_only_for_its_own_change_and_not_if_reads_are_queued() {
+    let streams = open(&SimDisk::new(5), Synced);
+    let stream = jobs(&streams, Synced);
+    let other = streams.clone();
+    let (sender, outcomes) = channel();
+    stream.set_meta("durable").unwrap().on_done(move |_| {
+        let mut batch = StreamBatch::new();
+        batch.append("jobs", "job").unwrap().truncate_before("jobs", 1).unwrap();
+        drop(other.submit(batch.set_meta("other", "queued").unwrap()).unwrap());
+        let unchanged = stream.meta();
+        let unused = other.stream("unused").unwrap().meta();
+        drop(stream.set_meta("queued").unwrap());
+        sender.send([unchanged, unused, stream.with_queued_reads().meta(), stream.meta()]).unwrap();
+    });
+    streams.flush().unwrap();
+    let [unchanged, unused, queued, waiting] = outcomes.try_recv().unwrap();
+    assert_eq!(*unchanged.unwrap(), *b"durable");
+    assert_eq!(*unused.unwrap(), *b"");
+    assert_eq!(*queued.unwrap(), *b"queued");
+    assert_matches!(waiting, Err(Error::InWaker));
+}
+
+#[test]
+fn no_kill_restores_a_stream_that_delete_did_not_find() {
+    let disk = SimDisk::new(6);
+    let streams = open(&disk, Synced);
+    jobs(&streams, Synced).append("job").unwrap();
+    drop(streams.submit(StreamBatch::new().delete("jobs").unwrap()).unwrap());
+    assert_matches!(jobs(&streams, Synced).delete(), Err(Error::NoStream { .. }));
+    assert_eq!(open(&disk.kill(), Synced).ids().unwrap(), []);
+}
+
+/// A read that requests nothing never returns before the delay ends. Any other does, unless this
+/// thread is paused for as long, so a late one is repeated.
+#[test]
+fn on_a_real_disk_a_read_requests_the_write_of_a_delayed_batch_and_waits_for_it() {
+    const DELAY: Duration = Duration::from_secs(1);
+    for (log_level, level) in [(Written, Written), (Written, Synced), (Synced, Synced)] {
         let dir = tempfile::tempdir().unwrap();
-        let builder = Streams::builder(dir.path()).durability(level);
-        let streams = builder.batch_delay(Duration::from_secs(1)).open().unwrap();
+        let builder = Streams::builder(dir.path()).durability(log_level);
+        // The periodic sync of one write would end the delay of the next. But a reader that has
+        // failed to request a sync needs it, or the test would hang.
+        let sync_after = if level == log_level { None } else { Some(DELAY / 5) };
+        let streams = builder.batch_delay(DELAY).sync_after(sync_after).open().unwrap();
         let stream = jobs(&streams, level);
-        let (index, commit) = stream.submit("job").unwrap();
-        assert_eq!(stream.read(index).unwrap().data(), b"job");
-        commit.wait().unwrap();
+        let is_early = |read: &dyn Fn(u64)| {
+            let started = Instant::now();
+            let (index, _commit) = jobs(&streams, log_level).submit("job").unwrap();
+            read(index);
+            assert!(stream.entries(..).unwrap().are_recent(), "the {level:?} read has not waited");
+            started.elapsed() < DELAY
+        };
+        let read_meta = |index: u64| {
+            drop(stream.set_meta(index.to_le_bytes()).unwrap());
+            assert_eq!(*stream.meta().unwrap(), index.to_le_bytes());
+        };
+        let assert_requests = |read: &dyn Fn(u64)| {
+            assert!((0..10).any(|_| is_early(read)), "the {level:?} read has requested nothing");
+        };
+        for read in READS {
+            assert_requests(&|index| assert_eq!(read(&stream, index).unwrap().data(), b"job"));
+        }
+        assert_requests(&read_meta);
     }
 }

@@ -39,6 +39,22 @@ async fn a_vote_never_goes_back() {
 }
 
 #[tokio::test]
+async fn reading_the_hard_state_never_waits_for_the_disk() {
+    let disk = SimDisk::new(1);
+    let logs = RaftLogs::new(Streams::builder("sim").open_sim(&disk).unwrap());
+    let mut group: Group = logs.group(1).unwrap();
+    // After this, a write needs no new segment.
+    logs.streams().stream("other").unwrap().append("record").unwrap();
+    let calls = disk.calls();
+    for index in 0..2 {
+        group.save_committed(Some(log_id(1, index))).await.unwrap();
+    }
+    assert_eq!(group.read_committed().await.unwrap(), Some(log_id(1, 1)));
+    assert_eq!(group.get_log_reader().await.read_vote().await.unwrap(), None);
+    assert_eq!(disk.calls(), calls);
+}
+
+#[tokio::test]
 async fn an_entry_that_leaves_a_hole_is_refused_and_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let mut group: Group = RaftLogs::open(dir.path()).unwrap().group(1).unwrap();

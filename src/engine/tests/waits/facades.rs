@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::service::{Call, KEPT, OnDone, Service, Setup, Subject, id_of};
 use crate::filesystem::page_unit;
 use crate::kv::{DataWal, WriteBatch};
-use crate::streams::Streams;
+use crate::streams::{StreamBatch, Streams};
 use crate::sync::plain::RwLock;
 use crate::wakers::block_on;
 use crate::wal::{SignalEvent, WalConfig, WalHandle};
@@ -103,6 +103,17 @@ impl Subject for Streams {
                     _ => stream.entries(index..=index)?.next().unwrap()?,
                 };
                 service.acknowledge(id, KEPT)
+            }),
+            ("a read of queued metadata", |streams, service| {
+                let stream = streams.at(service.level()).stream(3)?;
+                drop(stream.set_meta(service.new_id().to_le_bytes())?);
+                stream.meta().map(drop)
+            }),
+            ("a deletion and its compaction", |streams, service| {
+                service.pause();
+                let mut batch = StreamBatch::new();
+                streams.write(batch.append(4, "deleted")?.delete(4)?)?;
+                streams.compact().map(drop)
             }),
             ("garbage", |streams, service| {
                 let stream = streams.at(service.level()).stream(2)?;
