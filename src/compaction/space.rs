@@ -156,6 +156,23 @@ impl Space {
         segments
     }
 
+    /// The segments that a compaction must retire to remove record `seq`, which is sealed first.
+    /// With `spares_held`, they end before the first that a consumer holds.
+    pub(crate) fn seal_through(&self, seq: Seq, spares_held: bool) -> Result<Vec<Segment>> {
+        let last_sealed = self.sealed_segments().last().and_then(|it| it.last_seq);
+        let is_sealed = seq < last_sealed.map_or(self.retired.before(), Seq::next);
+        let is_out_of_reach = spares_held && self.has_held();
+        if !is_sealed && !is_out_of_reach {
+            self.log.rotate()?;
+            if spares_held {
+                self.find_held();
+            }
+        }
+        let mut segments = self.sealed_segments();
+        segments.retain(|it| it.first_seq <= seq && !(spares_held && self.is_held(it)));
+        Ok(segments)
+    }
+
     /// The first record and the bytes on disk of each segment that is not retired, including queued
     /// writes.
     fn sizes(&self) -> Vec<(Seq, u64)> {

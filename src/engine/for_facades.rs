@@ -39,6 +39,21 @@ impl Log {
         spans[..sealed].get(released).map(|span| span.first_seq)
     }
 
+    /// Removes the records of freed segments from the files that were recycled: those in the pool,
+    /// the spares, and the active segment, which is trimmed when it is sealed. The log must have no
+    /// permits, which rely on spares, and no retention, which could hold back their removal.
+    pub(crate) fn remove_recycled(&self) -> Result<()> {
+        let shared = self.shared();
+        let _no_truncation = self.inner.state();
+        shared.check()?;
+        // The pool goes first, or it would replace the spares.
+        shared.or_poison(self.inner.empty_pool())?;
+        shared.queue().supply.clear_spares();
+        drop(self.inner.quiesce()?);
+        // This also frees their disk space for the next spare.
+        shared.or_poison(self.inner.storage.sync_dir())
+    }
+
     /// The number of segments that are not freed.
     pub(crate) fn segment_count(&self) -> u64 {
         self.shared().segments().len() as u64

@@ -118,25 +118,16 @@ impl Store {
             // Get past the damage first: until then, sealing another segment frees nothing.
             self.compact_up_to(stuck_at, &plan, &mut done)?;
         }
-        if plan.rotates {
-            self.log.rotate()?;
-            if plan.spares_held {
-                self.space.find_held();
-            }
-        }
         self.compact_up_to(plan.last_seq, &plan, &mut done)?;
         Ok(done)
     }
 
-    /// Compacts the sealed segments that begin at or before `seq`.
+    /// Compacts the segments that begin at or before `seq`.
     fn compact_up_to(&self, seq: Seq, plan: &CompactionPlan, done: &mut Compacted) -> Result<()> {
-        let segments = self.space.sealed_segments();
+        let segments = self.space.seal_through(seq, plan.spares_held)?;
         // After listing the segments, so that no pending record is in one of them.
         self.wait_for_writers();
-        let is_planned = |segment: &&Segment| {
-            segment.first_seq <= seq && !(plan.spares_held && self.space.is_held(segment))
-        };
-        let mut rest = &segments[..segments.iter().take_while(is_planned).count()];
+        let mut rest = &segments[..];
         while let Some(first) = rest.first() {
             let len = self.space.run_len(rest, |segment| plan.live_bytes(segment));
             let compacted = self.compact_run(&rest[..len], done);

@@ -34,8 +34,6 @@ impl Goal {
 pub(crate) struct CompactionPlan {
     /// The last record of the last segment that is worth compacting.
     pub(crate) last_seq: Seq,
-    /// Whether that is the active segment, which must be sealed first.
-    pub(crate) rotates: bool,
     /// See [`Goal::spares_held`].
     pub(crate) spares_held: bool,
     live: HashMap<Seq, Live>,
@@ -89,9 +87,8 @@ impl CompactionPlan {
                 && (goal.garbage_percent.is_some_and(is_above) || goal.is_thorough && has_garbage)
         };
         let (_, last) = segments.iter().enumerate().rfind(is_worth)?;
-        let rotates = last.last_seq.is_none();
         let last_seq = last.last_seq.unwrap_or(appended);
-        Some(CompactionPlan { last_seq, rotates, spares_held: goal.spares_held, live })
+        Some(CompactionPlan { last_seq, spares_held: goal.spares_held, live })
     }
 
     pub(crate) fn live_bytes(&self, segment: &Segment) -> u64 {

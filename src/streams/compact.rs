@@ -20,6 +20,7 @@
 //!
 //! [`Entries`]: crate::streams::Entries
 
+use std::cmp::max_by_key;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -53,6 +54,9 @@ pub struct Compacted {
     pub freed_segments: u64,
     /// The size of those segments.
     pub freed_bytes: u64,
+    /// Whether the log's files may still have records of a deleted stream, because a consumer or
+    /// [`Entries`](crate::streams::Entries) hold them. Compact again once they no longer do.
+    pub deleted_remain: bool,
 }
 
 impl Tally for Compacted {
@@ -70,21 +74,29 @@ pub(crate) struct Found {
 }
 
 impl Shared {
-    /// Compacts the segments that are worth it. Only one thread compacts at a time.
-    pub(crate) fn compact(&self, pressure: Pressure) -> Result<Compacted> {
-        self.compact_sparing(pressure, false)
+    /// Compacts the segments that are worth it, and removes the records of deleted streams.
+    pub(crate) fn compact(&self) -> Result<Compacted> {
+        let done = self.compact_once(Pressure::DiskFull, false)?;
+        // A freed segment lives on if its file was recycled, also by an earlier compaction.
+        let first_seq = self.log.first_seq();
+        let is_freed = |segment: &Seq| *segment < first_seq;
+        if self.accounts.lock().deletions.first().is_some_and(is_freed) {
+            self.log.remove_recycled()?;
+            self.accounts.lock().deletions.retain(|segment| !is_freed(segment));
+        }
+        Ok(Compacted { deleted_remain: !self.accounts.lock().deletions.is_empty(), ..done })
     }
 
-    /// Like [`compact`](Self::compact). With `spares_held`, it copies nothing out of segments that
-    /// a consumer holds.
-    fn compact_sparing(&self, pressure: Pressure, spares_held: bool) -> Result<Compacted> {
+    /// Only one thread compacts at a time. Background compaction copies nothing out of segments
+    /// that a consumer holds, and treats deleted streams like any garbage.
+    fn compact_once(&self, pressure: Pressure, is_background: bool) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        self.space.compaction(|| self.compact_for(pressure, spares_held))
+        self.space.compaction(|| self.compact_for(pressure, is_background))
     }
 
-    fn compact_for(&self, pressure: Pressure, spares_held: bool) -> Result<Compacted> {
+    fn compact_for(&self, pressure: Pressure, is_background: bool) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
         // An open forgets which segments were retired. Those that a consumer holds would count as
@@ -95,12 +107,16 @@ impl Shared {
             self.compact_segments(&dead, &mut done)?;
         }
         // A pass that cannot be whole would not get the space of truncations back.
-        let is_whole = self.needs_whole_pass(pressure) && !(spares_held && self.space.find_held());
+        let is_whole =
+            self.needs_whole_pass(pressure) && !(is_background && self.space.find_held());
         let appended = self.log.appended_seq();
         let mut segments = match is_whole {
-            true => self.log.rotate().map(|()| self.space.sealed_segments())?,
-            false => self.worth_compacting(pressure, spares_held),
+            true => self.space.seal_through(appended, false)?,
+            false => self.worth_compacting(pressure, is_background),
         };
+        if !is_background {
+            segments = max_by_key(segments, self.through_deletions()?, Vec::len);
+        }
         while !segments.is_empty() {
             let count = self.scan_len(&segments);
             let rest = segments.split_off(count);
@@ -298,7 +314,7 @@ impl Compact for Shared {
             self.seal_if_worthwhile(pressure)?;
             self.space.find_held();
         }
-        self.compact_sparing(pressure, true).map(drop)
+        self.compact_once(pressure, true).map(drop)
     }
 
     fn on_pause(&self) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 #[cfg(doc)]
 use crate::Log;
-use crate::compaction::{Mode, Pressure};
+use crate::compaction::Mode;
 use crate::streams::compact::Compacted;
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::open::OpenStreams;
@@ -177,8 +177,11 @@ impl Streams {
     /// Frees the disk space of truncated records while reads and writes continue. This call
     /// compacts the oldest segments if a tenth of them is garbage; [background
     /// compaction](crate::streams#disk-space) waits for half, unless disk space is short. Live
-    /// records are copied forward, into emergency segments if the disk is full. The active segment
-    /// is not compacted.
+    /// records are copied forward, into emergency segments if the disk is full.
+    ///
+    /// It also removes the records of deleted streams from every file of the log, unless they are
+    /// [still held](Compacted::deleted_remain). For that it copies, once, all live records up to
+    /// the segment with the last deletion.
     ///
     /// A crash at any moment leaves the same streams.
     ///
@@ -188,7 +191,7 @@ impl Streams {
     /// and all later ones stay until it is truncated; see [`damaged`](Self::damaged).
     /// [`Error::NoSpace`], [`Error::Closed`], [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
-        self.open.compact(Pressure::DiskFull)
+        self.open.compact()
     }
 
     /// The damaged live records that stopped the last compaction, in log order. No later segment is

@@ -4,7 +4,7 @@
 //! Appends are not counted here, because the engine already knows how much went into a segment.
 //! Dead records are counted and subtracted from that.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::streams::damaged::DamagedEntry;
 use crate::{Log, Seq, Slot};
@@ -80,6 +80,9 @@ pub(crate) struct Accounts {
     pub(crate) unchecked_bytes: u64,
     /// The end of the log after the last pass over all segments, without the writes during it.
     pub(crate) compact_at: Seq,
+    /// The segments with the deletion of a stream whose records may still be in a file. One that is
+    /// freed stays here until the recycled files are removed too.
+    pub(crate) deletions: BTreeSet<Seq>,
     /// The damaged live records that stopped the last compaction, sorted by sequence number.
     pub(crate) damaged: Vec<(u64, DamagedEntry)>,
 }
@@ -113,6 +116,10 @@ impl Accounts {
         self.retired_before = seq;
         for counts in [&mut self.adopted, &mut self.dead] {
             counts.segments.retain(|(segment, _)| *segment >= seq);
+        }
+        // Segments are freed in order, so the last of these stands for all.
+        if let Some(&last) = self.deletions.range(..seq).next_back() {
+            self.deletions = self.deletions.split_off(&last);
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::compaction::Pressure;
 use crate::streams::live::BySegment;
 use crate::streams::shared::Shared;
 use crate::streams::write::Write;
-use crate::{Segment, Seq};
+use crate::{Result, Segment, Seq};
 
 /// Segments, oldest first, each with its live bytes.
 type Usage = Vec<(Segment, u64)>;
@@ -28,6 +28,18 @@ impl Shared {
         let mut usage = self.sealed_usage();
         usage.retain(|(segment, _)| !(spares_held && self.space.is_held(segment)));
         usage[..self.prefix_len(&usage, pressure)].iter().map(|(segment, _)| *segment).collect()
+    }
+
+    /// The segments up to the last deletion that no consumer holds. A deletion follows every record
+    /// of its stream, and is freed with them, so none is a reason to copy twice.
+    pub(crate) fn through_deletions(&self) -> Result<Vec<Segment>> {
+        let deletions = self.accounts.lock().deletions.clone();
+        let Some(&newest) = deletions.last() else { return Ok(Vec::new()) };
+        self.space.find_held();
+        let mut segments = self.space.seal_through(newest, true)?;
+        let last = segments.iter().rposition(|it| deletions.contains(&it.first_seq));
+        segments.truncate(last.map_or(0, |at| at + 1));
+        Ok(segments)
     }
 
     pub(crate) fn sealed_usage(&self) -> Usage {

@@ -4,7 +4,7 @@
 //! The newest record of each index wins. Replay collects *runs* of consecutive indexes, which must
 //! join into a single run at the end.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::Path;
 
@@ -12,12 +12,14 @@ use crate::collections::shrink_queue;
 use crate::streams::id::{ById, StreamId};
 use crate::streams::record::{INDEX_MAX, Step};
 use crate::streams::state::{Bounds, SLOTS_KEPT, StreamState};
-use crate::{Error, RecordRef, Result, Slot};
+use crate::{Error, RecordRef, Result, Seq, Slot};
 
 /// The streams of a log that is being opened.
 #[derive(Default)]
 pub(crate) struct Replay {
     streams: ById<Replayed>,
+    /// The segments that have a deletion.
+    pub(crate) deletions: BTreeSet<Seq>,
 }
 
 /// A partly replayed stream.
@@ -56,6 +58,9 @@ impl Replay {
             let reason = format!("record {} is not a record of a log of streams", place.seq());
             return Err(Error::NotALog { path: dir.to_path_buf(), reason });
         };
+        if let Step::Deletion = step {
+            self.deletions.insert(slot.segment());
+        }
         // A stream that was deleted takes no memory, as in the process that deleted it.
         if let Some(stream) = self.streams.get_mut(id) {
             stream.apply(&step, slot);
@@ -209,7 +214,6 @@ fn distance(from: u64, to: u64) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Seq;
 
     fn slot(seq: u64) -> Slot {
         Slot::of(RecordRef::new(Seq::new(seq), Seq::new(1), 0, 1)).unwrap()

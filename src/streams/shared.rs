@@ -56,6 +56,7 @@ impl Shared {
         let log = open_log(engine, &mut |place, bytes| replay.take(&dir, place, bytes))?;
         let mut streams = StreamTable::default();
         let mut accounts = Accounts::default();
+        accounts.deletions.append(&mut replay.deletions);
         for found in replay.finish(&dir) {
             let (id, state) = found?;
             state.live().for_each(|(_, slot)| accounts.adopted.add(&slot));

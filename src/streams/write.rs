@@ -277,6 +277,9 @@ impl Shared {
             accounts.mark_dead(&slot);
         }
         accounts.mark_all_dead(&dead);
+        if let Step::Deletion = step {
+            accounts.deletions.insert(slot.segment());
+        }
         accounts.unchecked_bytes += dead.bytes();
         if accounts.unchecked_bytes >= self.space.step_bytes() {
             accounts.unchecked_bytes = 0;

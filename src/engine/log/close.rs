@@ -48,6 +48,19 @@ impl OpenLog {
         self.quiesce().map(drop)
     }
 
+    /// Removes the files of freed segments that wait for reuse.
+    pub(crate) fn empty_pool(&self) -> Result<()> {
+        let recycled = self.shared.queue().supply.take_recycled();
+        for name in recycled {
+            match self.storage.remove(&name) {
+                // Another program has deleted it.
+                Err(error) if error.is_missing() => {}
+                removed => removed?,
+            }
+        }
+        Ok(())
+    }
+
     /// A new check of the batches that were written since the log was opened.
     pub(crate) fn batch_check(&self) -> BatchCheck {
         let next_seq = self.recovery.last_seq.get().saturating_add(1);
@@ -85,15 +98,8 @@ impl OpenLog {
         self.settle_if_ended();
         let joined = running.thread.take().map_or(Ok(()), JoinHandle::join);
         self.shared.wait_for_leader_sync();
-        let recycled = self.shared.queue().supply.take_recycled();
         let marked = quiesced.and_then(|()| {
-            for name in recycled {
-                match self.storage.remove(&name) {
-                    // Another program has deleted it.
-                    Err(error) if error.is_missing() => {}
-                    removed => removed?,
-                }
-            }
+            self.empty_pool()?;
             self.storage.check_kept()?;
             self.clock.record_step(Seq::new(appended));
             // If this fails, the next open in this boot still finds the step.

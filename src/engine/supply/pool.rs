@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use crate::engine::supply::busy::RECYCLED_MAX;
 use crate::engine::supply::gate::Allowance;
-use crate::engine::supply::{Recycled, Supply};
+use crate::engine::supply::{Recycled, State, Supply};
 
 impl Supply {
     pub(crate) fn may_become_busy(&self) -> bool {
@@ -111,6 +111,18 @@ impl Supply {
     /// Whether the ring thread has files to remove.
     pub(crate) fn has_surplus(&self) -> bool {
         !self.pool.surplus_files.is_empty() || !self.pool.surplus_spares.is_empty()
+    }
+
+    /// Makes surplus every spare that is a recycled file, including one in preparation.
+    pub(crate) fn clear_spares(&mut self) {
+        self.pool.surplus_spares.extend(self.ready.extract_if(.., |it| it.is_recycled));
+        self.pool.is_clearing = true;
+    }
+
+    /// Whether the spares that were [cleared](Self::clear_spares) are gone, which ends that.
+    pub(crate) fn finish_clearing(&mut self) -> bool {
+        self.pool.is_clearing &= self.has_surplus() || self.state != State::Idle;
+        !self.pool.is_clearing
     }
 
     /// Takes the names of all freed files, for removal.

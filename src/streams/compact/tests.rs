@@ -56,7 +56,7 @@ fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
     assert!(!streams.open.is_due(Pressure::Normal));
     (1..3).for_each(|id| streams.stream(id).unwrap().delete().unwrap());
     assert!(streams.open.is_due(Pressure::Normal));
-    let done = streams.open.compact(Pressure::Normal).unwrap();
+    let done = streams.open.compact_once(Pressure::Normal, true).unwrap();
     assert!((1..=done.freed_bytes / 2).contains(&done.copied_bytes), "{done:?}");
 }
 
