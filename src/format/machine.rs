@@ -27,9 +27,9 @@
 //! A command and a snapshot are each one MessagePack value, with structs as maps and enum variants
 //! by name. A record is at most as long as the log allows, 1 GiB.
 //!
-//! A value that had to pass the check of its shape has a *mark* if it contains a struct with
-//! `#[serde(flatten)]`: the first such map that ends has the header `0xdf`, although its length
-//! fits in 16 bits. That is valid MessagePack, so releases that do not know the mark read it too.
+//! A value that had to pass the check of its shape has a *mark*: one of its maps has the header
+//! `0xdf`, although its length fits in 16 bits. That is valid MessagePack, so releases that do not
+//! know the mark read it too. A value without the mark may have been checked all the same.
 //!
 //! A value that would not come back equal from that has another [`Encoding`], and a prefix:
 //!

@@ -46,11 +46,18 @@
 //! `skip_deserializing` and `skip_serializing_if` is mistaken for data that decoding has lost. Mark
 //! it with `skip` instead.
 //!
-//! **Dropped fields that go undetected.** Normally an old program refuses a log that has a field
-//! that it does not know. It can miss one, and silently drop it, anywhere inside a type that uses
-//! `tag`, `untagged`, `alias` or `other`, or that recovers from decoding errors. Raise `VERSION`
-//! for any change of fields in such a type. Under `flatten`, it can miss a removed field only in a
-//! value that was stored without the checks, or by release 0.2.0 or earlier.
+//! **Losses that go undetected.** A program refuses a log of its own `VERSION` that has a field
+//! that it would drop. These losses look like a sound change, so raise `VERSION` for them:
+//!
+//! - A variant without fields is removed from an enum with `other`. That looks like a new name
+//!   for the variant that has `other`.
+//! - A field is dropped, and another variant of its untagged enum still has that name.
+//! - A field is dropped inside an alias, and its name is also in use in something else that is new
+//!   or renamed. Inside the alias of a field, any other use of the name counts.
+//! - A field is dropped in a type that recovers from decoding errors, or in an enum of which some
+//!   values expire when they are loaded.
+//! - A field is dropped under `untagged`, or removed under `flatten`, in a value that was stored
+//!   without the checks or by an [earlier release](crate::manual::upgrading).
 //!
 //! **Recursion inside serde.** Serde decodes the content of a type with `tag`, `untagged` or
 //! `flatten` from its own buffer, where no limit on nesting applies. An untagged variant that
@@ -141,12 +148,8 @@ pub trait StateMachine:
     type Reply;
 
     /// Raise this whenever [`apply`](Self::apply) changes what a logged command does, and to remove
-    /// a field. Commands of another version are never replayed. Snapshots of an earlier one are
-    /// loaded, without the fields that are gone.
-    ///
-    /// Also raise it for any change of fields inside a type that uses `tag`, `untagged`, `alias` or
-    /// `other`, or that recovers from decoding errors. Otherwise an older program may open the log,
-    /// and silently drop a field.
+    /// a field or a variant. Commands of another version are never replayed. Snapshots of an
+    /// earlier one are loaded, without the fields that are gone.
     const VERSION: u32 = 0;
 
     /// Changes the state. Opening the log calls this again for each command after the last

@@ -9,6 +9,8 @@ mod snapshots;
 #[cfg(feature = "sim")]
 mod tasks;
 mod types;
+#[cfg(feature = "sim")]
+mod upgrades;
 
 use std::cell::Cell;
 use std::path::Path;

@@ -167,9 +167,9 @@ const ENTRIES: [(&str, Body<'static>); 4] = [
     ),
 ];
 const NUMBER: u64 = 0x0807_0605_0403_0201;
-const LOG: &str = "v1-marked-log.batch";
-/// The same log as releases up to 0.2.0 write it, without the mark of a flattened value.
-const UNMARKED_LOG: &str = "v1-log.batch";
+const LOG: &str = "v1-checked-log.batch";
+/// The same log without any mark, and with one only on flattened values.
+const EARLIER_LOGS: [&str; 2] = ["v1-log.batch", "v1-marked-log.batch"];
 
 fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/format/golden_machines").join(name)
@@ -216,7 +216,7 @@ fn each_type_of_record_is_parsed_for_ever() {
 
 #[test]
 fn the_golden_logs_open_with_the_same_state_for_ever() {
-    for name in [UNMARKED_LOG, LOG] {
+    for name in EARLIER_LOGS.into_iter().chain([LOG]) {
         assert_opens_with_all_items(golden_records(name));
     }
 }
@@ -240,7 +240,7 @@ fn assert_opens_with_all_items(records: Vec<Vec<u8>>) {
 
 #[test]
 fn this_version_still_writes_and_opens_the_golden_values_with_a_prefix() {
-    const NAME: &str = "encoding-2.batch";
+    const NAME: &str = "encoding-2-checked.batch";
     let host = Tagged::Host { address: [192, 0, 2, 1].into() };
     let items = [
         Item::Prefixed(Some(None), Tagged::Circle { radius: 2 }),
@@ -254,8 +254,10 @@ fn this_version_still_writes_and_opens_the_golden_values_with_a_prefix() {
     }
     let mut golden = golden_records(NAME);
     assert_eq!(records, golden);
-    assert_eq!(open::<Shelf>(&golden[..items.len()], 0).unwrap().items, items);
-    assert_eq!(open::<Shelf>(&golden, items.len()).unwrap().items, items);
+    for golden in [&golden_records("encoding-2.batch"), &golden] {
+        assert_eq!(open::<Shelf>(&golden[..items.len()], 0).unwrap().items, items);
+        assert_eq!(open::<Shelf>(golden, items.len()).unwrap().items, items);
+    }
 
     golden[0][COMMAND_HEAD_BYTES + 1] += 1;
     let refused = open::<Shelf>(&golden[..1], 0).unwrap_err();

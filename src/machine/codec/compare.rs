@@ -19,20 +19,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::format::machine::Encoding;
-use crate::machine::codec::census::{self, Found};
-use crate::machine::codec::decode::Decoder;
+use crate::machine::codec::census::{Census, Found};
+use crate::machine::codec::decode::{Decoder, Spoil};
 use crate::machine::codec::depth::Depth;
 use crate::machine::codec::encode::Encoder;
 use crate::machine::codec::fault::Fault;
 use crate::machine::codec::outline::{Digest, Fields, Node, Outline, ROOT};
 use crate::machine::codec::output::{Output, Sink};
-use crate::machine::codec::tokens::Tokens;
+use crate::machine::codec::tokens::Stored;
 
 /// The most fields of one value that are probed one by one. Each probe may decode all of it.
 const PROBED_FIELDS_MAX: usize = 64;
-
-/// Reads a stored value from its beginning.
-pub(crate) type Stored<'s, 't> = &'s dyn Fn() -> Result<Tokens<'t>, Fault>;
 
 /// A decoded value.
 pub(crate) struct Loaded<T> {
@@ -52,6 +49,8 @@ pub(crate) struct Codec<T> {
     outline: Outline,
     /// The digest of what the stored value decodes to.
     decoded: Digest,
+    /// The errors that the type swallows while it loads the stored value.
+    swallowed: Option<u64>,
     value: PhantomData<fn() -> T>,
 }
 
@@ -65,6 +64,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
             readable_calls: 0,
             outline: Outline::new(),
             decoded: Digest::default(),
+            swallowed: None,
             value: PhantomData,
         }
     }
@@ -147,12 +147,12 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         if written.hash == other.hash {
             return Ok(None);
         }
-        let differs = |&node: &Node| written.at(node) != other.at(node);
+        let differs = |&node: &Node| !written.at(node).has_shape_of(other.at(node));
         let differing: Vec<Node> = self.outline.nodes().filter(differs).collect();
         if differing.is_empty() {
             return Ok(Some(self.outline.path(ROOT)));
         }
-        let (found, _) = census::take(&mut self.outline, stored()?)?;
+        let Census { found, .. } = Census::take(&mut self.outline, stored()?)?;
         let mut offsets = Vec::new();
         for &node in &differing {
             let is_kept = |field| written.at(field).declared == other.at(field).declared;
@@ -161,14 +161,14 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
                 None => return Ok(Some(self.outline.path(node))),
             }
         }
-        if self.ignores(stored, &offsets)? {
+        if self.ignores(stored, &offsets, Spoil::Repetition)? {
             return Ok(None);
         }
         // Bisects for a field that is read.
         let mut suspects = 0..offsets.len();
         while suspects.len() > 1 {
             let middle = suspects.start.midpoint(suspects.end);
-            if self.ignores(stored, &offsets[suspects.start..middle])? {
+            if self.ignores(stored, &offsets[suspects.start..middle], Spoil::Repetition)? {
                 suspects.start = middle;
             } else {
                 suspects.end = middle;
@@ -190,12 +190,20 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     }
 
     /// The probe: whether the type ignores all the fields at these offsets.
-    fn ignores(&mut self, stored: Stored<'_, '_>, offsets: &[u64]) -> Result<bool, Fault> {
+    fn ignores(
+        &mut self,
+        stored: Stored<'_, '_>,
+        offsets: &[u64],
+        spoils: Spoil,
+    ) -> Result<bool, Fault> {
         let mut decoder = Decoder::new(stored()?, self.depth);
+        decoder.spoils = spoils;
         decoder.spoiled = offsets.iter().copied().collect();
         match decoder.run().and_then(|value| self.digest(&value)) {
-            // An untagged enum may have fallen back to another variant. Only the shapes are
-            // compared, because the default of an ignored field may be random.
+            // An untagged enum may have fallen back to a variant that `from` gives the same shape.
+            Ok(_) if self.swallowed.is_some_and(|errors| errors != decoder.errors) => Ok(false),
+            // It may also have fallen back to another shape. Only the shapes are compared, because
+            // the default of an ignored field may be random.
             Ok(probed) => {
                 let is_same = |node| probed.at(node).declared == self.decoded.at(node).declared;
                 Ok(self.outline.nodes().all(is_same))
@@ -205,15 +213,22 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         }
     }
 
-    /// Whether the fields at these offsets surely belong to a plain struct or a tagged enum. Those
-    /// fail on a spoiled key or tag, whereas an untagged enum hides that and tries another variant.
-    fn is_outside_untagged(&self, stored: Stored<'_, '_>, offsets: &[u64]) -> Result<bool, Fault> {
+    /// Whether the type surely reads the struct that has the fields at these offsets. A plain
+    /// struct or a tagged enum fails on a spoiled key or tag. An untagged enum hides that and tries
+    /// another variant, so it counts only with `counts_untagged`.
+    fn reads_struct(
+        &self,
+        stored: Stored<'_, '_>,
+        offsets: &[u64],
+        counts_untagged: bool,
+    ) -> Result<bool, Fault> {
         let mut decoder = Decoder::new(stored()?, self.depth);
         decoder.spoiled = offsets.iter().copied().collect();
-        decoder.spoils_keys = true;
+        decoder.spoils = Spoil::Key;
         match decoder.run::<T>() {
             Err(fault) if fault.is_of_log() => Err(fault),
-            decoded => Ok(decoded.is_err_and(|fault| fault.is_spoiled())),
+            Err(fault) => Ok(counts_untagged || fault.is_spoiled()),
+            Ok(_) => Ok(counts_untagged && Some(decoder.errors) > self.swallowed),
         }
     }
 
@@ -224,22 +239,25 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         refuses_loss: bool,
     ) -> Result<Loaded<T>, Fault> {
         let mut codec = Codec::new(depth, stored()?.encoding, true);
-        let (value, Decoder { ignored, .. }) = codec.decode(stored)?;
+        let (value, Decoder { ignored, errors, .. }) = codec.decode(stored)?;
+        codec.swallowed = Some(errors);
         // A type may read what it cannot write, such as a retired variant. There is nothing to
         // compare then.
         let Ok(decoded) = codec.digest(&value) else {
             return Ok(Loaded { value, is_made_up: true });
         };
         codec.decoded = decoded;
-        let (found, is_checked) = census::take(&mut codec.outline, stored()?)?;
-        let is_made_up =
-            codec.outline.nodes().any(|node| codec.decoded.at(node).written > found[node].count);
-        if refuses_loss
-            && let Some(field) = codec.lost_field(stored, &found, is_checked, &ignored)?
-        {
-            return Err(Fault::reshaped(format!(
-                "this program would lose the stored field {field}"
-            )));
+        let mut census = Census::take(&mut codec.outline, stored()?)?;
+        let mut nodes = census.found.iter().enumerate();
+        let is_made_up = nodes.any(|(node, found)| codec.decoded.at(node).written > found.count);
+        if refuses_loss {
+            census.follow_renames(&codec.decoded, stored)?;
+            let Census { found, is_checked, .. } = census;
+            if let Some(field) = codec.lost_field(stored, &found, is_checked, &ignored)? {
+                return Err(Fault::reshaped(format!(
+                    "this program would lose the stored field {field}"
+                )));
+            }
         }
         Ok(Loaded { value, is_made_up })
     }
@@ -261,8 +279,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
     /// A stored field that the type surely neither reads nor writes.
     ///
     /// Unchanged types must never have one. So a field does not count if its struct is gone, as
-    /// when an entry expires. Nor does one in an untagged enum: an unchecked value may fit an
-    /// earlier variant, and then loads without its other fields.
+    /// when an entry expires. One in an untagged enum counts only in a checked value: an unchecked
+    /// one may fit an earlier variant, and then loads without its other fields.
     fn lost_field(
         &mut self,
         stored: Stored<'_, '_>,
@@ -275,7 +293,8 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         let missing: BTreeMap<u64, Node> = undeclared
             .into_iter()
             .filter(|&node| {
-                found[node].first_offset.is_some() && self.is_gone(node, found, is_checked)
+                let is_unknown = found[node].first_offset.is_some() && !found[node].is_declared;
+                is_unknown && self.is_gone(node, found, is_checked)
             })
             .filter_map(|node| Some((found[node].first_offset?, node)))
             .collect();
@@ -291,7 +310,13 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
             // A unit variant accepts any key, so its tag must be spoiled too.
             let mut offsets = vec![offset];
             offsets.extend(self.outline.parent(field).tag.and_then(|tag| found[tag].first_offset));
-            if self.ignores(stored, &[offset])? && self.is_outside_untagged(stored, &offsets)? {
+            // Variants share a node, so the one with this field may be one that has expired.
+            let parent = self.outline.entries[field].parent;
+            let counts_untagged = is_checked && !found[parent].has_expired;
+            if self.ignores(stored, &[offset], Spoil::Repetition)?
+                && self.reads_struct(stored, &offsets, counts_untagged)?
+                && self.ignores(stored, &[offset], Spoil::Value)?
+            {
                 return Ok(Some(self.outline.path(field)));
             }
         }
@@ -299,7 +324,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         if !has_alias {
             return Ok(None);
         }
-        // The census cannot look inside a field that is stored under an alias.
+        // The census can only guess what an alias stands for, and may take a struct for a map.
         let names: BTreeSet<&str> =
             declared.into_iter().filter_map(|node| self.outline.field(node)).collect();
         Ok(ignored.iter().find(|name| !names.contains(name.as_str())).cloned())

@@ -1,5 +1,6 @@
 //! The codec's error, and panics in the user's code.
 
+use std::cell::Cell;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -9,6 +10,12 @@ use crate::{Error, MachineError, Seq};
 
 /// The longest message that is kept. Serde may quote a whole value.
 const MESSAGE_BYTES_MAX: usize = 1024;
+
+thread_local! {
+    /// The errors that types have raised while they were decoded. An untagged enum swallows those
+    /// of its variants, and serde passes the error type no state, so nothing else can count them.
+    pub(super) static RAISED: Cell<u64> = const { Cell::new(0) };
+}
 
 /// Why a value was not written or read. It is boxed because every call of serde returns one.
 #[derive(Clone, Debug)]
@@ -99,10 +106,12 @@ impl serde::ser::Error for Fault {
 
 impl serde::de::Error for Fault {
     fn custom<T: fmt::Display>(reason: T) -> Fault {
+        RAISED.set(RAISED.get() + 1);
         Fault::new(reason)
     }
 
     fn invalid_type(found: Unexpected<'_>, expected: &dyn Expected) -> Fault {
+        RAISED.set(RAISED.get() + 1);
         let reason = format_args!("invalid type: {found}, expected {expected}");
         match found {
             Unexpected::NewtypeStruct => Fault(Box::new(Cause::Spoiled(shortened(reason)))),

@@ -49,7 +49,7 @@ impl Step<'_> {
 
 #[derive(Default)]
 pub(super) struct Entry {
-    parent: Node,
+    pub(super) parent: Node,
     /// The last step, as it is shown in a path, and its hash.
     label: String,
     step_hash: u64,
@@ -150,13 +150,22 @@ impl Outline {
 }
 
 /// What a value has at one node.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default)]
 pub(super) struct Tally {
     /// The sum of the hashes of what is there, without its parts.
     pub(super) sum: u64,
     pub(super) written: u64,
     /// This also counts the fields that `skip_serializing_if` has left out.
     pub(super) declared: u64,
+    /// The structs, maps and variants with content. At a [`Step::Tag`], those that have the tag.
+    pub(super) maps: u64,
+}
+
+impl Tally {
+    /// A tag is text, which may change, so `maps` is not part of the shape.
+    pub(super) fn has_shape_of(self, other: Tally) -> bool {
+        (self.sum, self.written, self.declared) == (other.sum, other.written, other.declared)
+    }
 }
 
 /// The digest of a value. Only those that were made with one outline can be compared.

@@ -26,6 +26,16 @@ fn assert_fails<T>(outcome: Result<T, String>, text: &str) {
     assert!(error.contains(text), "{error}");
 }
 
+/// The bytes without the mark of a checked value, which is their only difference from `earlier`.
+fn unmarked(mut bytes: Vec<u8>, earlier: &[u8]) -> Vec<u8> {
+    if let Some(at) = bytes.iter().zip(earlier).position(|(new, old)| new != old)
+        && let [0xdf, 0, 0, 0, length @ ..16, ..] = bytes[at..]
+    {
+        bytes.splice(at..at + 5, [0x80 | length]);
+    }
+    bytes
+}
+
 fn yes() -> bool {
     true
 }
@@ -104,7 +114,8 @@ fn nested_options_nulls_and_addresses_come_back_and_only_they_need_a_prefix() {
                 let values = vec![Tagged::Peer { address, nested, json }];
                 let (bytes, back) = stored(&values).unwrap();
                 assert_eq!(back, values);
-                assert_eq!(bytes == rmp_serde::to_vec_named(&values).unwrap(), is_plain);
+                let plain = rmp_serde::to_vec_named(&values).unwrap();
+                assert_eq!(unmarked(bytes, &plain) == plain, is_plain);
             }
         }
     }
@@ -178,7 +189,7 @@ fn a_field_that_would_be_lost_is_named_wherever_it_is() {
         (json!({"refunds": []}), "$.refunds"),
         (json!({"_index": 1}), "$._index"),
         (json!({"cache": {"price": 1}, "articles": [{}, {"tax": 1}]}), "$.articles[*].tax"),
-        (json!({"items": [{"price": 1, "tax": 1}]}), "tax"),
+        (json!({"items": [{"price": 1, "tax": 1}]}), "$.items[*].tax"),
         (json!({"flat": {"key": {"article": {"tax": 1}}}}), "$.flat[*].article.tax"),
         (json!({"flat": {"key": {"articel": {}}}}), "$.flat[*].articel"),
         (json!({"events": events}), "$.events[*](Returned).why"),
@@ -195,7 +206,8 @@ fn the_mark_of_a_checked_value_is_plain_messagepack() {
     let flat = || Flat { offer: Offer::default() };
     let fields = b"\xa7article\x81\xa5price\x00";
     let (bytes, _) = stored(&[flat(), flat()]).unwrap();
-    assert_eq!(bytes, [b"\x92\xdf\0\0\0\x01", &fields[..], b"\x81", fields].concat());
+    let marked = b"\xa7article\xdf\0\0\0\x01\xa5price\x00";
+    assert_eq!(bytes, [b"\x92\x81", &marked[..], b"\x81", fields].concat());
     rmp_serde::from_slice::<[Flat; 2]>(&bytes).unwrap();
     let mut unchecked = Vec::new();
     store_command(&flat(), &mut unchecked, usize::MAX, false).unwrap();

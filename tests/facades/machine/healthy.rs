@@ -11,9 +11,12 @@ use serde::de::DeserializeOwned;
 use super::*;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
-struct Rows<R>(Vec<R>);
+pub(super) struct Rows<R>(Vec<R>);
 
-trait Row: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static {}
+pub(super) trait Row:
+    Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
+{
+}
 impl<R: Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static> Row for R {}
 
 impl<R: Row> StateMachine for Rows<R> {
@@ -25,12 +28,15 @@ impl<R: Row> StateMachine for Rows<R> {
     }
 }
 
-fn open<R: Row>(disk: &SimDisk, checks_shapes: bool) -> ringwal::Result<Durable<Rows<R>>> {
+pub(super) fn open<R: Row>(
+    disk: &SimDisk,
+    checks_shapes: bool,
+) -> ringwal::Result<Durable<Rows<R>>> {
     small(Path::new("sim")).check_shapes(checks_shapes).open_sim(disk)
 }
 
 /// The disks of a service that has stored `row`, after a kill and after a close.
-fn killed_and_closed<R: Row>(row: &R, checks_shapes: bool) -> [SimDisk; 2] {
+pub(super) fn killed_and_closed<R: Row>(row: &R, checks_shapes: bool) -> [SimDisk; 2] {
     let disk = SimDisk::new(1);
     let rows = open::<R>(&disk, checks_shapes).unwrap();
     rows.execute(row).unwrap();

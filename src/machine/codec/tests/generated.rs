@@ -236,16 +236,6 @@ fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("PROPTEST_CASES").map_or(64, |cases| cases.parse().unwrap())
 }
 
-/// The bytes without the mark of a checked value, which is their only difference from `earlier`.
-fn unmarked(mut bytes: Vec<u8>, earlier: &[u8]) -> Vec<u8> {
-    if let Some(at) = bytes.iter().zip(earlier).position(|(new, old)| new != old)
-        && let [0xdf, 0, 0, 0, length @ ..16, ..] = bytes[at..]
-    {
-        bytes.splice(at..at + 5, [0x80 | length]);
-    }
-    bytes
-}
-
 #[test]
 fn a_sound_value_is_accepted_and_has_the_bytes_that_earlier_releases_wrote_but_for_its_mark() {
     for seed in seeds() {
