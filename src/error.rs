@@ -140,9 +140,8 @@ pub enum Error {
     },
     /// The log has reached the byte limit of a retention with
     /// [`refuse_when_full`](crate::Retention::refuse_when_full). Nothing was written and the log is
-    /// intact. The same call succeeds once the oldest records are no longer needed, unless its own
-    /// records are too large for the limit. The reason then says so; set
-    /// [`record_bytes_max`](crate::Builder::record_bytes_max) to get another error for those.
+    /// intact. The same call succeeds once the oldest records are no longer needed. Records that
+    /// can never fit get [`Error::RecordTooLarge`] instead.
     LogFull {
         /// The log's directory.
         path: PathBuf,
@@ -246,6 +245,13 @@ pub enum Error {
         min: Seq,
         /// The highest number that the operation accepts now.
         max: Seq,
+    },
+    /// The records are larger than their [`Permit`](crate::Permit). Nothing was written.
+    PermitTooSmall {
+        /// The size that they need, as [`Log::reserve`](crate::Log::reserve) counts it.
+        bytes: u64,
+        /// The size of the permit.
+        reserved: u64,
     },
     /// An earlier write or sync failed, or another program has deleted, moved or shortened the
     /// log's files. The content of the disk is unknown until the log is opened again. Nothing was
@@ -360,6 +366,15 @@ impl Error {
             Error::Poisoned(cause) => cause.root_cause(),
             other => other,
         }
+    }
+
+    /// Whether this is [`Error::LogFull`] or [`Error::NoSpace`]: nothing was written, and the same
+    /// call succeeds once there is space. No call waits for that, so
+    /// [pause and retry](crate::manual::spools#refusing-appends). It is false for a full disk that
+    /// has [poisoned](Error::Poisoned) the log.
+    #[doc(alias("is_full", "is_retryable"))]
+    pub fn is_out_of_space(&self) -> bool {
+        matches!(self, Error::LogFull { .. } | Error::NoSpace { .. })
     }
 
     /// Converts a full-disk error from the creation of `path` to [`Error::NoSpace`].

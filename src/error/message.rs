@@ -7,7 +7,7 @@ use crate::error::{Error, calls};
 use crate::kind::{Kind, ShowLabel};
 
 /// The advice for [`Error::RecordTooLarge`]. Only its limit tells what was too large, and that of
-/// a record or a permit can equal the fixed one of a checkpoint or a vote.
+/// a record can equal the fixed one of a checkpoint or a vote.
 fn if_too_large(limit: u64) -> &'static str {
     match limit {
         3072 => {
@@ -138,6 +138,11 @@ impl fmt::Display for Error {
             Error::NotALog { path, reason } => {
                 write!(f, "{} is not a log: {reason}; nothing was changed", path.display())
             }
+            Error::PermitTooSmall { bytes, reserved } => write!(
+                f,
+                "the records need a permit for {bytes} bytes, but theirs is for {reserved}; pass \
+                 a larger size to reserve"
+            ),
             Error::Poisoned(cause) => {
                 write!(f, "the log has failed and must be closed, then reopened: {cause}")
             }

@@ -242,7 +242,7 @@ impl Permit<'_> {
     ///
     /// # Errors
     ///
-    /// [`Error::RecordTooLarge`], with sizes in bytes, if there are more new events than were
+    /// [`Error::PermitTooSmall`], with sizes in bytes, if there are more new events than were
     /// reserved; the capacity is released. Otherwise as [`WalHandle::submit`]: a permit reserves no
     /// room in the deduplication window.
     pub fn submit<E: Events>(self, events: E) -> Result<E::Tickets> {

@@ -161,7 +161,7 @@ fn a_permit_takes_its_events_where_nobody_else_has_room_and_always_gives_the_roo
     let wal = narrow(dir.path(), BackendKind::Auto);
     let events: Vec<_> = (0..131).map(event).collect();
     let permit = || block_on(wal.reserve(130)).unwrap();
-    assert!(matches!(permit().submit(&events), Err(Error::RecordTooLarge { .. })));
+    assert!(matches!(permit().submit(&events), Err(Error::PermitTooSmall { .. })));
     let reserved = permit();
     assert!(matches!(wal.try_submit(&events), Err(Error::QueueFull)));
     assert_eq!(reserved.submit(&events[..130]).unwrap()[129].wait().unwrap(), 130);

@@ -65,7 +65,8 @@ fn calls_of_a_log_that_complete_at_once_yield() {
     assert_yields(async || log.wait_durable_async(Seq::FIRST).await);
     assert_yields(async || log.reserve(10).await.map(drop));
     assert_yields(async || log.at(Durability::Queued).append_async("order").await);
-    assert_eq!(log.appended_seq().get(), CALLS as u64 + 1);
+    assert_yields(async || log.submit_async("order").await.map(drop));
+    assert_eq!(log.appended_seq().get(), 2 * CALLS as u64 + 1);
 }
 
 #[test]

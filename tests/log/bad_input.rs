@@ -159,6 +159,32 @@ fn a_record_or_batch_over_the_limit_gets_no_number() {
     assert_eq!(log.append([0; 100]).unwrap(), Seq::FIRST);
 }
 
+#[test]
+fn a_permit_that_is_too_small_names_the_size_to_reserve() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = Log::open(dir.path()).unwrap();
+    let permit = |bytes| support::executor::block_on(log.reserve(bytes)).unwrap();
+    let mut batch = Batch::new();
+    batch.push("one").unwrap().push("two").unwrap();
+    for error in [permit(6).submit([0; 14]), permit(6).submit(&batch)].map(Result::unwrap_err) {
+        assert_matches!(error, Error::PermitTooSmall { bytes: 14, reserved: 6 });
+        let said = error.to_string();
+        assert!(said.contains("to reserve") && !said.contains("record_bytes_max"), "{said}");
+    }
+    assert_eq!(permit(14).submit(&batch).unwrap().wait().unwrap(), Seq::new(2));
+}
+
+#[test]
+fn only_a_refusal_that_space_ends_is_out_of_space() {
+    let source = std::sync::Arc::new(std::io::ErrorKind::StorageFull.into());
+    let no_space = Error::NoSpace { path: "log".into(), bytes: 1, source };
+    assert!(no_space.is_out_of_space());
+    let too_large = Error::RecordTooLarge { bytes: 2, limit: 1 };
+    for other in [Error::Poisoned(no_space.into()), Error::QueueFull, too_large] {
+        assert!(!other.is_out_of_space(), "{other}");
+    }
+}
+
 #[cfg(unix)]
 #[test]
 fn a_directory_without_permission_is_a_clear_error() {

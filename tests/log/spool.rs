@@ -20,7 +20,7 @@ const RECORD: &[u8] = &[7; 100_000];
 const TOO_MANY: usize = 30;
 
 fn retention() -> Retention {
-    Retention::new().bytes(LIMIT).beyond_checkpoint(true).refuse_when_full(true)
+    Retention::spool(LIMIT)
 }
 
 fn builder(dir: &Path) -> Builder {
@@ -31,7 +31,7 @@ fn builder(dir: &Path) -> Builder {
 fn assert_full<T>(result: Result<T>, advice: &str) {
     let error = result.err().expect("the log is full");
     assert_matches!(error, Error::LogFull { limit: LIMIT, .. });
-    assert!(error.to_string().contains(advice), "{error}");
+    assert!(error.is_out_of_space() && error.to_string().contains(advice), "{error}");
 }
 
 /// Appends until the log refuses, and checks that it has kept its limit and its records.
@@ -61,11 +61,12 @@ fn decided<T>(mut attempt: impl FnMut() -> Result<T>) -> Result<T> {
 #[test]
 fn every_form_of_append_is_refused_until_the_consumer_commits() {
     type Append = fn(&Log) -> Result<Seq>;
-    let forms: [Append; 7] = [
+    let forms: [Append; 8] = [
         |log| log.append(RECORD),
         |log| log.submit(RECORD)?.wait(),
         |log| decided(|| log.try_submit(RECORD))?.wait(),
         |log| block_on(log.append_async(RECORD)),
+        |log| block_on(log.submit_async(RECORD))?.wait(),
         |log| block_on(log.reserve(RECORD.len()))?.submit(RECORD)?.wait(),
         |log| log.append(vec![7; 500_000]),
         |log| {
@@ -260,6 +261,7 @@ fn only_a_record_that_can_never_fit_is_told_so_whatever_else_fills_the_log() {
     assert!(log.append(&huge).is_err_and(is_too_large));
     fill(&log, "consumer slow");
     assert!(block_on(log.append_async(&huge)).is_err_and(is_too_large));
+    assert!(block_on(log.submit_async(&huge)).is_err_and(is_too_large));
     assert!(block_on(log.reserve(huge.len())).is_err_and(is_too_large));
     assert!(decided(|| log.try_submit(&huge)).is_err_and(is_too_large));
     // This call takes the refusal of the spare that the last one has asked for.

@@ -16,6 +16,7 @@ fn every_future_may_move_between_threads() {
     let store = DataWal::open(dir.path().join("store")).unwrap();
     let event = SignalEvent { entity_id: 1, signal_type: 1, weight: 1.0, timestamp_nanos: 5 };
     is_send(&log.append_async("record"));
+    is_send(&log.submit_async("record"));
     is_send(&log.reserve(10));
     is_send(&wal.append_async(event));
     is_send(&wal.append_async(&[event]));

@@ -46,6 +46,14 @@ impl Retention {
         Retention::default()
     }
 
+    /// The retention of a [spool](crate::manual::spools): the log frees the records that all its
+    /// consumers have committed, and refuses appends at a limit of `bytes`. This sets
+    /// [`bytes`](Self::bytes), [`beyond_checkpoint`](Self::beyond_checkpoint) and
+    /// [`refuse_when_full`](Self::refuse_when_full).
+    pub fn spool(bytes: u64) -> Retention {
+        Retention::new().bytes(bytes).beyond_checkpoint(true).refuse_when_full(true)
+    }
+
     /// Limits the size of all the log's files, including spares and recycled files; at least
     /// [`BYTES_MIN`](Self::BYTES_MIN). The segment size is reduced to a sixteenth of the limit if
     /// it is larger, and further with more than one spare. Appends wait if they outrun the thread
@@ -99,8 +107,7 @@ impl Retention {
     /// use ringwal::{Error, Log, Retention};
     ///
     /// let dir = tempfile::tempdir()?;
-    /// let spool = Retention::new().bytes(1 << 20).beyond_checkpoint(true).refuse_when_full(true);
-    /// let log = Log::builder(dir.path()).retention(spool).open()?;
+    /// let log = Log::builder(dir.path()).retention(Retention::spool(1 << 20)).open()?;
     /// let mut consumer = log.consumer("downstream")?;
     /// let refused = (0..30).find_map(|_| log.append([7; 50_000]).err());
     /// assert!(matches!(refused, Some(Error::LogFull { .. })));
@@ -110,7 +117,7 @@ impl Retention {
     /// log.append([7; 50_000])?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[doc(alias("backpressure", "spool"))]
+    #[doc(alias = "backpressure")]
     pub fn refuse_when_full(self, refuse_when_full: bool) -> Retention {
         Retention { refuse_when_full, ..self }
     }

@@ -49,6 +49,30 @@ fn a_future_that_is_dropped_leaves_no_waker_behind() {
 }
 
 #[test]
+fn a_submit_that_is_dropped_before_it_resolves_appends_nothing() {
+    let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+    let task = Arc::new(Task);
+    let assert_cancelled = |record: &[u8]| {
+        assert!(poll(pin!(log.submit_async(record)), &task).is_pending());
+        assert_eq!((Arc::strong_count(&task), log.shared().queue().wait_list.len()), (1, 0));
+    };
+    for (round, record) in (1..).zip([vec![7; 10], vec![7; 1 << 20]]) {
+        // It waits for a segment.
+        assert_cancelled(&record);
+        assert_eq!(log.append(&record).unwrap().get(), round);
+        // It waits for the end of a rotation.
+        log.shared().queue().freeze();
+        assert_cancelled(&record);
+        log.shared().queue().thaw();
+        // It yields.
+        crate::wakers::budget::spend(usize::MAX);
+        assert_cancelled(&record);
+        block_on(crate::wakers::budget::cooperate());
+        assert_eq!(log.appended_seq().get(), round);
+    }
+}
+
+#[test]
 fn a_permit_holder_overtakes_waiters_that_need_its_capacity() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Log::builder(dir.path()).backend(BackendKind::Std);

@@ -16,16 +16,17 @@ fn records(log: &Log) -> Vec<Vec<u8>> {
 
 #[test]
 fn other_appends_complete_while_a_large_record_is_copied() {
-    let appends: [fn(&Log, &[u8]) -> Seq; 6] = [
+    let appends: [fn(&Log, &[u8]) -> Seq; 7] = [
         |log, record| log.append(record).unwrap(),
         |log, record| log.submit(record).unwrap().seq(),
         |log, record| log.try_submit(record).unwrap().seq(),
         |log, record| block_on(log.append_async(record)).unwrap(),
+        |log, record| block_on(log.submit_async(record)).unwrap().seq(),
         |log, record| block_on(log.reserve(LARGE)).unwrap().submit(record).unwrap().seq(),
         |log, record| log.append(&*Batch::new().push(record).unwrap()).unwrap(),
     ];
     let dir = tempfile::tempdir().unwrap();
-    let log = Log::builder(dir.path()).first_segment_bytes(8 << 20).open().unwrap();
+    let log = Log::builder(dir.path()).first_segment_bytes(10 << 20).open().unwrap();
     let mut expected = Vec::new();
     for (mark, append) in (1..).zip(appends) {
         let other = log.clone();

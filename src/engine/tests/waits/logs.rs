@@ -27,8 +27,7 @@ impl<const IS_SPOOL: bool, const IS_FOLLOWED: bool> Subject for Raw<IS_SPOOL, IS
     fn open(setup: &Setup) -> Result<Self> {
         let mut builder = configure!(Log::builder(&setup.dir), setup).durability(setup.level);
         if IS_SPOOL {
-            let limit = Retention::new().bytes(Retention::BYTES_MIN).beyond_checkpoint(true);
-            builder = builder.retention(limit.refuse_when_full(true));
+            builder = builder.retention(Retention::spool(Retention::BYTES_MIN));
         } else {
             builder = builder.segment_bytes(16 * page_unit());
         }
@@ -43,6 +42,11 @@ impl<const IS_SPOOL: bool, const IS_FOLLOWED: bool> Subject for Raw<IS_SPOOL, IS
                 let (id, record) = service.record();
                 let seq = block_on(it.log.at(service.level()).append_async(record))?;
                 service.acknowledge(id, seq.get())
+            }),
+            ("submit_async", |it, service| {
+                let (id, record) = service.record();
+                let commit = block_on(it.log.at(service.level()).submit_async(record))?;
+                service.acknowledge(id, block_on(commit)?.get())
             }),
             ("the ticket of a batch", |it, service| {
                 let (id, record) = service.record();
