@@ -122,7 +122,8 @@ fn a_promoted_follower_has_what_it_acknowledged_although_both_sides_are_killed()
     let reported = reports.lines().map(|line| report(line).unwrap()["durable_seq"].as_u64());
     let shipped = reported.max().flatten().max(shipper.position("standby").unwrap().map(Seq::get));
 
-    assert_exit(&run(&["promote"], &replica), 0);
+    // The follower may have been killed while it knew that it was behind.
+    assert_exit(&run(&["promote", "--max-loss", "100000000"], &replica), 0);
     let recovered = |dir| parse_digests(&run(&["recover", "--format", "digest"], dir).stdout);
     let (ours, theirs) = (recovered(&replica), recovered(&leader));
     assert!(
@@ -219,6 +220,32 @@ fn follow_reconnects_and_stops_cleanly_on_a_signal() {
     follower.signal(libc::SIGTERM);
     assert_says(&follower.child.wait_with_output().unwrap(), 0, "connection lost");
     assert!(!Log::builder(&leader).consumers().is_open("standby").unwrap());
+}
+
+#[test]
+#[cfg(unix)]
+fn the_lag_is_unknown_from_the_loss_of_the_leader_until_it_is_back() {
+    for (options, known, unknown) in [
+        (&["--json"][..], r#""lag_records":0"#, r#""lag_records":null"#),
+        (&[], "leader at 1, lag 0 records", "leader at 1, lag unknown"),
+    ] {
+        let (parent, leader) = new_dir();
+        let (replica, pid) = (leader.with_extension("replica"), parent.path().join("pid"));
+        append("one\n", &leader);
+        // The leader is unreachable while the file exists.
+        let script = r#"test -e "$0" && exit 1; echo $$ >"$0"; exec "$@""#;
+        let prefix = ["sh", "-c", script, pid.to_str().unwrap()];
+        let mut follower = Writer::spawn(follow_via(&replica, options, &prefix, &leader));
+        let mut next_line = || String::from_utf8(follower.read_acks(1)).unwrap();
+        assert!(next_line().contains(known));
+        let ship = std::fs::read_to_string(&pid).unwrap().trim().parse().unwrap();
+        crate::command::signal(ship, "-KILL");
+        assert!(next_line().contains(unknown));
+        std::fs::remove_file(&pid).unwrap();
+        assert!(next_line().contains(known));
+        follower.signal(libc::SIGTERM);
+        assert!(follower.end().success());
+    }
 }
 
 #[test]

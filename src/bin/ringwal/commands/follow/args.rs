@@ -17,8 +17,9 @@ Examples:
 
 COMMAND runs without a shell. If the connection is lost, the disk is full, or threads or \
 descriptors run out, it runs again after 0.1 to 10 seconds. \
-The position and the lag are printed when they change, at most once a second. SIGINT and SIGTERM \
-stop the follower with exit code 0.
+The position and the lag are printed when they change, at most once a second. Without a \
+connection, the lag is unknown (null in JSON). SIGINT and SIGTERM stop the follower with exit \
+code 0.
 
 With --start-anew, a replica is replaced if it is damaged, has diverged, lacks records that the \
 leader has freed, or is a copy of another log. The first contact with the leader decides that. \

@@ -47,8 +47,19 @@ impl Report {
             return;
         }
         self.last = Some((progress, Instant::now()));
+        self.print(progress, Some(progress.lag_records()));
+    }
+
+    /// Prints the last `progress` of a session that has failed. The leader may go on writing, so
+    /// the lag is unknown until the next session reports it.
+    pub(super) fn show_interrupted(&mut self, progress: Progress) {
+        self.last = None;
+        self.print(progress, None);
+    }
+
+    fn print(&self, progress: Progress, lag: Option<u64>) {
         let (durable, leader) = (progress.durable_seq.get(), progress.leader_seq.get());
-        let (lag, written) = (progress.lag_records(), progress.leader_written_seq.get());
+        let written = progress.leader_written_seq.get();
         self.printer.add(if self.json {
             let value = json!({
                 "durable_seq": durable,
@@ -59,8 +70,8 @@ impl Report {
             });
             format!("{}\n", exact(value))
         } else {
-            let (lag, note) =
-                (count(lag, "record"), if progress.is_complete { "" } else { ", incomplete" });
+            let lag = lag.map_or("unknown".to_owned(), |lag| count(lag, "record"));
+            let note = if progress.is_complete { "" } else { ", incomplete" };
             format!("durable up to {durable}, leader at {written}, lag {lag}{note}\n")
         });
     }

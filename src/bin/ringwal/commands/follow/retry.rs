@@ -132,6 +132,7 @@ fn follow(
     let mut goal = Goal::default();
     let mut first = None;
     let mut worked = None;
+    let mut reported = None;
     let is_beside = matches!(stage, Stage::Beside(_));
     let was_missing = follower.position().is_none();
     if !was_missing {
@@ -147,6 +148,7 @@ fn follow(
             let is_reached = goal.is_over(progress);
             if !args.once {
                 report.show(progress, REPORT_INTERVAL);
+                reported = Some(progress);
             }
             let is_over = stop.is_stopped() || (args.once || is_beside) && is_reached;
             if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -175,7 +177,12 @@ fn follow(
                 _ => Ok(ControlFlow::Break(Ended::CaughtUp)),
             }
         }
-        Err(error) => Ok(ControlFlow::Continue((error, Attempt { worked, ..attempt }))),
+        Err(error) => {
+            if let Some(progress) = reported {
+                report.show_interrupted(progress);
+            }
+            Ok(ControlFlow::Continue((error, Attempt { worked, ..attempt })))
+        }
     }
 }
 
