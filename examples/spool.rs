@@ -1,24 +1,33 @@
-//! A disk spool in front of an unreliable sink.
+//! A TCP collector with a disk spool in front of an unreliable sink.
 //!
 //! ```sh
-//! seq 1000 | cargo run --example spool -- produce /tmp/spool
+//! cargo run --example spool -- collect /tmp/spool 127.0.0.1:7070 &
+//! seq 1000 | nc -N 127.0.0.1 7070
 //! cargo run --example spool -- forward /tmp/spool /tmp/delivered.txt
 //! ```
 //!
-//! Each line of the producer's input stands for a request. A task answers it with `stored` once the
-//! line is durable, with `refused` while the spool is full, or with `rejected` if it is too long.
-//! The forwarder gathers lines and sends them to the sink. Either process may be killed at any
-//! time: every stored line arrives exactly once.
+//! A client sends lines, and need not wait for their replies, which come in the same order:
+//! `stored SEQ` once the line is durable, or `rejected` if it is too long. While the spool is full,
+//! the collector stops reading, so TCP holds the clients back. The forwarder gathers lines and
+//! sends them to the sink.
 //!
-//! The forwarder can also be a thread of the producer, with `log.consumer_after`. It then gets
+//! Either process may be killed at any time: every stored line arrives exactly once. A line whose
+//! reply was lost may be stored too, so a client that sends it again needs an id in its lines.
+//!
+//! The forwarder can also be a thread of the collector, with `log.consumer_after`. It then gets
 //! each line from memory, as soon as it is durable.
 
-use std::io::{self, BufRead, Write};
+use std::io::{self, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use ringwal::{Bookmark, Consumer, Error, Log, Record, Retention, TailFrom};
+use ringwal::{Bookmark, Commit, Consumer, Error, Log, Record, Retention, TailFrom};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::net::tcp::ReadHalf;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
+use tokio::time::sleep;
 
 use crate::sink::Sink;
 
@@ -28,10 +37,14 @@ mod sink;
 type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const CONSUMER: &str = "sink";
-/// The spool keeps the default level. It is fast because these requests share their syncs.
-const REQUESTS_MAX: usize = 1000;
-/// Far below the spool's size. A line that can never fit would be refused like any on a full spool.
+/// Further clients wait until a connection ends.
+const CONNECTIONS_MAX: usize = 900;
+/// The spool keeps the default level. It is fast because each connection has up to this many lines
+/// in flight, which share their syncs.
+const UNANSWERED_MAX: usize = 1000;
 const LINE_BYTES_MAX: usize = 64 << 10;
+/// The time between two attempts while space or descriptors are short.
+const PAUSE: Duration = Duration::from_millis(200);
 /// One transaction of the sink has about this many lines, or those that arrive in this time.
 const GATHER_RECORDS: usize = 1000;
 const GATHER_TIME: Duration = Duration::from_millis(10);
@@ -45,39 +58,91 @@ const OUTAGE_SECONDS: u64 = 3600;
 const SPOOL_BYTES: u64 =
     if cfg!(test) { Retention::BYTES_MIN } else { BYTES_PER_SECOND * OUTAGE_SECONDS * 4 / 3 };
 
-fn produce(dir: &Path) -> Outcome {
-    let retention = Retention::new()
-        .bytes(SPOOL_BYTES)
-        .age(Duration::from_mins(1)) // for delivered lines only
-        .beyond_checkpoint(true)
-        .refuse_when_full(true);
-    let log = Log::builder(dir).retention(retention).record_bytes_max(LINE_BYTES_MAX).open()?;
-    let runtime = tokio::runtime::Runtime::new()?;
-    let mut requests = JoinSet::new();
-    for line in io::stdin().lock().split(b'\n') {
-        requests.spawn_on(answer(log.clone(), line?), runtime.handle());
-        while let Some(answered) = requests.try_join_next() {
-            answered??;
-        }
-        if requests.len() == REQUESTS_MAX {
-            runtime.block_on(requests.join_next()).expect("the set is not empty")??;
-        }
-    }
-    for answered in runtime.block_on(requests.join_all()) {
-        answered?;
-    }
-    Ok(log.close()?)
+fn open(dir: &Path) -> ringwal::Result<Log> {
+    // The age applies only to delivered lines.
+    let retention = Retention::spool(SPOOL_BYTES).age(Duration::from_mins(1));
+    Log::builder(dir).retention(retention).record_bytes_max(LINE_BYTES_MAX).open()
 }
 
-async fn answer(log: Log, line: Vec<u8>) -> Outcome {
-    let status = match log.append_async(line.as_slice()).await {
-        Ok(_) => "stored",
-        // Nothing was written, so the client may try again. An HTTP server would answer 503.
-        Err(Error::LogFull { .. } | Error::NoSpace { .. }) => "refused",
-        Err(Error::RecordTooLarge { .. }) => "rejected",
-        Err(error) => return Err(error.into()),
+/// Serves connections until the log fails.
+#[tokio::main]
+async fn collect(log: &Log, address: &str) -> Outcome {
+    let listener = TcpListener::bind(address).await?;
+    println!("listening on {}", listener.local_addr()?);
+    let mut connections = JoinSet::new();
+    loop {
+        tokio::select! {
+            accepted = listener.accept(), if connections.len() < CONNECTIONS_MAX => match accepted {
+                Ok((socket, _)) => drop(connections.spawn(serve(log.clone(), socket))),
+                Err(error) => {
+                    eprintln!("cannot accept a connection: {error}");
+                    sleep(PAUSE).await;
+                }
+            },
+            Some(served) = connections.join_next() => match served? {
+                Ok(()) => {}
+                Err(error) if error.is::<Error>() => return Err(error),
+                Err(error) => eprintln!("a connection has failed: {error}"),
+            },
+        }
+    }
+}
+
+/// Stores a connection's lines in order, and meanwhile answers those that are durable.
+async fn serve(log: Log, mut socket: TcpStream) -> Outcome {
+    socket.set_nodelay(true)?;
+    let (input, mut output) = socket.split();
+    let (tickets, mut unanswered) = mpsc::channel(UNANSWERED_MAX);
+    let receive = async move {
+        let (mut input, mut line) = (BufReader::new(input), Vec::new());
+        while read_line(&mut input, &mut line).await? {
+            tickets.send(submit(&log, &line).await).await?;
+        }
+        Outcome::Ok(())
     };
-    Ok(writeln!(io::stdout(), "{status} {}", String::from_utf8_lossy(&line))?)
+    let answer = async move {
+        let mut gathered = Vec::new();
+        while unanswered.recv_many(&mut gathered, UNANSWERED_MAX).await > 0 {
+            let mut replies = Vec::new();
+            for submitted in gathered.drain(..) {
+                match submitted {
+                    Err(Error::RecordTooLarge { .. }) => writeln!(replies, "rejected")?,
+                    ticket => {
+                        let seq = ticket?.await?;
+                        writeln!(replies, "stored {seq}")?;
+                    }
+                }
+            }
+            output.write_all(&replies).await?;
+        }
+        Outcome::Ok(())
+    };
+    tokio::try_join!(receive, answer).map(drop)
+}
+
+/// Repeats a refused line until the spool takes it. The connection's next line must wait, because
+/// it might fit where this one does not, and so overtake it.
+async fn submit(log: &Log, line: &[u8]) -> ringwal::Result<Commit> {
+    loop {
+        match log.submit_async(line).await {
+            Err(error) if error.is_out_of_space() => sleep(PAUSE).await,
+            submitted => return submitted,
+        }
+    }
+}
+
+/// Reads a line without its newline. Of one that is too long, it keeps just enough to show that.
+/// Returns false at the end of the input, where an unfinished line is a client's broken write.
+async fn read_line(input: &mut BufReader<ReadHalf<'_>>, line: &mut Vec<u8>) -> io::Result<bool> {
+    const KEPT_BYTES: usize = LINE_BYTES_MAX + 1;
+    line.clear();
+    while input.take(KEPT_BYTES as u64).read_until(b'\n', line).await? > 0 {
+        if line.pop_if(|byte| *byte == b'\n').is_some() {
+            return Ok(true);
+        }
+        line.truncate(KEPT_BYTES);
+    }
+    Ok(false)
 }
 
 fn forward(dir: &Path, target: &Path) -> Outcome {
@@ -146,9 +211,11 @@ fn retry<T>(request: impl Fn() -> io::Result<T>) -> T {
 
 fn main() -> Outcome {
     match &std::env::args_os().skip(1).collect::<Vec<_>>()[..] {
-        [role, dir] if role == "produce" => produce(dir.as_ref()),
+        [role, dir, address] if role == "collect" => {
+            collect(&open(dir.as_ref())?, &address.to_string_lossy())
+        }
         [role, dir, target] if role == "forward" => forward(dir.as_ref(), target.as_ref()),
-        _ => Err("usage: spool produce DIR | spool forward DIR TARGET".into()),
+        _ => Err("usage: spool collect DIR ADDRESS | spool forward DIR TARGET".into()),
     }
 }
 

@@ -1,11 +1,13 @@
-//! Kills the producer and the forwarder at random. `RINGWAL_SPOOL_KILLS` sets how often.
+//! Kills the collector and the forwarder at random. `RINGWAL_SPOOL_KILLS` sets how often.
 
 #![allow(clippy::unwrap_used, reason = "the helpers of a test file are tests")]
 
-use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Lines, Write};
+use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::thread;
+use std::time::Duration;
 
 use ringwal::{Log, TailFrom};
 use support::rng::Rng;
@@ -13,6 +15,8 @@ use support::rng::Rng;
 const TEST: &str = "tests::every_stored_line_arrives_exactly_once_although_both_sides_are_killed";
 const ROLE: &str = "RINGWAL_SPOOL_ROLE";
 const DIR: &str = "RINGWAL_SPOOL_DIR";
+/// Only a hang reaches this timeout.
+const PATIENCE: Duration = Duration::from_mins(5);
 
 /// This test, running again as one side of the spool. Dropping it kills it.
 struct Side(Child, Lines<BufReader<ChildStdout>>);
@@ -22,27 +26,31 @@ impl Side {
         let [program, args @ ..] = support::subprocess::program(TEST);
         let mut command = Command::new(program);
         command.args(args).arg("--quiet").env(ROLE, role).env(DIR, dir);
-        let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let mut child = command.spawn().unwrap();
+        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
         Side(child, lines)
     }
 
-    fn send(&mut self, line: &str) {
-        writeln!(self.0.stdin.as_mut().unwrap(), "{line}").unwrap();
+    /// What the process of [`start`](Self::start) does.
+    fn run(role: &str, dir: &Path) -> super::Outcome {
+        let (spool, target) = paths(dir);
+        if role == "forward" {
+            return super::forward(&spool, &target);
+        }
+        let log = super::open(&spool)?;
+        let watched = log.clone();
+        thread::spawn(move || {
+            while watched.metrics().appends_refused == 0 {
+                thread::park_timeout(Duration::from_millis(10));
+            }
+            println!("full after {}", watched.appended_seq());
+        });
+        super::collect(&log, "127.0.0.1:0")
     }
 
-    /// Reads up to `count` of the producer's answers, and returns the lines that it has stored.
-    fn stored_of(&mut self, count: u64) -> Vec<String> {
-        let answers = self.1.by_ref().map(Result::unwrap).filter(|it| it.contains(" line "));
-        let stored = |answer: String| answer.strip_prefix("stored ").map(str::to_owned);
-        answers.take(count as usize).filter_map(stored).collect()
-    }
-
-    fn stores(&mut self, line: &str) -> bool {
-        self.assert_running();
-        self.send(line);
-        self.stored_of(1) == [line]
+    /// Waits for a line of output that begins with `start`, and returns the rest of it.
+    fn says(&mut self, start: &str) -> String {
+        self.1.find_map(|line| line.unwrap().strip_prefix(start).map(str::to_owned)).unwrap()
     }
 
     /// Waits until the forwarder has committed every record, and returns the sink's lines.
@@ -53,11 +61,6 @@ impl Side {
             Log::builder(&spool).consumers().list().unwrap().iter().any(|it| it.lag_records == 0)
         });
         std::fs::read_to_string(target).unwrap().lines().map(str::to_owned).collect()
-    }
-
-    fn finish(mut self) {
-        drop(self.0.stdin.take());
-        assert!(self.0.wait().unwrap().success());
     }
 
     fn assert_running(&mut self) {
@@ -75,76 +78,118 @@ fn paths(dir: &Path) -> (PathBuf, PathBuf) {
     (dir.join("spool"), dir.join("delivered"))
 }
 
+/// Starts the collector, and returns it with its address.
+fn start_collector(dir: &Path) -> (Side, String) {
+    let mut collector = Side::start("collect", dir);
+    let address = collector.says("listening on ");
+    (collector, address)
+}
+
+/// Sends `input` without waiting for a reply. The replies end when the connection does.
+fn send(address: &str, input: Vec<u8>) -> impl Iterator<Item = String> + use<> {
+    let socket = TcpStream::connect(address).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut output = socket.try_clone().unwrap();
+    thread::spawn(move || output.write_all(&input).and_then(|()| output.shutdown(Shutdown::Write)));
+    let mut replies = BufReader::new(socket);
+    std::iter::from_fn(move || {
+        let mut reply = String::new();
+        replies.read_line(&mut reply).ok()?;
+        reply.strip_suffix('\n').map(str::to_owned)
+    })
+}
+
+/// Like [`send`], and returns the sequence numbers of the stored lines.
+fn store(address: &str, lines: &[String]) -> impl Iterator<Item = usize> + use<> {
+    let replies = send(address, (lines.join("\n") + "\n").into_bytes());
+    replies.map(|reply| reply.strip_prefix("stored ").unwrap().parse().unwrap())
+}
+
 // Checks promise 25.
 #[test]
 fn every_stored_line_arrives_exactly_once_although_both_sides_are_killed() {
     if let (Ok(role), Some(dir)) = (std::env::var(ROLE), std::env::var_os(DIR)) {
-        let (spool, target) = paths(dir.as_ref());
-        let run = if role == "produce" {
-            super::produce(&spool)
-        } else {
-            super::forward(&spool, &target)
-        };
-        return run.unwrap();
+        return Side::run(&role, dir.as_ref()).unwrap();
     }
+    const LINES: usize = 40;
     let kills = std::env::var("RINGWAL_SPOOL_KILLS").map_or(8, |kills| kills.parse().unwrap());
     let (dir, mut rng) = (tempfile::tempdir().unwrap(), Rng::new(kills));
-    let (mut producer, mut forwarder) = (Side::start("produce", dir.path()), None::<Side>);
-    let mut stored = BTreeSet::new();
+    let (mut collector, mut address) = start_collector(dir.path());
+    let mut forwarder = Side::start("forward", dir.path());
+    let mut connections = Vec::new();
     for round in 0..kills {
-        for line in (0..25).map(|n| format!("line {round} {n}")) {
-            support::poll_until(|| producer.stores(&line));
-            stored.insert(line);
-        }
-        (25..45).for_each(|n| producer.send(&format!("line {round} {n}")));
-        let answered = rng.below(20);
-        stored.extend(producer.stored_of(answered));
-        // The first round starts the forwarder.
-        if round > 0 && rng.percent(50) {
-            producer.0.kill().unwrap();
-            stored.extend(producer.stored_of(20 - answered));
-            drop(producer);
-            producer = Side::start("produce", dir.path());
+        let clients = [0, 1, 2].map(|client| {
+            let name = format!("{round} {client} ");
+            let lines: Vec<_> = (0..LINES).map(|n| format!("{name}{n:3000}")).collect();
+            let mut replies = store(&address, &lines);
+            let seqs: Vec<_> = replies.by_ref().take(rng.below(LINES as u64) as usize).collect();
+            (name, lines, seqs, replies)
+        });
+        let kills_collector = round % 2 == 1;
+        if kills_collector {
+            collector.assert_running();
+            drop(collector);
+            (collector, address) = start_collector(dir.path());
         } else {
-            forwarder.take().iter_mut().for_each(Side::assert_running);
-            forwarder = Some(Side::start("forward", dir.path()));
-            stored.extend(producer.stored_of(20 - answered));
+            forwarder.assert_running();
+            drop(forwarder);
+            forwarder = Side::start("forward", dir.path());
+        }
+        for (name, lines, mut seqs, replies) in clients {
+            seqs.extend(replies);
+            assert!(kills_collector || seqs.len() == LINES, "{name}has {} replies", seqs.len());
+            connections.push((name, lines, seqs));
         }
     }
-    producer.finish();
-    let mut delivered = BTreeSet::new();
-    for line in forwarder.unwrap().delivered(dir.path()) {
-        assert_eq!(delivered.replace(line), None, "it arrived twice");
+    let delivered = forwarder.delivered(dir.path());
+    let mut sent = 0;
+    for (name, lines, seqs) in connections {
+        // After a kill, lines that had no reply may follow those that had one.
+        let arrived: Vec<_> = (1..).zip(&delivered).filter(|it| it.1.starts_with(&name)).collect();
+        assert!(arrived.iter().map(|it| it.1).eq(&lines[..arrived.len()]), "{name}");
+        assert!(arrived.iter().map(|it| it.0).take(seqs.len()).eq(seqs), "{name}");
+        sent += arrived.len();
     }
-    assert_eq!(stored.difference(&delivered).next(), None);
+    assert_eq!(delivered.len(), sent);
     let stats = Log::builder(paths(dir.path()).0).stats().unwrap();
     assert!(stats.first_seq.get() > 1, "retention freed nothing");
 }
 
 #[test]
-fn a_full_spool_refuses_lines_until_the_forwarder_runs() {
+fn a_full_spool_holds_a_client_back_and_the_sink_gets_exactly_the_acknowledged_lines() {
     let dir = tempfile::tempdir().unwrap();
-    let mut producer = Side::start("produce", dir.path());
-    let mut lines: Vec<_> = (0..60).map(|n| format!("line {n:20000}")).collect();
-    let refused = lines.iter().position(|line| !producer.stores(line)).unwrap();
+    // A short line would fit where the long one before it is refused.
+    let line = |n: usize| format!("{n:0$}", if n.is_multiple_of(2) { 40_000 } else { 1 });
+    let lines: Vec<_> = (0..130).map(line).collect();
+    let (mut collector, address) = start_collector(dir.path());
+    let mut replies = store(&address, &lines);
+    let stored: usize = collector.says("full after ").parse().unwrap();
+    assert!(replies.by_ref().take(stored).eq(1..=stored));
     assert!(support::disk_bytes(&paths(dir.path()).0) <= super::SPOOL_BYTES);
+    drop(collector);
+    assert_eq!(replies.next(), None);
+    let (mut collector, address) = start_collector(dir.path());
+    assert!(forwarded(dir.path()) == lines[..stored]);
 
+    // The spool fills again, and the same connection continues once there is space.
+    let replies = store(&address, &lines[stored..]);
+    collector.says("full after ");
     let forwarder = Side::start("forward", dir.path());
-    support::poll_until(|| producer.stores(&lines[refused]));
-    producer.finish();
-    lines.truncate(refused + 1);
+    assert!(replies.eq(stored + 1..=lines.len()));
     assert!(forwarder.delivered(dir.path()) == lines);
 }
 
 #[test]
-fn no_line_stops_the_producer() {
+fn no_line_stops_the_collector() {
     let dir = tempfile::tempdir().unwrap();
-    let mut producer = Side::start("produce", dir.path());
-    producer.0.stdin.as_mut().unwrap().write_all(b"line \xff\n").unwrap();
-    assert_eq!(producer.stored_of(1), ["line \u{fffd}"]);
-    assert!(!producer.stores(&format!("line {}", "x".repeat(super::LINE_BYTES_MAX))));
-    assert!(producer.stores("line 3"));
-    producer.finish();
+    let (_collector, address) = start_collector(dir.path());
+    let long = |bytes| vec![b'x'; bytes];
+    let max = super::LINE_BYTES_MAX;
+    let lines = [b"\xff".to_vec(), long(max + 1), long(max), long(3 * max), vec![], long(5)];
+    // The last line has no end.
+    let replies: Vec<_> = send(&address, lines.join(&b'\n')).collect();
+    assert_eq!(replies, ["stored 1", "rejected", "stored 2", "rejected", "stored 3"]);
+    assert!(store(&address, &["next".to_owned()]).eq([4]));
 }
 
 /// Appends each line in a segment of its own.
