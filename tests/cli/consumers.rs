@@ -5,6 +5,7 @@ mod copies;
 #[cfg(target_os = "linux")]
 mod health;
 mod owners;
+mod spools;
 
 use std::io::{BufRead, Read};
 use std::path::Path;

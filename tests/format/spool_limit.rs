@@ -6,11 +6,13 @@ use std::path::Path;
 use ringwal::{Builder, ConsumerOptions, Log, Retention, Seq};
 
 const GOLDEN: &[u8] = include_bytes!("golden_cursors/v1.unlimited");
+/// The same for a spool that frees only what a checkpoint covers.
+const GOLDEN_2: &[u8] = include_bytes!("golden_cursors/v1.2.unlimited");
 const FILE: &str = "consumers.unlimited";
 const LIMIT: u64 = 123_456_789;
 
 fn spool(dir: &Path) -> Builder {
-    Log::builder(dir).retention(Retention::new().bytes(LIMIT).refuse_when_full(true))
+    Log::builder(dir).retention(Retention::spool(LIMIT))
 }
 
 /// Creates a spool with a consumer that is over its own limit.
@@ -46,6 +48,10 @@ fn the_golden_limit_is_read_and_equals_what_this_version_writes() {
     let dir = tempfile::tempdir().unwrap();
     create(dir.path());
     assert_eq!(fs::read(dir.path().join(FILE)).unwrap(), GOLDEN);
+    assert_eq!(limit_seen(dir.path()), Some(LIMIT));
+    let retention = Retention::spool(LIMIT).beyond_checkpoint(false);
+    spool(dir.path()).retention(retention).open().unwrap().close().unwrap();
+    assert_eq!(fs::read(dir.path().join(FILE)).unwrap(), GOLDEN_2);
     assert_eq!(limit_seen(dir.path()), Some(LIMIT));
 }
 

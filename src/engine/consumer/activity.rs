@@ -1,19 +1,21 @@
 //! Shows who runs each consumer, and how long its records have waited.
 //!
-//! Nothing here takes a lock, so a monitor cannot make a consumer's open fail. It reads two records
-//! for each consumer, however many segments that holds.
+//! Nothing here takes a lock, so a monitor cannot make a consumer's open fail. For a consumer that
+//! can resume, it reads only batch headers.
 
 use std::cell::LazyCell;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::engine::consumer::listing::ConsumerInfo;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::consumer::view::View;
-use crate::engine::read::tail::TailFrom;
-use crate::error::{Error, Result};
+use crate::error::{ConsumerError, Error, Result};
 use crate::filesystem::Filesystem;
 use crate::format::{Cursor, Owner};
 use crate::io::Beacon;
+use crate::seq::Seq;
 
 /// What a consumer is doing. `None` means unknown. For the command; not stable.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +30,8 @@ pub struct Activity {
     pub is_open: Option<bool>,
     /// The age of the oldest record that it has not committed; zero if there is none.
     pub lag: Option<Duration>,
+    /// Its entry in [`Consumers::list`].
+    pub info: Option<ConsumerInfo>,
     /// Why something is unknown, if that is for a failure.
     pub failure: Option<Error>,
 }
@@ -58,25 +62,34 @@ impl Consumers {
     }
 
     fn lags(&self) -> Result<Vec<Activity>> {
-        let dir = &self.0.dir;
-        // Before the view, so that no cursor is ahead of it.
-        let cursors = dir.read_all()?;
-        if cursors.is_empty() {
-            return Ok(Vec::new());
-        }
-        let view = self.0.view(TailFrom::First)?;
-        let mut all = Vec::new();
-        for (name, read) in cursors {
-            let path = dir.storage.dir().join(dir.kind.name(dir.shard, &name));
-            let mut activity = Activity { name, path, ..Activity::default() };
-            activity.role = read.as_ref().ok().and_then(role);
-            match read.and_then(|cursor| lag(&view, &view.as_listed(cursor))) {
-                Ok(lag) => activity.lag = lag,
-                Err(error) => activity.failure = Some(error),
+        let mut seen = BTreeMap::new();
+        let listed = self.list_checking(|view, name, cursor| {
+            let name = name.expect("a listed cursor has a name");
+            let lag = lag_from(view, name, Seq::new(cursor.seq));
+            seen.insert(name.to_owned(), (role(cursor), lag.clone().unwrap_or(None)));
+            // The full check reads the batch at the cursor.
+            if !matches!(lag, Ok(Some(_))) || !view.continues(cursor)? {
+                view.check(Some(name), cursor)?;
             }
-            all.push(activity);
-        }
-        Ok(all)
+            lag.map(drop)
+        })?;
+        let dir = &self.0.dir;
+        let activity = |info: ConsumerInfo| {
+            let (role, lag) = seen.remove(&info.name).unwrap_or_default();
+            // One that has diverged may have every record of the log, but it has not caught up.
+            let has_lag =
+                matches!(info.error, None | Some(Error::Consumer(ConsumerError::Refused { .. })));
+            Activity {
+                name: info.name.clone(),
+                path: dir.storage.dir().join(dir.kind.name(dir.shard, &info.name)),
+                role,
+                is_open: None,
+                lag: if has_lag { lag } else { None },
+                failure: info.error.clone(),
+                info: Some(info),
+            }
+        };
+        Ok(listed.into_iter().map(activity).collect())
     }
 }
 
@@ -89,17 +102,46 @@ fn role(cursor: &Cursor) -> Option<&'static str> {
     }
 }
 
-/// `None` if the oldest record that the cursor lacks was freed, or the log lacks the cursor's own.
-fn lag(view: &View, cursor: &Cursor) -> Result<Option<Duration>> {
-    // A consumer that has diverged may have every record of the log, but it has not caught up.
-    let Some(common) = view.common(cursor)?.filter(|common| common.get() == cursor.seq) else {
-        return Ok(None);
-    };
-    if common >= view.tail.written_seq() {
-        return Ok(Some(Duration::ZERO));
+/// The lag of the consumer `name`, which had committed up to `seq` before `view` was created.
+/// `None` if the oldest record that it lacks was freed.
+fn lag_from(view: &View, name: &str, mut seq: Seq) -> Result<Option<Duration>> {
+    while seq < view.tail.written_seq() {
+        if let Some(time_nanos) = view.tail.time_at(seq.next())? {
+            // A record from a clock that is ahead has no age yet, but zero says that none waits.
+            let age = view.history.age_of(seq.next(), time_nanos);
+            return Ok(Some(age.max(Duration::from_nanos(1))));
+        }
+        // A healthy consumer may have committed that record since, which lets the log free it.
+        match view.dir.cursor(name)? {
+            Some(cursor) if cursor.seq > seq.get() => seq = Seq::new(cursor.seq),
+            _ => return Ok(None),
+        }
     }
-    let next = view.tail.record_at(common.next())?;
-    let age = next.map(|record| view.history.age_of(record.seq(), record.time_nanos()));
-    // A record from a clock that is ahead has no age yet, but zero would say that none waits.
-    Ok(age.map(|age| age.max(Duration::from_nanos(1))))
+    Ok(Some(Duration::ZERO))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Log, SimDisk, TailFrom};
+
+    #[test]
+    fn a_consumer_whose_record_is_freed_during_the_look_has_the_lag_of_its_new_position() {
+        let disk = SimDisk::new(1);
+        let log = Log::builder("log").open_sim(&disk).unwrap();
+        let mut consumer = log.consumer("sink").unwrap();
+        for record in ["one", "two", "three"] {
+            log.append(record).unwrap();
+            log.rotate().unwrap();
+        }
+        let monitor = Log::builder("log").consumers_sim(&disk);
+        let views = [(); 3].map(|()| monitor.0.view(TailFrom::First).unwrap());
+        for (view, is_caught_up) in views.iter().zip([false, false, true]) {
+            let record = consumer.next().unwrap().unwrap();
+            consumer.commit(record.position()).unwrap();
+            assert_eq!(log.truncate_before(record.seq().next()).unwrap().segments, 1);
+            let lag = lag_from(view, "sink", Seq::NONE).unwrap();
+            assert_eq!(lag.map(|lag| lag.is_zero()), Some(is_caught_up));
+        }
+    }
 }

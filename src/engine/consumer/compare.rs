@@ -43,6 +43,13 @@ impl View {
         self.decide(position_of(cursor), |log, record| log.last_common(cursor, record), None)
     }
 
+    /// Whether the histories alone show that the log has had the record at `cursor`.
+    pub(super) fn continues(&self, cursor: &Cursor) -> Result<bool> {
+        let seq = Seq::new(cursor.seq);
+        let common = |log: LogFacts<'_>, record| log.last_common(cursor, record);
+        Ok(self.decide(Position::unidentified(seq), common, None)? == Some(seq))
+    }
+
     /// Reads what `compare` needs to know about `position`. `unknown` is its answer if it cannot
     /// tell.
     fn decide<T: PartialEq>(

@@ -50,7 +50,8 @@ impl View {
     /// `kept`.
     pub(super) fn limit_used(&self, cursor: &Cursor, kept: Seq, spans: &[Span]) -> f64 {
         let kept = counted_after(cursor, kept);
-        self.idle_used(cursor, kept, spans, share(bytes_after(kept, spans), cursor.lag_bytes_max))
+        let lag_used = share(bytes_after(kept, spans), cursor.lag_bytes_max);
+        self.idle_used(cursor, kept, spans, lag_used, |seq| self.tail.time_at(seq).ok()?)
     }
 
     /// Whether `cursor`, which needs the records after `kept`, is over a limit. In a store or in
@@ -71,19 +72,26 @@ impl View {
         if exceeds(&lengths) && exceeds(&self.tail.spans_after(kept, Measure::Batches)?) {
             return Ok(true);
         }
-        Ok(self.idle_used(cursor, kept, &lengths, 1.0) > 1.0)
+        // A damaged time must not cost the consumer its records.
+        let verified_time = |seq| Some(self.tail.record_at(seq).ok()??.time_nanos());
+        Ok(self.idle_used(cursor, kept, &lengths, 1.0, verified_time) > 1.0)
     }
 
     /// The share of its idle limit that `cursor` uses, or `floor` if that is larger.
-    fn idle_used(&self, cursor: &Cursor, kept: Seq, spans: &[Span], floor: f64) -> f64 {
+    fn idle_used(
+        &self,
+        cursor: &Cursor,
+        kept: Seq,
+        spans: &[Span],
+        floor: f64,
+        time_at: impl Fn(Seq) -> Option<u64>,
+    ) -> f64 {
         if cursor.idle_nanos_max == UNLIMITED || kept >= self.tail.written_seq() {
             return floor;
         }
-        let read = |seq| self.tail.record_at(seq).ok().flatten();
         let clock = self.clock.clone().unwrap_or_else(|| {
             let last_seq = self.tail.written_seq();
-            let last_nanos = read(last_seq).map(|it| it.time_nanos());
-            Arc::new(LogClock::start(&self.history, last_seq, last_nanos, None))
+            Arc::new(LogClock::start(&self.history, last_seq, time_at(last_seq), None))
         });
         let since_commit = clock.since(cursor.committed_nanos);
         if share(since_commit, cursor.idle_nanos_max) <= floor {
@@ -91,8 +99,9 @@ impl View {
         }
         // A record that cannot be read is at least as old as a later one.
         let later = spans.iter().map(|span| span.first_seq).filter(|&first| first > kept.next());
-        let next = std::iter::once(kept.next()).chain(later).find_map(read);
-        let waited = next.map_or(0, |it| nanos(clock.age(it.seq(), it.time_nanos())));
+        let next =
+            std::iter::once(kept.next()).chain(later).find_map(|it| Some((it, time_at(it)?)));
+        let waited = next.map_or(0, |(seq, time_nanos)| nanos(clock.age(seq, time_nanos)));
         share(waited.min(since_commit), cursor.idle_nanos_max).max(floor)
     }
 }

@@ -11,7 +11,7 @@
 use crate::engine::consumer::view::ConsumedLog;
 use crate::engine::options::LogOptions;
 use crate::error::Result;
-use crate::format::spool_limit;
+use crate::format::spool_limit::{self, SpoolLimit};
 use crate::io::{Access, Storage};
 use crate::segment::name::unlimited_name;
 use crate::shard::ShardId;
@@ -36,9 +36,10 @@ pub(crate) fn store(storage: &dyn Storage, options: &LogOptions) -> Result<()> {
         }
         storage.sync_dir()?;
     }
+    let needs_checkpoint = !retention.beyond_checkpoint;
     if retention.refuse_when_full
-        && let Some(limit) = retention.bytes
-        && read_limit(storage, options.shard) != Some(limit)
+        && let Some(limit) = retention.bytes.map(|bytes| SpoolLimit { bytes, needs_checkpoint })
+        && read_limit(storage, options.shard).ok() != Some(Some(limit))
     {
         // A warning is worth neither a failed open nor a sync. The next open tries again.
         let _unknown = write_limit(storage, &name, limit);
@@ -47,22 +48,24 @@ pub(crate) fn store(storage: &dyn Storage, options: &LogOptions) -> Result<()> {
 }
 
 /// Creates the file in an unfinished copy, so that a command keeps its consumers' records before
-/// the writer has opened it. A `limit` of 0 is unknown.
-pub(super) fn create(copy: &dyn Storage, shard: ShardId, limit: u64) -> Result<()> {
+/// the writer has opened it. A limit of 0 `bytes` is unknown.
+pub(super) fn create(copy: &dyn Storage, shard: ShardId, bytes: u64) -> Result<()> {
     let name = unlimited_name(shard);
     copy.open(&name, Access::Create)?;
-    if limit == 0 { Ok(()) } else { write_limit(copy, &name, limit) }
+    let limit = SpoolLimit { bytes, needs_checkpoint: false };
+    if bytes == 0 { Ok(()) } else { write_limit(copy, &name, limit) }
 }
 
-fn write_limit(storage: &dyn Storage, name: &str, limit: u64) -> Result<()> {
+fn write_limit(storage: &dyn Storage, name: &str, limit: SpoolLimit) -> Result<()> {
     storage.open(name, Access::Write)?.write_at(&spool_limit::encode(limit), 0)
 }
 
-fn read_limit(storage: &dyn Storage, shard: ShardId) -> Option<u64> {
-    let file = storage.open(&unlimited_name(shard), Access::Read).ok()?;
+/// The content of the file, which must exist; `None` if it has no valid one.
+pub(crate) fn read_limit(storage: &dyn Storage, shard: ShardId) -> Result<Option<SpoolLimit>> {
+    let file = storage.open(&unlimited_name(shard), Access::Read)?;
     let mut bytes = [0; spool_limit::BYTES];
-    let len = file.read_at(&mut bytes, 0).ok()?;
-    spool_limit::decode(&bytes[..len])
+    let len = file.read_at(&mut bytes, 0)?;
+    Ok(spool_limit::decode(&bytes[..len]))
 }
 
 pub(super) fn exists(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
@@ -77,7 +80,7 @@ impl ConsumedLog {
     pub(super) fn spool_bytes(&self) -> Option<u64> {
         match self.log.as_ref().map(|log| log.options().retention) {
             Some(retention) if retention.refuse_when_full => retention.bytes,
-            _ => read_limit(&*self.dir.storage, self.dir.shard),
+            _ => Some(read_limit(&*self.dir.storage, self.dir.shard).ok()??.bytes),
         }
     }
 

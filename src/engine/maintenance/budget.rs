@@ -17,7 +17,7 @@ use crate::segment::name::is_auxiliary;
 use crate::seq::Seq;
 
 /// A file occupies whole blocks of at least this size.
-const BLOCK_BYTES: u64 = 4096;
+pub(super) const BLOCK_BYTES: u64 = 4096;
 
 /// One round of retention frees space for this part of the log (invariant 3).
 const AHEAD_PART: u64 = 64;

@@ -81,8 +81,8 @@ fn a_replica_does_not_know_whether_a_consumer_of_its_leader_is_open() {
     let leader = dir.to_str().unwrap();
     let follow = ["follow", "--name", "standby", "--once", "--", PROGRAM, "ship", leader];
     assert_exit(&run(&follow, &replica), 0);
-    let shown = first(&replica, "", "leader_consumers", &["name", "role", "open"]);
-    assert_eq!(shown, value!(["billing", "application", null]));
+    let shown = first(&replica, "", "leader_consumers", &["name", "status", "role", "open"]);
+    assert_eq!(shown, value!(["billing", "ok", "application", null]));
     assert_both_say(&replica, "application, unknown whether open");
     assert_both_say(&replica, "caught up with this replica");
 }
@@ -96,7 +96,8 @@ fn a_consumer_that_has_diverged_has_not_caught_up() {
     log.consumers().set("billing", ConsumerOptions::new().start(TailFrom::END)).unwrap();
     log.truncate_after(first).unwrap();
     log.close().unwrap();
-    assert_eq!(json(0, "stat", &dir)["consumers"][0]["lag_seconds"], Value::Null);
+    let billing = &json(0, "stat", &dir)["consumers"][0];
+    assert_eq!(value!([billing["status"], billing["lag_seconds"]]), value!(["diverged", null]));
     assert!(stdout(&expect(0, "stat", &dir)).contains("lost or diverged"));
 }
 
@@ -112,7 +113,8 @@ fn stat_names_a_consumer_that_damage_has_stopped_and_the_command_that_says_more(
         fs::write(dir.join(damaged), vec![7; bytes]).unwrap();
         let said = stdout(&run(&["stat"], &dir));
         assert!(said.contains("cannot be read; see `ringwal consumers"), "{damaged}: {said}");
-        expect(1, "consumers", &dir);
+        let status = |code, command| json(code, command, &dir)["consumers"][0]["status"].clone();
+        assert_eq!(status(0, "stat"), status(1, "consumers"));
     }
 }
 
@@ -147,6 +149,7 @@ fn the_lag_is_the_age_of_the_next_record_and_unknown_once_that_is_freed() {
     append("three\n", &dir);
     expect(0, "truncate --before 3 --beyond-checkpoint --execute", &dir);
     assert_eq!(days("stat"), None);
+    assert_eq!(json(0, "stat", &dir)["consumers"][0]["status"], "lost");
 }
 
 #[test]

@@ -51,6 +51,30 @@ fn counter(label: &str, line: &str, dir: &Path) -> u64 {
 }
 
 #[test]
+fn stat_reads_no_batch_for_a_lagging_consumer() {
+    const BATCH_BYTES: u64 = 800_000;
+    if !can_count("stat_reads_no_batch_for_a_lagging_consumer") {
+        return;
+    }
+    let parent = memory_dir();
+    let dir = parent.path().join("log");
+    let mut batch = ringwal::Batch::new();
+    (0..BATCH_BYTES / 1000).for_each(|_| _ = batch.push([b'x'; 1000]).unwrap());
+    let log = Log::builder(&dir).first_segment_bytes(8 << 20).open().unwrap();
+    (0..4).for_each(|_| _ = log.append(&batch).unwrap());
+    let options = ringwal::ConsumerOptions::new().start(ringwal::Seq::new(2000));
+    let options = options.idle_max(Some(std::time::Duration::from_hours(1)));
+    log.close().unwrap();
+    let [one, five] = [&["a"][..], &["b", "c", "d", "e"]].map(|names| {
+        names.iter().for_each(|it| Log::builder(&dir).consumers().set(it, options).unwrap());
+        // The cursors are then from an earlier epoch.
+        Log::open(&dir).unwrap().close().unwrap();
+        bytes_read("stat", &dir)
+    });
+    assert!(five < one + BATCH_BYTES, "{one} and {five} bytes");
+}
+
+#[test]
 fn a_command_that_needs_a_few_records_reads_a_few_segments() {
     if !can_count("a_command_that_needs_a_few_records_reads_a_few_segments") {
         return;

@@ -23,6 +23,15 @@ pub(crate) fn status(info: &ConsumerInfo) -> &'static str {
     }
 }
 
+/// A consumer of a replica's leader has the status that it would have after a promotion.
+pub(crate) fn status_of(info: &ConsumerInfo, is_of_leader: bool) -> &'static str {
+    match info.error {
+        // The replica may simply have yet to receive its records.
+        Some(Error::Diverged { .. }) if is_of_leader && info.lag_records == 0 => "ahead",
+        _ => status(info),
+    }
+}
+
 /// The cause and the next step, unless the status is `ok`.
 pub(crate) fn problem(info: &ConsumerInfo) -> Option<String> {
     let has_own_limit = info.lag_bytes_max.is_some() || info.idle_max.is_some();

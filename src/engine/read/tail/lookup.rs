@@ -6,11 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::engine::catalog::state_watch::StateWatch;
+use crate::engine::for_readers::sparse_index::Neighbours;
 use crate::engine::read::tail::Tail;
 use crate::engine::read::tail::proof::watch_state;
 use crate::engine::read::tail::source::{Source, Span, left_in_process};
 use crate::engine::record::Record;
 use crate::error::{Error, Result};
+use crate::format::BatchHeader;
 use crate::io::Storage;
 use crate::segment::end::Measure;
 use crate::seq::Seq;
@@ -102,6 +104,28 @@ impl Tail {
             Some(Err(Error::Truncated { .. })) => Ok(None),
             read => read.transpose(),
         }
+    }
+
+    /// The time of the record that [`record_at`](Self::record_at) would return. It is only for
+    /// reports, because it comes from a header that is not verified: that would read the batch.
+    pub(crate) fn time_at(&self, seq: Seq) -> Result<Option<u64>> {
+        match self.find_header(seq) {
+            Some(header) => Ok(Some(header.time_nanos)),
+            // A read tells why the search has failed, or gets past that.
+            None => Ok(self.record_at(seq)?.map(|record| record.time_nanos())),
+        }
+    }
+
+    fn find_header(&self, seq: Seq) -> Option<BatchHeader> {
+        if !(self.source.first_seq()..=self.written_seq()).contains(&seq) {
+            return None;
+        }
+        let reader = self.source.reader(seq);
+        let segment = reader.open_segment().ok()?;
+        let (found, _) = reader.search(&segment, Neighbours::default(), seq.get()).ok()??;
+        // The file may have been recycled meanwhile.
+        reader.check_live(segment.info.first_seq).ok()?;
+        found.header
     }
 
     /// Like [`record_at`](Self::record_at), for those of `seqs` that the log has.

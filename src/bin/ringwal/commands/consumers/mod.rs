@@ -178,10 +178,12 @@ fn run_on(args: &ConsumersArgs, shard: ShardId, named: Option<ShardId>) -> Resul
             json_line(object, named)
         }
         Some(name) => format!("removed consumer {name}\n"),
-        None if own.len() + of_leader.len() == 0 => "the log has no consumers\n".to_owned(),
         None => {
-            let disk = changed.is_none().then(|| format!("disk:      {}\n", health.show_disk()));
-            Vec::from_iter(own.chain(of_leader).map(|it| it.to_string()).chain(disk)).join("\n")
+            let entries = Vec::from_iter(own.chain(of_leader).map(|it| it.to_string()));
+            match changed {
+                Some(_) => entries.concat(),
+                None => show::page(entries, &health, &args.dir),
+            }
         }
     })?;
     Ok(listed.iter().all(|info| info.error.is_none()))

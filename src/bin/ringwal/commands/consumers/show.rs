@@ -1,15 +1,32 @@
-//! Formats a consumer as text and as JSON.
+//! Formats the consumers as text and as JSON.
 
 use std::fmt;
+use std::path::Path;
 
 use indicatif::{BinaryBytes, HumanDuration};
 use ringwal::cli_support::time;
 use ringwal::{ConsumerInfo, Error};
 use serde_json::{Value, json};
 
-use crate::output::consumers::{problem, status};
+use crate::output::consumers::{problem, status_of};
 use crate::output::health::{Consumer, Health};
 use crate::util::text::count;
+
+/// The text of the whole list. What can be freed without a loss comes before the `entries`, whose
+/// advice may give up records.
+pub(super) fn page(mut entries: Vec<String>, health: &Health, dir: &Path) -> String {
+    if entries.is_empty() {
+        entries.push("the log has no consumers\n".to_owned());
+    } else {
+        entries.push(format!("disk:      {}\n", health.show_disk()));
+    }
+    let spool = health.show_spool().map(|it| format!("spool:     {it}\n"));
+    let freeable = health.show_freeable(dir).map(|it| format!("to free:   {it}\n"));
+    if spool.is_some() || freeable.is_some() {
+        entries.insert(0, spool.into_iter().chain(freeable).collect());
+    }
+    entries.join("\n")
+}
 
 /// One consumer of the list.
 pub(super) struct Entry<'a> {
@@ -22,18 +39,16 @@ impl<'a> Entry<'a> {
     pub(super) fn new(info: &'a ConsumerInfo, health: &Health, is_of_leader: bool) -> Entry<'a> {
         let all = if is_of_leader { &health.of_leader } else { &health.consumers };
         let seen = all.iter().flatten().find(|it| it.activity.name == info.name);
-        Entry { info, seen: seen.cloned().unwrap_or_default(), is_of_leader }
+        let mut seen = seen.cloned().unwrap_or_default();
+        // Only `info` comes from a look at the records.
+        if matches!(info.error, Some(Error::Corrupt(_))) {
+            seen.activity.lag = None;
+        }
+        Entry { info, seen, is_of_leader }
     }
 
-    /// A consumer of the leader has the status that it would have after a promotion.
     fn status(&self) -> &'static str {
-        match self.info.error {
-            // The replica may simply have yet to receive its records.
-            Some(Error::Diverged { .. }) if self.is_of_leader && self.info.lag_records == 0 => {
-                "ahead"
-            }
-            _ => status(self.info),
-        }
+        status_of(self.info, self.is_of_leader)
     }
 
     pub(super) fn to_json(&self) -> Value {

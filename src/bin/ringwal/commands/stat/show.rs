@@ -13,7 +13,7 @@ use crate::output::advice::log_arguments;
 use crate::output::health::{Consumer, Health};
 use crate::output::json::{exact, kind_name};
 use crate::output::machine::MachineStats;
-use crate::util::text::{count, span};
+use crate::util::text::span;
 
 /// With more segments than this, only the first and last ones are listed.
 const LISTED_MAX: usize = 12;
@@ -152,21 +152,22 @@ impl Page<'_> {
         if stats.is_state_lost || !stats.missing().is_empty() {
             return writeln!(f, "to free:    nothing, as long as something is missing");
         }
-        let covered = stats.checkpoint.as_ref().map(|last| last.seq.next());
-        match covered.map(|seq| (seq, stats.freed_before(seq))) {
-            Some((seq, freed)) if freed.segments > 0 => writeln!(
-                f,
-                "to free:    {}, {}, covered by the checkpoint; run: \
-                 ringwal truncate {dir} --before {seq}",
-                count(freed.segments as u64, "segment"),
-                BinaryBytes(freed.bytes)
-            ),
-            _ => writeln!(f, "to free:    nothing; no segment is covered by a checkpoint"),
+        let space = &self.health.disk;
+        match self.health.show_freeable(self.dir) {
+            Some(freeable) => writeln!(f, "to free:    {freeable}"),
+            None if space.freeable.is_none() => writeln!(f, "to free:    unknown"),
+            None if space.spool.is_some() => {
+                writeln!(f, "to free:    nothing; the spool can free no segment yet")
+            }
+            None => writeln!(f, "to free:    nothing; no segment is covered by a checkpoint"),
         }
     }
 
     fn fmt_health(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let health = &self.health;
+        if let Some(spool) = health.show_spool() {
+            writeln!(f, "spool:      {spool}")?;
+        }
         writeln!(f, "disk:       {}", health.show_disk())?;
         for (consumers, is_of_leader) in [(&health.consumers, false), (&health.of_leader, true)] {
             let whose = if is_of_leader { " (of the leader)" } else { "" };
@@ -177,9 +178,9 @@ impl Page<'_> {
             for it in consumers {
                 let name = &it.activity.name;
                 let lag = it.show_lag(is_of_leader).unwrap_or_else(|| {
-                    let cause = match it.activity.failure {
-                        Some(_) => "its cursor or its next record cannot be read",
-                        None => "lost or diverged",
+                    let cause = match it.status(is_of_leader) {
+                        Some("lost" | "diverged" | "ahead") => "lost or diverged",
+                        _ => "its cursor or its next record cannot be read",
                     };
                     format!("{cause}; see `ringwal consumers {}`", log_arguments(self.dir))
                 });
@@ -248,7 +249,9 @@ pub(super) fn to_json(
 ) -> String {
     let checkpoint = stats.checkpoint.as_ref();
     let (first_nanos, last_nanos) = times(stats);
-    let list = |all: &Vec<Consumer>| all.iter().map(consumer_to_json).collect::<Vec<_>>();
+    let list = |all: &[Consumer], is_of_leader| {
+        Vec::from_iter(all.iter().map(|it| consumer_to_json(it, is_of_leader)))
+    };
     let mut value = json!({
         "kind": stats.kind.and_then(kind_name),
         "writer_pid": writer,
@@ -265,8 +268,8 @@ pub(super) fn to_json(
         }),
         "machine": machine.map(|machine| machine.to_json()),
         "held_by": holder.map(|(name, _)| name),
-        "consumers": health.consumers.as_ref().map(list),
-        "leader_consumers": health.of_leader.as_ref().map(list),
+        "consumers": health.consumers.as_ref().map(|all| list(all, false)),
+        "leader_consumers": health.of_leader.as_ref().map(|all| list(all, true)),
         "closed": stats.is_closed,
         "replica": stats.is_replica,
         "incomplete": stats.is_incomplete,
@@ -285,8 +288,9 @@ pub(super) fn to_json(
     format!("{}\n", exact(value))
 }
 
-fn consumer_to_json(consumer: &Consumer) -> Value {
-    let mut object = json!({ "name": consumer.activity.name });
+fn consumer_to_json(consumer: &Consumer, is_of_leader: bool) -> Value {
+    let status = consumer.status(is_of_leader);
+    let mut object = json!({ "name": consumer.activity.name, "status": status });
     consumer.add_to(&mut object);
     object
 }
