@@ -249,7 +249,7 @@ impl<'a> Admission<'a> {
         poll_fn(|context| {
             // Cloning a waker runs user code, so do it before the queue is locked.
             let waker = context.waker().clone();
-            match self.attempt(payload, false)? {
+            match self.attempt_slowly(payload, false)? {
                 Attempted::Taken(admitted) => Poll::Ready(Ok(self.submit(admitted))),
                 Attempted::NotYet(queued) => {
                     drop(queued.wake_by(waker));
