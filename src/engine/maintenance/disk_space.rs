@@ -1,4 +1,4 @@
-//! Whether a log has space for its next segment, and what it can free, as another process can tell.
+//! Whether a log has space for its next segment, and what it can free, as another process sees it.
 //!
 //! This lists the directory, and opens the spares and the last two segments. Only in a spool or a
 //! log with a checkpoint does it measure the other segments and read the cursors.
@@ -38,7 +38,7 @@ pub struct DiskSpace {
     pub freeable: Option<Freeable>,
     /// `None` unless the log is a spool.
     pub spool: Option<SpoolSpace>,
-    /// Why the last two are not fully known, if that is for a failure.
+    /// Why `freeable` or `spool` is not fully known, if that is for a failure.
     pub failure: Option<Error>,
 }
 
@@ -209,7 +209,7 @@ impl Files {
     }
 
     /// What a spool counts against its limit once it has freed the segments before `first_kept`.
-    /// The spares do not count: a ready one is the next segment, and the others give way to it.
+    /// The spares do not count: a ready one is the next segment, and the others are reused for it.
     fn kept_bytes(&self, first_kept: Seq) -> Result<u64> {
         let block_bytes = self.storage.block_bytes().max(BLOCK_BYTES);
         let mut bytes = 0;

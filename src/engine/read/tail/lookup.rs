@@ -111,7 +111,7 @@ impl Tail {
     pub(crate) fn time_at(&self, seq: Seq) -> Result<Option<u64>> {
         match self.find_header(seq) {
             Some(header) => Ok(Some(header.time_nanos)),
-            // A read tells why the search has failed, or gets past that.
+            // A read reports why the search has failed, or succeeds without it.
             None => Ok(self.record_at(seq)?.map(|record| record.time_nanos())),
         }
     }

@@ -40,7 +40,7 @@ impl<'a> Entry<'a> {
         let all = if is_of_leader { &health.of_leader } else { &health.consumers };
         let seen = all.iter().flatten().find(|it| it.activity.name == info.name);
         let mut seen = seen.cloned().unwrap_or_default();
-        // Only `info` comes from a look at the records.
+        // The lag comes from a batch header, and only `info` has verified the batch.
         if matches!(info.error, Some(Error::Corrupt(_))) {
             seen.activity.lag = None;
         }

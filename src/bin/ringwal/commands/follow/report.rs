@@ -50,7 +50,7 @@ impl Report {
         self.print(progress, Some(progress.lag_records()));
     }
 
-    /// Prints the last `progress` of a session that has failed. The leader may go on writing, so
+    /// Prints the last `progress` of a session that has failed. The leader may still write, so
     /// the lag is unknown until the next session reports it.
     pub(super) fn show_interrupted(&mut self, progress: Progress) {
         self.last = None;
