@@ -13,7 +13,7 @@
 //! | `emergency` | restores the emergency segments, and seals a segment to free space for copies |
 //! | `scrub` | verifies a log from the disk, at a limited rate |
 //! | `stats` | statistics from the batch headers |
-//! | `disk_space` | whether the next segment fits, for the command |
+//! | `disk_space` | whether the next segment fits, and what can be freed, for the command |
 //! | `inspect` | finds one batch, and summarizes the records, for the command |
 
 mod blocking;
