@@ -12,6 +12,9 @@
 //! 5. The owner may *show* a later position in `consumer-NAME.ack`, as one slot that is not synced.
 //!    That slot has the generation and the time of the cursor that it extends, and is void beside
 //!    any other. Only a wait for the copy reads it, so it frees nothing and proves nothing.
+//! 6. An owner replaces a lock file or a cursor file that it may only read, while it has that file
+//!    locked. A consumer may run as a user who cannot write to the files that the service makes for
+//!    it, as in a restore or a promotion.
 
 use std::collections::{BTreeMap, HashSet};
 use std::io::ErrorKind;
@@ -168,6 +171,16 @@ impl CursorDir {
         open_cursor(&*self.storage, &self.kind.name(self.shard, name), access)
     }
 
+    /// Opens a cursor file for its owner, and returns whether that may only read it: invariant 6.
+    fn open_to_own(&self, name: &str) -> Result<(Box<dyn StorageFile>, bool)> {
+        match self.open(name, Access::Write) {
+            Err(error) if error.has_kind(ErrorKind::PermissionDenied) => {
+                Ok((self.open(name, Access::Read)?, true))
+            }
+            opened => Ok((opened?, false)),
+        }
+    }
+
     /// The current cursor, and its slot.
     fn read(&self, name: &str, file: &dyn StorageFile) -> Result<(Cursor, usize)> {
         // The advice for any other file would send the operator to a repair, which mends no cursor.
@@ -215,7 +228,7 @@ impl CursorDir {
 
     /// Whether an owner is known to have the consumer's cursor file locked: invariant 3.
     pub(super) fn is_locked(&self, name: &str) -> bool {
-        let locked = self.open(name, Access::Write).and_then(|file| file.lock());
+        let locked = self.open_to_own(name).and_then(|(file, _)| file.lock());
         matches!(locked, Err(Error::Locked { .. }))
     }
 
@@ -226,25 +239,42 @@ impl CursorDir {
             Error::Locked { pid, .. } => ConsumerError::InUse { name: name.clone(), pid }.into(),
             error => error,
         };
-        let lock = self.storage.lock(&ConsumerFile::Lock.name(self.shard, &name));
-        let lock = lock.map_err(in_use)?;
+        let lock = self.take_lock(&ConsumerFile::Lock.name(self.shard, &name)).map_err(in_use)?;
         lock.sign()?;
         let opened = self.unlocked(&name)?;
         let file_lock = opened.file.as_ref().map(|file| file.lock()).transpose().map_err(in_use)?;
         Ok(CursorFile { file_lock: file_lock.flatten(), lock: Some(lock), ..opened })
     }
 
+    /// Locks the lock file `file_name`, or a new one in its place: invariant 6.
+    fn take_lock(&self, file_name: &str) -> Result<Box<dyn LockGuard>> {
+        let denied = match self.storage.lock(file_name) {
+            Err(error) if error.has_kind(ErrorKind::PermissionDenied) => error,
+            locked => return locked,
+        };
+        match self.storage.open(file_name, Access::Read).and_then(|old| old.lock()) {
+            // The old file stays locked until the new one exists. Otherwise a process that has just
+            // opened it could lock it, and would not notice that it has lost its name.
+            Ok(Some(_held)) if self.storage.remove(file_name).is_ok() => {
+                self.storage.lock(file_name)
+            }
+            Err(in_use @ Error::Locked { .. }) => Err(in_use),
+            _ => Err(denied),
+        }
+    }
+
     /// Opens a cursor that no other process can write, such as the leader's. It need not exist.
     pub(super) fn unlocked(&self, name: &str) -> Result<CursorFile> {
-        let file = match self.open(name, Access::Write) {
-            Err(error) if error.is_missing() => None,
-            opened => Some(opened?),
+        let (file, is_read_only) = match self.open_to_own(name) {
+            Err(error) if error.is_missing() => (None, false),
+            opened => opened.map(|(file, is_read_only)| (Some(file), is_read_only))?,
         };
         let ack_name = ConsumerFile::Ack.name(self.shard, name);
         Ok(CursorFile {
             dir: self.clone(),
             name: name.to_owned(),
             file,
+            is_read_only,
             current: None,
             slot: 0,
             ack: UnsyncedFile::new(Arc::clone(&self.storage), ack_name),
@@ -261,6 +291,8 @@ pub(super) struct CursorFile {
     name: String,
     /// `None` until the first write, if the consumer is new or its cursor has vanished.
     file: Option<Box<dyn StorageFile>>,
+    /// The next write must replace `file`: invariant 6.
+    is_read_only: bool,
     current: Option<Cursor>,
     /// The slot that is known to be durable.
     slot: usize,
@@ -284,8 +316,9 @@ impl CursorFile {
         let (cursor, slot) = self.dir.read(&self.name, &Uncached(&**file))?;
         self.current = Some(cursor);
         self.slot = slot;
-        if cached != cursor {
-            // Other processes would go on seeing the position of a failed commit.
+        // Other processes would go on seeing the position of a failed commit. And an owner that
+        // cannot replace its file must learn that before it processes any record.
+        if cached != cursor || self.is_read_only {
             self.write(cursor)?;
         }
         self.mark_created()?;
@@ -323,6 +356,9 @@ impl CursorFile {
             "a consumer is locked before its cursor is written"
         );
         let cursor = Cursor { generation: self.current().generation.saturating_add(1), ..cursor };
+        if std::mem::take(&mut self.is_read_only) {
+            self.file = None;
+        }
         let Some(file) = &self.file else { return self.create(cursor) };
         let bytes = cursor.encode();
         let slot = 1 - self.slot;

@@ -1,6 +1,8 @@
 //! Copies are no more accessible than their source, and root never locks the owner out.
 
 #[cfg(target_os = "linux")]
+mod consumers;
+#[cfg(target_os = "linux")]
 mod users;
 
 use std::fs::{self, File, Permissions};

@@ -7,16 +7,17 @@ use support::rights::{Case, SHARED, Site, cases};
 
 use crate::command::{assert_exit, damage_the_middle, stderr};
 
-const APPEND: &str = "seq 101 105 | ringwal append log --window 1 --segment-bytes 256KiB";
+pub(super) const APPEND: &str =
+    "seq 101 105 | ringwal append log --window 1 --segment-bytes 256KiB";
 /// A command after these words finds no access control lists on its file system.
-const WITHOUT_LISTS: &str = "strace -f -o /dev/null -e trace=getxattr,fsetxattr \
+pub(super) const WITHOUT_LISTS: &str = "strace -f -o /dev/null -e trace=getxattr,fsetxattr \
                              -e inject=getxattr,fsetxattr:error=EOPNOTSUPP";
 
-fn site(test: &str) -> Option<Site> {
+pub(super) fn site(test: &str) -> Option<Site> {
     Site::new(env!("CARGO_BIN_EXE_ringwal"), test)
 }
 
-fn site_with_strace(test: &str) -> Option<Site> {
+pub(super) fn site_with_strace(test: &str) -> Option<Site> {
     let site = site(test)?;
     if site.run(Service, 0o022, "strace -o /dev/null true").status.success() {
         return Some(site);
@@ -26,7 +27,7 @@ fn site_with_strace(test: &str) -> Option<Site> {
 }
 
 /// Makes `log`, which is shared in this way.
-fn begin(site: &Site, sharing: &'static str) {
+pub(super) fn begin(site: &Site, sharing: &'static str) {
     site.clear();
     site.must(Root, 0o022, APPEND);
     site.share("log", Case { user: Root, umask: 0o022, sharing });

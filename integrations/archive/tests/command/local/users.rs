@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use ringwal::Log;
 use ringwal::wal::{WalConfig, WalHandle};
-use support::rights::User::{Operator, Root, Service};
+use support::rights::User::{Colleague, Operator, Root, Service};
 use support::rights::{Case, SHARED, Site, User, cases};
 
 use crate::fixture::{PROGRAM, Running};
@@ -61,6 +61,17 @@ fn the_service_can_open_each_file_that_joins_its_log_or_its_archive_and_nobody_n
         follow(&site, case.user, case.umask, "log --start-anew");
         check("--start-anew");
     }
+}
+
+#[test]
+fn an_archiver_that_can_only_read_the_log_continues_after_the_service_has_restored_it() {
+    let Some(site) = Site::new(PROGRAM, "an_archiver_that_can_only_read_the_log") else { return };
+    begin(&site, Case { sharing: "chmod g+r $1/*; chmod 770 $1", ..PRIVATE });
+    site.must(Colleague, 0o022, &format!("{RUN}; chmod -R g+rX archive"));
+    site.must(Service, 0o022, &format!("{RESTORE} log --replace"));
+    append(&site);
+    site.must(Colleague, 0o022, &format!("{RUN} --take-over; {RESTORE} restored"));
+    assert_eq!(Log::builder(site.path("restored")).read_only().unwrap().count(), 2);
 }
 
 #[test]
