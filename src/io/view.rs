@@ -55,6 +55,24 @@ impl<F: Deref<Target = dyn StorageFile> + Send + Sync + Debug> FileView for Unca
     fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.0.read_uncached_at(buf, offset)
     }
+
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.read(buf, offset)
+    }
+}
+
+/// A directory whose files are all [`Uncached`].
+#[derive(Debug)]
+pub(crate) struct UncachedStorage(pub(crate) Arc<dyn Storage>);
+
+impl StorageView for UncachedStorage {
+    fn inner(&self) -> &dyn Storage {
+        &*self.0
+    }
+
+    fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
+        Ok(Box::new(Uncached(self.0.open(name, Access::Read)?)))
+    }
 }
 
 #[warn(clippy::missing_trait_methods)]

@@ -29,7 +29,7 @@ fn overwrite(image: &OsStr, offsets: &[u64], bytes: &[u8]) {
     }
 }
 
-/// Damages a cached log on the disk. A scrub, each kind of open and a small read must notice.
+/// Damages a cached log on the disk. Every check, each kind of open and a small read must notice.
 fn damage_is_found(dir: &Path, options: &str, is_mapped: bool) {
     remount(options);
     // The larger segment is read ahead, and its damage lies in a later piece.
@@ -45,14 +45,17 @@ fn damage_is_found(dir: &Path, options: &str, is_mapped: bool) {
         drop(log);
         let segment = &segments(&dir)[0];
         let image = std::env::var_os("IMAGE").unwrap();
-        for check in ["scrub", "open", "fast open", "range"] {
+        for check in ["verify", "repair", "scrub", "open", "fast open", "range"] {
             // This also empties the journal, which keeps its pages in the cache.
             remount(options);
             let bytes = fs::read(segment).unwrap().len();
             let _mapping = is_mapped.then(|| resource::Mapping::new(segment, bytes));
+            let cached_pages = resource::cached_pages(segment).unwrap_or(0);
             let offsets = find(&image, &mark);
             overwrite(&image, &offsets, b"????");
             let outcome = match check {
+                "verify" => builder().verify().map(|found| found.corruption.is_some()),
+                "repair" => builder().begin_repair(true, &|_, _| ()).map(|it| it.lost().is_some()),
                 "scrub" => {
                     builder().scrub(u64::MAX, |_| ()).map(|found| found.corruption.is_some())
                 }
@@ -69,6 +72,10 @@ fn damage_is_found(dir: &Path, options: &str, is_mapped: bool) {
             let is_found =
                 matches!(outcome, Ok(true) | Err(Error::Corrupt(_) | Error::Io { op: "read", .. }));
             assert!(is_found, "{check} of {bytes} bytes: {outcome:?}");
+            if ["verify", "repair", "scrub"].contains(&check) && options == "loop" {
+                let pages = resource::cached_pages(segment).unwrap_or(u64::MAX);
+                assert!(pages >= cached_pages, "{check} has left {pages} of {cached_pages} pages");
+            }
             overwrite(&image, &offsets, &mark);
         }
     }
@@ -88,6 +95,11 @@ fn on_disk(test: &str, make: &str, options: &str, is_mapped: bool) {
 #[test]
 fn mapped_pages_hide_no_damage_on_btrfs() {
     on_disk("mapped_pages_hide_no_damage_on_btrfs", BTRFS, "loop", true);
+}
+
+#[test]
+fn a_check_reads_the_disk_and_keeps_the_cache_on_btrfs() {
+    on_disk("a_check_reads_the_disk_and_keeps_the_cache_on_btrfs", BTRFS, "loop", false);
 }
 
 #[test]

@@ -1,6 +1,6 @@
-//! Scrubbing: verifies a log from the disk instead of the page cache, at a limited rate.
+//! Verifies a log from the disk, because a good copy in the page cache would hide damage.
 //!
-//! It is an ordinary verification through a [`Storage`] that paces every read.
+//! A scrub is a verification through a [`Storage`] that paces every read.
 //!
 //! Threading: one thread, which sleeps between reads.
 
@@ -9,18 +9,47 @@ use std::time::{Duration, Instant};
 
 use crate::engine::options::{Builder, between};
 use crate::engine::recovery::Recovery;
+use crate::engine::recovery::same_log::SameLog;
 use crate::error::Result;
-use crate::io::{FileView, StdStorage, Storage, StorageFile, StorageView};
+use crate::io::{FileView, StdStorage, Storage, StorageFile, StorageView, UncachedStorage};
 use crate::sync::plain::Mutex;
 
 /// The lowest rate, in bytes per second.
 const RATE_MIN: u64 = 64 << 10;
 
 impl Builder {
-    /// Like [`verify_telling`](Self::verify_telling), but reads at most `bytes_per_second`, and
-    /// from the disk. Use it to find damage in segments that nobody reads, while the log is in use.
+    /// Verifies the whole log and reports what opening it would find. Changes nothing and takes no
+    /// lock. Corruption is returned in the report, not as an error.
     ///
-    /// On [some systems](crate::manual::file_systems#caches), a cached copy can still hide damage.
+    /// It reads the disk, and not the page cache, [where the system allows
+    /// that](crate::manual::file_systems#caches).
+    ///
+    /// While the log is being written, its tail may appear torn. Corruption is reported only if a
+    /// second scan confirms it.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::NotALog`](crate::Error::NotALog),
+    /// [`Error::UnsupportedVersion`](crate::Error::UnsupportedVersion),
+    /// [`Error::Io`](crate::Error::Io).
+    pub fn verify(self) -> Result<Recovery> {
+        self.verify_telling(|_| ())
+    }
+
+    /// Like [`verify`](Self::verify), with a progress callback. `on_bytes` receives the size of
+    /// each batch. A second scan reports the batches again.
+    ///
+    /// # Errors
+    ///
+    /// As [`verify`](Self::verify).
+    #[doc(alias = "verify_with_progress")]
+    pub fn verify_telling(self, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
+        let disk = self.disk()?;
+        self.verify_on(&disk, &mut on_bytes)
+    }
+
+    /// Like [`verify_telling`](Self::verify_telling), but reads at most `bytes_per_second`. Use it
+    /// to find damage in segments that nobody reads, while the log is in use.
     ///
     /// The scan starts again if a truncation overtakes it, so the rate should exceed the rate of
     /// appends.
@@ -42,8 +71,13 @@ impl Builder {
     pub fn scrub(self, bytes_per_second: u64, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
         between("rate", bytes_per_second, RATE_MIN..=u64::MAX)?;
         let pace = Arc::new(Mutex::new(Pace { bytes_per_second, due: Instant::now() }));
-        let storage = PacedStorage { storage: StdStorage::new(&self.options.dir), pace };
+        let storage = PacedStorage { storage: self.disk()?, pace };
         self.verify_on(&storage, &mut on_bytes)
+    }
+
+    fn disk(&self) -> Result<UncachedStorage> {
+        let storage = Arc::new(StdStorage::new(&self.options.dir).for_one_pass());
+        Ok(UncachedStorage(SameLog::of(storage, self.options.shard)?))
     }
 }
 
@@ -65,7 +99,7 @@ impl Pace {
 
 #[derive(Debug)]
 struct PacedStorage {
-    storage: StdStorage,
+    storage: UncachedStorage,
     pace: Arc<Mutex<Pace>>,
 }
 
@@ -75,7 +109,7 @@ impl StorageView for PacedStorage {
     }
 
     fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
-        let file = self.storage.open_for_one_pass(name)?;
+        let file = self.storage.open_to_read(name)?;
         Ok(Box::new(PacedFile { file, pace: Arc::clone(&self.pace) }))
     }
 }
@@ -99,7 +133,7 @@ impl FileView for PacedFile {
             #[allow(clippy::disallowed_methods, reason = "a rate limit waits for time itself")]
             std::thread::sleep(due.saturating_duration_since(Instant::now()));
             let start = Instant::now();
-            let read = self.file.read_uncached_at(piece, offset + done as u64)?;
+            let read = self.file.read_at(piece, offset + done as u64)?;
             self.pace.lock().add(start, read);
             done += read;
             if read < piece.len() {
@@ -107,6 +141,10 @@ impl FileView for PacedFile {
             }
         }
         Ok(done)
+    }
+
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        self.read(buf, offset)
     }
 }
 

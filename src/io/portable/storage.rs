@@ -67,6 +67,8 @@ pub struct StdStorage {
     ballast_lock: BallastLock,
     /// See [`with_names`](Self::with_names).
     names: Option<Mutex<BTreeSet<String>>>,
+    /// See [`for_one_pass`](Self::for_one_pass).
+    is_for_one_pass: bool,
 }
 
 impl StdStorage {
@@ -89,6 +91,7 @@ impl StdStorage {
             listing: OnceLock::new(),
             first_lock: Mutex::default(),
             names: None,
+            is_for_one_pass: false,
         }
     }
 
@@ -136,12 +139,11 @@ impl StdStorage {
         self.dir.entry(name).is_ok_and(|entry| !entry.is_file)
     }
 
-    /// Opens a file for one pass of [uncached reads](StorageFile::read_uncached_at), which share
-    /// one eviction. Bytes that are written during the pass may come from the cache.
-    pub(crate) fn open_for_one_pass(&self, name: &str) -> Result<Box<dyn StorageFile>> {
-        let mut file = self.open_file(name, Access::Read)?;
-        file.one_eviction = Some(std::sync::Once::new());
-        Ok(Box::new(file))
+    /// Opens each file for one pass of [uncached reads](StorageFile::read_uncached_at), which share
+    /// at most one eviction. Bytes that are written during the pass may come from the cache.
+    pub(crate) fn for_one_pass(mut self) -> StdStorage {
+        self.is_for_one_pass = true;
+        self
     }
 
     /// Opens a file in a mode that may create it. Returns it with its length.
@@ -162,7 +164,9 @@ impl StdStorage {
         if is_new {
             self.note_created(name);
         }
-        Ok(StdFile::new(file, self.dir.clone(), name, bytes, is_new))
+        let mut file = StdFile::new(file, self.dir.clone(), name, bytes, is_new);
+        file.one_eviction = self.is_for_one_pass.then(std::sync::Once::new);
+        Ok(file)
     }
 
     /// Moves a lock that was just taken to a file that no other directory shares.

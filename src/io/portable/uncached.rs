@@ -7,7 +7,10 @@
 //! 1. Reads are aligned as the file system asks, or else to its blocks and to pages.
 //! 2. Unless `statx` confirms direct I/O for the file, the range is evicted first. The manual says
 //!    [where neither is sure](crate::manual::file_systems#caches).
-//! 3. A read of any size needs memory for one piece.
+//! 3. A pass over a whole log would empty the cache of a running service in that way, because btrfs
+//!    confirms nothing. So it evicts only once the device has delivered less than a read returned.
+//!    The reads then go through the cache, and fill it again.
+//! 4. A read of any size needs memory for one piece.
 //!
 //! Threading: any thread. Nothing is kept between two calls, so the file may be a live segment.
 
@@ -25,11 +28,13 @@ const PIECE_BYTES: usize = 1 << 20;
 const BLOCK_BYTES_MAX: u64 = 64 << 10;
 
 /// Reads `file` from the disk. `direct` is the same file with `O_DIRECT`, unless that was refused.
-/// `evict` removes the range from the cache. The count is short only at the end of the file.
+/// `evict` removes the range from the cache, and `keeps_cache` selects invariant 3. The count is
+/// short only at the end of the file.
 pub(super) fn read_uncached(
     file: &File,
     direct: Option<&File>,
     evict: impl Fn(),
+    keeps_cache: bool,
     buf: &mut [u8],
     offset: u64,
 ) -> io::Result<usize> {
@@ -39,6 +44,13 @@ pub(super) fn read_uncached(
             // The file system may serve the read through the cache, as btrfs does for compressed
             // data. A bad block that it reads ahead would then fail this read too.
             sys::stop_read_ahead(direct);
+            if keeps_cache {
+                match read_from_device(direct, unit, buf, offset) {
+                    Ok(Some(len)) => return Ok(len),
+                    Err(error) if error.raw_os_error() != Some(libc::EINVAL) => return Err(error),
+                    Ok(None) | Err(_) => {}
+                }
+            }
             evict();
         }
         match read_in_pieces(direct, unit, buf, offset) {
@@ -48,6 +60,21 @@ pub(super) fn read_uncached(
     }
     evict();
     read_at(file, buf, offset)
+}
+
+/// The count of a direct read, if the device has delivered at least as much meanwhile.
+fn read_from_device(
+    direct: &File,
+    unit: usize,
+    buf: &mut [u8],
+    offset: u64,
+) -> io::Result<Option<usize>> {
+    let before = sys::device_bytes_read();
+    let len = read_in_pieces(direct, unit, buf, offset)?;
+    // Holes and preallocated blocks read as zeros without the device.
+    let stored = buf[..len].chunks(BUF_ALIGN).filter(|block| block.iter().any(|&byte| byte != 0));
+    let stored_bytes: usize = stored.map(<[u8]>::len).sum();
+    Ok((sys::device_bytes_read() >= before + stored_bytes as u64).then_some(len))
 }
 
 /// What the file system says about the direct reads of a file.
@@ -131,7 +158,9 @@ mod tests {
                         assert!(buf[..found] == *expected, "{len} bytes at {at} of {end}");
                     };
                     check(&|buf| file.read_uncached_at(buf, at as u64).unwrap());
-                    check(&|buf| read_uncached(&plain, None, || (), buf, at as u64).unwrap());
+                    check(&|buf| {
+                        read_uncached(&plain, None, || (), false, buf, at as u64).unwrap()
+                    });
                     check(&|buf| read_in_pieces(&plain, 64 << 10, buf, at as u64).unwrap());
                 }
             }

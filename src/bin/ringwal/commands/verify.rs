@@ -43,9 +43,8 @@ pub(crate) struct VerifyArgs {
     /// Print the report, or the reason why there is none, as one JSON object for each shard.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Read at most this many bytes per second (64KiB or more), past the page cache where the
-    /// system allows it. This checks every record, but not the indexes of streams or the numbers of
-    /// commands.
+    /// Read at most this many bytes per second (64KiB or more). This checks every record, but not
+    /// the indexes of streams or the numbers of commands.
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     pub(crate) rate: Option<u64>,
     /// Check only this shard [default: every shard].

@@ -60,7 +60,7 @@ fn is_retry(line: &str) -> bool {
 /// Whether a line depends on the schedule or on probes: it says how records were written, or how
 /// far an archiver had come when its start was reported.
 fn is_about_speed(line: &str) -> bool {
-    ["backend:", "commits:", "pinning:", "ringwal-archive: archiving to"]
+    ["backend:", "commits:", "pinning:", "took:", "ringwal-archive: archiving to"]
         .iter()
         .any(|label| line.starts_with(label))
 }

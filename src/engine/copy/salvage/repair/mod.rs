@@ -53,7 +53,7 @@ use crate::engine::recovery::{self, RecoveryOptions, RecoveryPolicy, Skip, list,
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::{History, Lineage, State};
-use crate::io::{Access, StdStorage, Storage, UNSHARE_SUFFIX};
+use crate::io::{StdStorage, Storage, UNSHARE_SUFFIX, UncachedStorage};
 use crate::segment::name::{has_log, incomplete_name, parse_segment, replica_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -152,7 +152,7 @@ impl Builder {
     /// the commands.
     #[doc(hidden)]
     pub fn begin_repair(self, is_dry_run: bool, on_search: OnSearch<'_>) -> Result<Repairing> {
-        let storage = Arc::new(StdStorage::new(log_dir(&self.options.dir)));
+        let storage = Arc::new(StdStorage::new(log_dir(&self.options.dir)).for_one_pass());
         Repairing::begin(storage, self.options, is_dry_run, on_search)
     }
 }
@@ -190,7 +190,7 @@ impl Repairing {
     ) -> Result<Self> {
         let shard = options.shard;
         require_log(&*storage, shard)?;
-        let disk = FailingDisk::new(Arc::clone(&storage));
+        let disk = disk_of(&storage);
         let mut repair =
             Repairing { taken: None, storage, options, log: None, bad_slot: None, locks: None };
         let mut view: Arc<dyn Storage> = Arc::new(disk.clone());
@@ -254,7 +254,7 @@ impl Repairing {
     /// The first damage that an open would find if unreadable blocks had zeros, with the advice for
     /// what no copy mends.
     fn verdict(&self, skip: Skip) -> Result<Option<Corruption>> {
-        let disk = FailingDisk::new(Arc::clone(&self.storage));
+        let disk = disk_of(&self.storage);
         let shard = self.options.shard;
         let identity = &Identity { is_replica: true, ..Identity::default() };
         let found = retry_until_stable(&disk, shard, || {
@@ -397,14 +397,7 @@ impl DamagedLog {
         // to repair a lost end in full, and the log would then take nothing from a newer copy.
         let committed_seq = Consumers::of_files(Arc::clone(storage), shard).proven_seq(state)?;
         let committed_seq = committed_seq.min(committed_max);
-        let mut damage = Damage::of(&files, committed_seq, on_search)?;
-        if damage.holes.is_empty() {
-            // A scrub reads past the page cache, which may hide the damage that it has reported.
-            for (_, name) in &files.segments {
-                files.storage.open(name, Access::Read)?.drop_cache();
-            }
-            damage = Damage::of(&files, committed_seq, on_search)?;
-        }
+        let damage = Damage::of(&files, committed_seq, on_search)?;
         // The next open would remove an orphaned copy of a segment, which may have more records.
         let originals = names.iter().filter_map(|name| name.strip_suffix(UNSHARE_SUFFIX));
         let has_orphan = originals.filter_map(|name| parse_segment(shard, name)).any(|segment| {
@@ -419,6 +412,11 @@ impl DamagedLog {
             [replica_name, incomplete_name].iter().any(|it| names.contains(&it(shard)));
         Ok(Some(DamagedLog { files, damage, history, is_replica }))
     }
+}
+
+/// The log as `verify` reads it. The page cache may hide the damage that was reported.
+fn disk_of(storage: &Arc<dyn Storage>) -> FailingDisk {
+    FailingDisk::new(Arc::new(UncachedStorage(Arc::clone(storage))))
 }
 
 fn require_log(storage: &dyn Storage, shard: ShardId) -> Result<()> {
