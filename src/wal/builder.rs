@@ -7,7 +7,7 @@ use std::path::Path;
 use crate::SimDisk;
 use crate::shard::ShardId;
 use crate::wal::dedup::{Bound, DedupWindow, ENTRIES_DEFAULT, ENTRIES_MAX};
-use crate::wal::format::{EVENT_BATCH_BYTES, EVENT_SIZE};
+use crate::wal::format::{EVENT_BATCH_BYTES, EVENT_SIZE, HEADER_SIZE};
 use crate::wal::replay::EventReplay;
 use crate::wal::{LOG_DIR, Opened, WalConfig, WalHandle};
 use crate::{
@@ -52,10 +52,8 @@ impl WalBuilder {
         let mut engine = Log::builder(config.log_dir())
             .batch_bytes(batch_bytes)
             .queue_bytes(QUEUE_BYTES_MIN.max(2 * batch_bytes))
-            .kind(Some(Kind::Events))
-            .recovery(RecoveryPolicy::TolerateTail);
-        // The checkpoint is in `state`. Without it, events would be applied a second time.
-        engine.options.identity.needs_state = true;
+            .kind(Some(Kind::Events));
+        engine.options.identity.tolerates_shortened = true;
         WalBuilder { config, engine, dedup_bound: Bound::Refusing(ENTRIES_DEFAULT) }
     }
 
@@ -76,15 +74,15 @@ impl WalBuilder {
         WalBuilder { dedup_bound: Bound::Refusing(count), ..self }
     }
 
-    /// How opening treats damage to acknowledged events. By default, it cuts off damaged events at
-    /// the end of the log, saves the removed bytes in the log's directory, and reports the loss
-    /// until [`acknowledge_loss`](WalHandle::acknowledge_loss).
+    /// How opening treats damage to acknowledged events. By default, it tolerates only a
+    /// [shortened last segment](crate::manual::events#recovery), and reports the loss until
+    /// [`acknowledge_loss`](WalHandle::acknowledge_loss). [`RecoveryPolicy::Strict`] refuses that
+    /// too.
     ///
-    /// With [`RecoveryPolicy::Strict`], damage is an error and nothing changes.
-    /// [`RecoveryPolicy::TolerateTail`] is like the default, but also opens a log that has lost its
-    /// `state` file. The checkpoint is lost with it, so every event in the log is replayed.
+    /// Use [`RecoveryPolicy::TolerateTail`] for a single open, if no copy can repair the log. It
+    /// also accepts a lost `state` file, which has the checkpoint, and then replays every event.
     pub fn recovery(mut self, policy: RecoveryPolicy) -> WalBuilder {
-        self.engine.options.identity.needs_state = false;
+        self.engine.options.identity.tolerates_shortened = false;
         self.engine(|engine| engine.recovery(policy))
     }
 
@@ -207,6 +205,10 @@ impl WalBuilder {
         if self.config.segment_size != engine.options.segment_bytes {
             engine = engine.segment_bytes(self.config.segment_size);
         }
+        let options = &mut engine.options;
+        let smallest_bytes = options.first_segment_bytes.min(options.segment_bytes);
+        let batch_bytes = HEADER_SIZE + self.config.batch_size * EVENT_BATCH_BYTES;
+        options.identity.unfilled_bytes_max = smallest_bytes.saturating_sub(batch_bytes as u64);
         let engine = engine
             .batch_records(self.config.batch_size)
             .record_bytes_max(EVENT_SIZE)

@@ -52,7 +52,7 @@ impl WalHandle {
     /// [`Error::Option`] naming the field that is out of its range; [`Error::Locked`] while
     /// another handle has it open; [`Error::NotALog`] when a record is not an event, or when
     /// `config.dir` itself holds the files of an event log or of a format 1 log; [`Error::Corrupt`]
-    /// when the log has lost its `state` file ([`WalBuilder::recovery`]); otherwise as
+    /// when the log is damaged ([`WalBuilder::recovery`]); otherwise as
     /// [`Builder::open`](crate::Builder::open).
     pub fn open(config: WalConfig) -> Result<Opened> {
         WalHandle::builder(config).open()

@@ -337,7 +337,7 @@ impl<'a> Checker<'a> {
         ensure(is_state || first == *unit.live.start(), || format!("lost from {first}: {report}"))
     }
 
-    /// The event log, which tolerates damage at its end, shows what the engine shows.
+    /// An event log that tolerates damage at its end shows what the engine shows.
     fn events(&self, files: &Files, shown: Option<&Records>) -> Check<()> {
         let dir = self.root.path().join("wal");
         lay_out(&dir, files);
@@ -350,10 +350,7 @@ impl<'a> Checker<'a> {
             ..WalConfig::default()
         };
         let builder = WalHandle::builder(config).backend(BackendKind::Std).spare_segments(0);
-        // The default differs from this policy only in refusing a lost `state`.
-        let has_state = files.iter().any(|(name, _)| name == "state");
-        let builder =
-            if has_state { builder } else { builder.recovery(RecoveryPolicy::TolerateTail) };
+        let builder = builder.recovery(RecoveryPolicy::TolerateTail);
         match (builder.strategy(Some(Strategy::WriteThenSync)).open(), shown) {
             (Ok((_, replayed, report)), Some(shown)) => {
                 ensure(all == *shown, || format!("recover shows other events: {report}"))?;

@@ -7,6 +7,8 @@ mod lost_state;
 mod model;
 #[cfg(feature = "sim")]
 mod replay;
+#[cfg(feature = "sim")]
+mod shortened;
 #[cfg(unix)]
 mod shutdown;
 mod tasks;

@@ -39,8 +39,11 @@ pub(crate) struct Identity {
     pub(crate) is_replica: bool,
     /// The caller writes dense segments, which a new `state` then says from the start.
     pub(crate) is_dense: bool,
-    /// A log that has lost its `state` is refused under any recovery policy.
-    pub(crate) needs_state: bool,
+    /// A shortened last segment is tolerated under any recovery policy, as an event log does by
+    /// default.
+    pub(crate) tolerates_shortened: bool,
+    /// For that rule, the length up to which any segment has room for another batch.
+    pub(crate) unfilled_bytes_max: u64,
 }
 
 impl Identity {

@@ -7,7 +7,7 @@ use crate::engine::manifest::state_file::StateOnDisk;
 use crate::engine::recovery::live::read_state;
 use crate::engine::recovery::lost_state::lost_state;
 use crate::engine::recovery::recovered::list;
-use crate::engine::recovery::scan::known;
+use crate::engine::recovery::repair::known;
 use crate::error::{Error, Result};
 use crate::io::StdStorage;
 use crate::shard::ShardId;

@@ -5,7 +5,7 @@
 //!
 //! 1. The *scan* ([`scan`]) lists the directory, loads `state`, and reads the segments in order.
 //!    The decision tables ([`table`]) classify what it finds, under a policy that gives up no
-//!    copy of older data ([`compacted`]).
+//!    copy of older data ([`compacted`]). An event log has its own default ([`shortened`]).
 //! 2. If a table refuses, or the log's kind or label is not the requested one
 //!    ([`identity`](crate::engine::manifest::identity)), recovery fails and the directory is
 //!    unchanged. The same holds if only a temporary copy of a file is left ([`copies`]).
@@ -42,6 +42,7 @@ mod report;
 pub(crate) mod same_log;
 mod scan;
 mod segment_end;
+mod shortened;
 mod skip;
 pub(crate) mod snapshot;
 mod table;
@@ -59,7 +60,7 @@ pub(crate) use lost_state::lost_state;
 pub(crate) use older_state::{distrust_end, older_state};
 pub(crate) use recover::{RecoveryOptions, recover, recover_showing};
 pub(crate) use recovered::{OnBatch, Recovered, RecoveredBatch, SegmentInfo, list};
-pub(crate) use scan::known;
+pub(crate) use repair::known;
 pub(crate) use segment_end::sealed_damage;
 pub(crate) use skip::Skip;
 pub(crate) use two_writers::are_rivals;

@@ -72,7 +72,9 @@ pub(crate) fn recover_showing(
             return Err(Error::Corrupt(refusal));
         }
         assert!(
-            policy == RecoveryPolicy::TolerateTail || plan.keep.is_none(),
+            policy == RecoveryPolicy::TolerateTail
+                || identity.tolerates_shortened
+                || plan.keep.is_none(),
             "only a tolerant policy cuts acknowledged records"
         );
         plan.assert_keeps(shard, &recovered.segments);

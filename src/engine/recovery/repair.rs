@@ -233,15 +233,22 @@ pub(crate) fn is_blank(storage: &dyn Storage, name: &str, range: Range<u64>) -> 
     Ok(true)
 }
 
+/// Returns `state` with any pending cut applied.
+pub(crate) fn known(state: &State) -> State {
+    match (state.cutting, state.cuts.newest()) {
+        (true, Some(cut)) => State { cutting: true, ..ended_at(state, cut) },
+        _ => state.clone(),
+    }
+}
+
 /// The state of a log that ends with `last_seq`, with no evidence of any later record.
 pub(crate) fn ended_at(state: &State, last_seq: u64) -> State {
     let finishes_a_cut = state.cutting && state.cuts.newest() == Some(last_seq);
-    let mut state = State { cutting: false, ..state.clone() };
+    let mut state = State { cutting: false, clean: false, ..state.clone() };
     if !finishes_a_cut {
         // Record tolerated damage as an ordinary cut.
         state.cuts.add(last_seq);
     }
-    state.clean &= state.last_seq <= last_seq;
     // The remaining records are durable, because recovery synced them.
     state.last_seq = last_seq;
     if let Some(checkpoint) = &mut state.checkpoint {

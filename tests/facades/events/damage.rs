@@ -221,7 +221,11 @@ fn what_tolerance_cuts_away_is_kept_and_reported_until_it_is_acknowledged() {
         let left = flipped(variant, dir.path());
         let mut kept = None;
         for life in 0..3 {
-            let (wal, _, report) = open(variant, dir.path());
+            let mut builder = builder(variant, config(dir.path()));
+            if life == 0 {
+                builder = builder.recovery(RecoveryPolicy::TolerateTail);
+            }
+            let (wal, _, report) = builder.open().unwrap();
             assert_eq!(report.events_lost, 40 - left, "life {life}");
             let [loss] = &report.recovery.losses[..] else { panic!("{report}") };
             assert_eq!((loss.first_seq.get(), loss.last_seq.get()), (left + 1, 40));
@@ -250,6 +254,7 @@ fn an_event_log_can_be_told_to_tolerate_nothing() {
     for variant in few_variants("tolerate_nothing") {
         let dir = tempfile::tempdir().unwrap();
         flipped(variant, dir.path());
+        cut_last_segment(dir.path());
         let before = support::files(&dir.path().join("wal"));
         let strict = builder(variant, config(dir.path())).recovery(RecoveryPolicy::Strict).open();
         assert_matches!(strict, Err(Error::Corrupt(_)));

@@ -50,7 +50,8 @@ fn by_a_second_reading(disk: &SimDisk, window: Duration) -> Result<Found> {
 
 fn by_opening(disk: &SimDisk, config: WalConfig) -> Result<Found> {
     let config = WalConfig { dir: "sim".into(), ..config };
-    let (wal, after_checkpoint, report) = WalHandle::builder(config).open_sim(disk)?;
+    let builder = WalHandle::builder(config).recovery(RecoveryPolicy::TolerateTail);
+    let (wal, after_checkpoint, report) = builder.open_sim(disk)?;
     let last_seq = wal.durable_seq();
     assert_eq!(report.events_replayed, after_checkpoint.len() as u64);
     let count = wal.dedup_entries() as u64;
