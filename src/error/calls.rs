@@ -50,11 +50,15 @@ fn lacks_key(_source: &std::io::Error) -> bool {
     false
 }
 
+/// Whether the error shows damage. A timeout or a lost link says nothing about the data.
 pub(super) fn is_disk_error(source: &std::io::Error) -> bool {
     const EIO: i32 = 5;
-    // Linux reports a drive's medium error to a direct read with this code.
+    // Linux reports a drive's medium, integrity and target errors to a direct read with the first
+    // three codes. With the others, a file system reports a wrong checksum or structure.
     #[cfg(target_os = "linux")]
-    if source.raw_os_error() == Some(libc::ENODATA) {
+    if let Some(libc::ENODATA | libc::EILSEQ | libc::EREMOTEIO | libc::EBADMSG | libc::EUCLEAN) =
+        source.raw_os_error()
+    {
         return true;
     }
     cfg!(unix) && source.raw_os_error() == Some(EIO)

@@ -44,6 +44,11 @@ impl Error {
         matches!(self, Error::Io { op: calls::READ, source, .. } if calls::is_disk_error(source))
     }
 
+    /// Whether any call has failed because the disk or the file system has found damage.
+    pub(crate) fn is_of_disk(&self) -> bool {
+        matches!(self, Error::Io { source, .. } if calls::is_disk_error(source))
+    }
+
     /// Whether a sync failed. A second one could succeed although the data is lost.
     pub(crate) fn is_failed_sync(&self) -> bool {
         matches!(self, Error::Io { op: calls::SYNC | calls::SYNC_DIR | calls::SYNC_PARENT, .. })

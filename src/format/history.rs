@@ -104,6 +104,7 @@ pub(crate) struct EpochLink {
 /// - The file `history` has 32 KiB. If it is missing, damaged or cannot be written, the log still
 ///   opens, and begins a new history when it can. A promotion, however, fails if it cannot write
 ///   the file. An unrecognizable file of that name is renamed to `history.replaced`.
+/// - A writer that lacks the permission to read or write it fails, and leaves it as it is.
 /// - If the disk keeps failing to read it, a writer removes the file and sets
 ///   [`Recovery::history_lost`](crate::Recovery::history_lost). A repair and a salvage do without
 ///   it. Anything else that needs it, such as a backup or a consumer, fails with

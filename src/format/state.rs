@@ -72,7 +72,7 @@ pub struct State {
     pub first_seq: u64,
     /// The last record that was known to be durable.
     pub last_seq: u64,
-    /// Whether the log was closed cleanly at `last_seq`.
+    /// Whether the log was closed cleanly at `last_seq`. It may have been opened again since.
     pub clean: bool,
     /// The tail truncations. In a segment that begins at or before a cut, only the records up to
     /// the cut are valid.
@@ -115,6 +115,15 @@ pub struct Checkpoint {
 }
 
 impl State {
+    /// Whether the log, whose newest segment begins with record `newest_segment`, still ends where
+    /// it was closed.
+    ///
+    /// An open removes the mark, but not if the disk is full, and an older slot may still have it.
+    /// No writer continues an old segment, so only a later one can have later records.
+    pub(crate) fn is_closed_with(&self, newest_segment: u64) -> bool {
+        self.clean && newest_segment <= self.last_seq
+    }
+
     /// The state of a new log.
     pub fn new(log_id: [u8; 16], shard: u16, first_seq: u64) -> State {
         State {

@@ -105,6 +105,38 @@ fn access_lost(dir: &Path, backend: BackendKind) {
 }
 
 #[test]
+fn a_history_without_permissions_stops_a_writer_and_keeps_its_epochs() {
+    let test = "a_history_without_permissions_stops_a_writer_and_keeps_its_epochs";
+    run_case(test, history_closed, None);
+}
+
+fn history_closed(dir: &Path, backend: BackendKind) {
+    enter(dir);
+    become_nobody();
+    let builder = || builder(Path::new("log"), backend);
+    let history = Path::new("log/history");
+    builder().open().unwrap().append("one").unwrap();
+    for (opens, mode) in [(2, 0), (3, 0o400)] {
+        set_mode(history, mode);
+        let refused = builder().open().unwrap_err().to_string();
+        assert!(refused.contains("history") && refused.contains("of `state`"), "{refused}");
+        assert_eq!(builder().verify().unwrap().records, opens as u64 - 1);
+        set_mode(history, 0o600);
+        let log = builder().open().unwrap();
+        assert_eq!(log.consumers().history().unwrap().epochs().len(), opens);
+        log.append("more").unwrap();
+    }
+
+    let log = builder().open().unwrap();
+    log.append("last").unwrap();
+    set_mode(history, 0);
+    log.truncate_after(Seq::new(3)).unwrap_err();
+    set_mode(history, 0o600);
+    log.truncate_after(Seq::new(3)).unwrap();
+    assert_eq!(log.consumers().history().unwrap().epochs().len(), 5);
+}
+
+#[test]
 fn a_log_survives_a_chroot_and_still_detects_a_rename() {
     run_case("a_log_survives_a_chroot_and_still_detects_a_rename", root_changed, None);
 }

@@ -2,6 +2,8 @@
 
 mod ends;
 #[cfg(unix)]
+mod reopened;
+#[cfg(unix)]
 mod unreadable;
 mod world;
 

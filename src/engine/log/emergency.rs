@@ -21,10 +21,8 @@ impl OpenLog {
         if files.names().is_empty() || found.is_empty() && self.shared.segments().is_empty() {
             return Ok(());
         }
-        let state = self.state().current().clone();
-        let was_closed = state.clean && state.last_seq == self.recovery.last_seq.get();
         let cover = self.cover();
-        unless_short(match found.is_empty() && was_closed {
+        unless_short(match found.is_empty() && self.recovery.was_closed {
             // This log has never had the files, as a copy has not.
             true => files.fill(&*self.storage, cover, cover),
             false => files.resume(&*self.storage, cover),

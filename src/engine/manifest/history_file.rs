@@ -6,11 +6,11 @@
 //!    covers a missing or damaged file, and a `state` that was written without a history.
 //! 3. A history that cannot be written is given up, so that a full log can be opened and truncated.
 //!    It must never claim the records of a writer that it does not list.
-//! 4. The exception is a lack of space for the copy of a hard-linked file, which is an error.
-//!    Truncating linked segments would free no space, so giving the history up would gain nothing.
+//! 4. A lack of permission is an error instead, because a `chown` ends it. So is a lack of space
+//!    for the copy of a hard-linked file, because truncating linked segments would free none.
 //! 5. A history that cannot be read is not a missing one. Only what must work on a failing disk
-//!    treats it as lost, with a warning. Anything else fails, because a copy made without the
-//!    history could no longer be compared with the log.
+//!    treats it as lost, with a warning, and only after an error of the disk. Anything else fails,
+//!    because a copy made without the history could no longer be compared with the log.
 
 use std::io;
 use std::path::Path;
@@ -19,7 +19,7 @@ use crate::clock::Clock;
 use crate::engine::manifest::small_file::{Content, describe, twice};
 use crate::engine::manifest::state_file::StateFile;
 use crate::engine::manifest::warnings::warn;
-use crate::error::{Error, Result, calls};
+use crate::error::{Error, Result};
 use crate::format::history::lineage;
 use crate::format::{Epoch, EpochReason, History, LogTime, State};
 use crate::io::{Access, StdStorage, Storage, Uncached};
@@ -74,50 +74,64 @@ fn find_current(storage: &dyn Storage, state: &State) -> Result<History> {
     Ok(found.map(|(_, history)| history).unwrap_or_default())
 }
 
-/// Replaces a failure to read the file with `None` and a warning. A lack of descriptors or memory
-/// says nothing about the file, and stays an error.
+fn warn_of_loss(error: &Error) {
+    warn(format!("{}; the log's history counts as lost", describe(error)));
+}
+
+/// Replaces an error of the disk with `None` and a warning. Any other says nothing about the file.
 fn unless_lost<T>(found: Result<T>) -> Result<Option<T>> {
     match found {
-        Err(error @ Error::Io { .. }) if !error.is_shortage() => {
-            warn(format!("{}; the log's history counts as lost", describe(&error)));
+        Err(error) if error.is_of_disk() => {
+            warn_of_loss(&error);
             Ok(None)
         }
-        found => found.map(Some),
+        found => found.map(Some).map_err(with_next_step),
     }
+}
+
+fn with_next_step(error: Error) -> Error {
+    let Error::Io { op, path, source } = &error else { return error };
+    let step = match source.kind() {
+        _ if error.is_shortage() => return error,
+        io::ErrorKind::PermissionDenied => "give that file the owner and permissions of `state`",
+        _ => {
+            "if the error remains, check the disk, and remove that file, which holds no record; \
+             the log's next writer then begins a new history"
+        }
+    };
+    Error::io(op, path, io::Error::new(source.kind(), format!("{source}; {step}")))
 }
 
 /// The history that `state` names: invariant 2. Fails if it cannot be read: invariant 5.
 pub(crate) fn load(storage: &dyn Storage, state: &State) -> Result<History> {
-    find_current(storage, state).map_err(|error| match &error {
-        Error::Io { path, source, .. } if !error.is_shortage() => {
-            let exit = match source.kind() {
-                io::ErrorKind::PermissionDenied => "give that file the permissions of `state`",
-                _ => {
-                    "if the error remains, check the disk, and remove that file, which holds no \
-                     record; the log's next writer then begins a new history"
-                }
-            };
-            let explained = io::Error::new(source.kind(), format!("{source}; {exit}"));
-            Error::io(calls::READ, path, explained)
-        }
-        _ => error,
-    })
+    find_current(storage, state).map_err(with_next_step)
 }
 
-/// Like [`load`], but a history that cannot be read counts as lost. Fails only if the process is
-/// short of descriptors or memory.
+/// Like [`load`], but a history that the disk cannot read counts as lost.
 pub(crate) fn load_or_lose(storage: &dyn Storage, state: &State) -> Result<History> {
     Ok(unless_lost(find_current(storage, state))?.unwrap_or_default())
+}
+
+/// Like [`load`], for a caller that can do without the history, and neither replaces nor copies it.
+/// Fails only if the process is short of descriptors or memory.
+pub(crate) fn load_or_warn(storage: &dyn Storage, state: &State) -> Result<History> {
+    match find_current(storage, state) {
+        Err(error @ Error::Io { .. }) if !error.is_shortage() => {
+            warn_of_loss(&error);
+            Ok(History::default())
+        }
+        found => found,
+    }
 }
 
 /// Warns if the history of the log in `dir` cannot be read, for a command that does not need it.
 pub fn check_history(dir: &Path, state: &State) {
     // The command meets a shortage itself.
-    let _warned = load_or_lose(&StdStorage::new(dir), state);
+    let _warned = load_or_warn(&StdStorage::new(dir), state);
 }
 
-/// Removes the file if the history cannot be read, and returns whether it did. Otherwise it would
-/// fail the consumers and the copies of a log that its writer has opened.
+/// Removes the file if the disk cannot read the history, and returns whether it did. Otherwise it
+/// would fail the consumers and the copies of a log that its writer has opened.
 pub(crate) fn remove_if_lost(storage: &dyn Storage, state: &State) -> Result<bool> {
     let is_lost = unless_lost(find_current(storage, state))?.is_none();
     if is_lost {
@@ -147,14 +161,16 @@ pub(crate) fn has_mark(storage: &dyn Storage, shard: ShardId) -> Result<bool> {
 }
 
 /// Makes `history` durable, and names it in `state`, which the caller must then write. If the file
-/// cannot be written, `state` names no history (invariant 3). Fails as [`load_or_lose`] does, and
-/// if there is no space to copy a hard-linked file (invariant 4).
+/// cannot be written, `state` names no history (invariant 3). Fails if the process is short of
+/// descriptors or memory, and as invariant 4 says.
 pub(crate) fn stage(storage: &dyn Storage, state: &mut State, history: &History) -> Result<()> {
     let is_new = history.id() != 0 && history.id() != state.epoch();
     let written = if is_new { write(storage, state, history) } else { Ok(()) };
     let epoch = match written.map_err(|error| error.or_no_space(storage.dir().into(), 0)) {
         Ok(()) => history.id(),
-        Err(error) if error.is_shortage() => return Err(error),
+        Err(error) if error.is_shortage() || error.has_kind(io::ErrorKind::PermissionDenied) => {
+            return Err(with_next_step(error));
+        }
         Err(error @ Error::NoSpace { .. })
             if storage.is_shared(&history_name(ShardId(state.shard))) =>
         {
@@ -185,7 +201,7 @@ pub(crate) fn stage_epoch(
 /// Durably replaces the log time of the current history, if there is one. Returns false if `state`
 /// names one that cannot be read.
 pub(crate) fn note_time(storage: &dyn Storage, state: &State, time: LogTime) -> Result<bool> {
-    let mut history = load_or_lose(storage, state)?;
+    let mut history = load_or_warn(storage, state)?;
     history.time = time;
     if history.id() != 0 {
         write(storage, state, &history)?;
@@ -274,15 +290,12 @@ pub(crate) fn begin(
     epoch: Epoch,
     time: LogTime,
 ) -> Result<()> {
-    let mut state = file.current().clone();
+    let mut state = State { clean: false, ..file.current().clone() };
     if file.require_generations().is_ok() {
         stage_epoch(storage, &mut state, epoch, time)?;
         // Recovery has synced the inherited records. A process that crashes again within a second
         // would otherwise never store a watermark for them.
-        if state.last_seq < epoch.after.get() {
-            state.last_seq = epoch.after.get();
-            state.clean = false;
-        }
+        state.last_seq = state.last_seq.max(epoch.after.get());
         // Even if it is unchanged: that tells a disk that has failed from a file that is bad.
         match file.write(state.clone()).and_then(|()| file.settle()) {
             Err(Error::NoSpace { .. }) if !storage.is_shared(&state_name(ShardId(state.shard))) => {

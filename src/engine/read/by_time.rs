@@ -101,7 +101,7 @@ impl Reader {
         let history = match self.history() {
             Err(error) => {
                 let Some(watch) = self.watch()? else { return Err(error) };
-                history_file::load_or_lose(&*self.files.storage, &watch.state()?.0)?
+                history_file::load_or_warn(&*self.files.storage, &watch.state()?.0)?
             }
             Ok(history) => history,
         };

@@ -152,6 +152,8 @@ pub struct Recovery {
     pub elapsed: Duration,
     /// The backend and the strategy, if the log was opened to append.
     pub backend: Option<String>,
+    /// Whether the log ends where it was closed.
+    pub(crate) was_closed: bool,
 }
 
 impl Recovery {

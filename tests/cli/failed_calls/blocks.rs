@@ -93,3 +93,29 @@ fn an_unreadable_note_does_not_stop_a_failover_but_is_reported() {
     let found = it.run(Case::new("promote behind"), fault);
     assert!(found.code == Some(0) && found.said.contains("may be behind"), "{found:?}");
 }
+
+#[test]
+fn only_an_error_of_the_disk_counts_as_damage() {
+    let Some(it) = new_logs("only_an_error_of_the_disk_counts_as_damage") else { return };
+    // The current epochs must be in the first slot.
+    if slots(&it, "log").0 != 0 {
+        it.prepare("recover log");
+    }
+    let history = fs::read(it.original("log/history")).unwrap();
+    let of_disk = [libc::EILSEQ, libc::EREMOTEIO, libc::EBADMSG, libc::EUCLEAN];
+    for errno in of_disk.into_iter().chain([libc::ETIMEDOUT, libc::ENOLINK, libc::EACCES]) {
+        let is_damage = of_disk.contains(&errno);
+        let run = |line, file| it.run(Case::new(line), Fault::Errno { file, errno });
+        let segment = "log/wal-00000000000000000004.seg";
+        let repaired = run("repair log --from backup", segment);
+        assert_eq!(repaired.code == Some(0), is_damage, "{errno}: {}", repaired.said);
+        let salvaged = run("salvage log --skip-damage --to new", segment);
+        assert_eq!(it.root().join("new/state").exists(), is_damage, "{errno}: {}", salvaged.said);
+
+        let opened = run(APPEND, "log/history");
+        assert_eq!(opened.code == Some(0), is_damage, "{errno}: {}", opened.said);
+        assert!(opened.said.contains("history"), "{errno}: {}", opened.said);
+        let is_kept = fs::read(it.root().join("log/history")).unwrap() == history;
+        assert_eq!(is_kept, !is_damage, "{errno}");
+    }
+}

@@ -17,6 +17,9 @@ use support::wire::Wire;
 
 const SEGMENT_BYTES: u64 = 16 << 10;
 
+pub(super) const KINDS: [Kind; 7] =
+    [Kind::Raw, Kind::Raw, Kind::Raw, Kind::Events, Kind::Kv, Kind::Streams, Kind::Machine];
+
 /// Opens a log of any kind.
 pub(super) fn builder() -> Builder {
     let builder = Log::builder("sim").kind(None).segment_bytes(SEGMENT_BYTES);
@@ -103,9 +106,17 @@ fn text(rng: &mut Rng) -> String {
     format!("{:016x}{}", rng.next_u64(), "x".repeat(bytes as usize))
 }
 
-/// Opens the log, writes to it, and closes it. Returns whether it has cut the log.
-fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mut Rng) -> bool {
+/// What a writer has done.
+pub(super) struct Run {
+    has_cut: bool,
+    /// The disk as a kill just before the close would have left it.
+    pub(super) killed: SimDisk,
+}
+
+/// Opens the log, writes to it, and closes it.
+pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mut Rng) -> Run {
     let steps = rng.between(5, 50);
+    let killed;
     match kind {
         Kind::Events => {
             let config = WalConfig {
@@ -120,6 +131,7 @@ fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mut Rng) -> b
                     SignalEvent { entity_id, signal_type: 1, weight: 1.0, timestamp_nanos: 1 };
                 wal.append(event).unwrap();
             }
+            killed = disk.fork();
             wal.shutdown().unwrap();
         }
         Kind::Kv => {
@@ -131,6 +143,7 @@ fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mut Rng) -> b
             if rng.percent(20) {
                 store.compact().unwrap();
             }
+            killed = disk.fork();
             store.close().unwrap();
         }
         Kind::Streams => {
@@ -139,6 +152,7 @@ fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mut Rng) -> b
             for _ in 0..steps {
                 streams.stream(rng.below(3)).unwrap().append(text(rng)).unwrap();
             }
+            killed = disk.fork();
             streams.close().unwrap();
         }
         #[cfg(feature = "machine")]
@@ -148,14 +162,15 @@ fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mut Rng) -> b
             for _ in 0..steps {
                 machine.execute(&text(rng)).unwrap();
             }
+            killed = disk.fork();
             machine.close().unwrap();
         }
         _ => return write_raw(disk, durability, steps, rng),
     }
-    false
+    Run { has_cut: false, killed }
 }
 
-fn write_raw(disk: &SimDisk, durability: Durability, steps: u64, rng: &mut Rng) -> bool {
+fn write_raw(disk: &SimDisk, durability: Durability, steps: u64, rng: &mut Rng) -> Run {
     let log = builder().kind(Some(Kind::Raw)).durability(durability).open_sim(disk).unwrap();
     let mut has_cut = false;
     for _ in 0..steps {
@@ -180,8 +195,9 @@ fn write_raw(disk: &SimDisk, durability: Durability, steps: u64, rng: &mut Rng) 
             _ => drop(log.append(text(rng)).unwrap()),
         }
     }
+    let killed = disk.fork();
     log.close().unwrap();
-    has_cut
+    Run { has_cut, killed }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -214,9 +230,7 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(rng: &mut Rng) -> World {
         use CopyKind::{Backup, Leader, Replica, Restore};
-        let kinds =
-            [Kind::Raw, Kind::Raw, Kind::Raw, Kind::Events, Kind::Kv, Kind::Streams, Kind::Machine];
-        let kind = rng.pick(&kinds);
+        let kind = rng.pick(&KINDS);
         let layouts = [Durability::Synced, Durability::Written];
         let mut durability = rng.pick(&layouts);
         let copy_kind = rng.pick(&[Backup, Replica, Restore, Leader]);
@@ -232,7 +246,7 @@ impl World {
             if rng.percent(15) {
                 durability = rng.pick(&layouts);
             }
-            may_differ |= write(&log, kind, durability, rng) && round > copied;
+            may_differ |= write(&log, kind, durability, rng).has_cut && round > copied;
             match copy_kind {
                 Replica | Leader if round <= copied => follow(&log, &copy),
                 Backup if round == copied => copy = backup(&log),

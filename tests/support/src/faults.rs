@@ -31,6 +31,11 @@ pub enum Fault<'a> {
         file: &'a str,
         offset: u64,
     },
+    /// The first 4 KiB of a file fail in the same way, with this error.
+    Errno {
+        file: &'a str,
+        errno: i32,
+    },
     /// Every `stat` of a file fails.
     Inode {
         file: &'a str,
@@ -147,13 +152,17 @@ impl Faults {
         command.env("LD_PRELOAD", preloaded).env("FAULT_ROOT", &root).env("FAULT_SHARED", &shared);
         // While the file is open, no new one can get its inode.
         let mut _bad_file = None;
-        if let Fault::Block { file, .. } | Fault::Inode { file } = fault {
+        if let Fault::Block { file, .. } | Fault::Errno { file, .. } | Fault::Inode { file } = fault
+        {
             let file = File::open(root.join(file)).unwrap();
             command.env("FAULT_INODE", file.metadata().unwrap().ino().to_string());
             _bad_file = Some(file);
         }
         if let Fault::Block { offset, .. } = fault {
             command.env("FAULT_BLOCK", offset.to_string());
+        }
+        if let Fault::Errno { errno, .. } = fault {
+            command.env("FAULT_BLOCK", "0").env("FAULT_ERRNO", errno.to_string());
         }
         if let Fault::Call(number) = fault {
             command.env("FAULT_CALL", number.to_string());

@@ -115,7 +115,8 @@ impl Replica {
     /// As [`rewind`](Self::rewind), but `last_seq` may be inside a batch.
     pub fn adopt_history(&mut self, history: &History, last_seq: Seq) -> Result<()> {
         let max = self.sync()?.seq;
-        let mut state = self.opened()?.state.current().clone();
+        // A demoted log is no longer closed once it follows.
+        let mut state = State { clean: false, ..self.opened()?.state.current().clone() };
         let min = match state.kind {
             // For a state machine or a log of unknown kind, `lowest_end` is often later than
             // necessary, and would refuse a cut that the leader has really made. The writer knows
@@ -127,7 +128,7 @@ impl Replica {
             return Err(Error::OutOfRange { op: "rewind", seq: last_seq, min, max });
         } else if last_seq < max {
             state.cuts.add(last_seq.get());
-            state = State { cutting: true, clean: false, last_seq: last_seq.get(), ..state };
+            state = State { cutting: true, last_seq: last_seq.get(), ..state };
         }
         let leader_end = if last_seq == max { self.end_to_carry(history, max) } else { None };
         self.change(|open, storage| {

@@ -90,7 +90,7 @@ impl FailingDisk {
     ) -> Result<Option<BadBlock>> {
         let last = last.filter(|run| run.name == *name);
         let bad = self.first_bad(name, last.map_or(0, |run| run.end));
-        if bad.is_none() || state.clean || state.cutting {
+        if bad.is_none() || state.is_closed_with(*segment) || state.cutting {
             return Ok(None);
         }
         let Some(last) = last.filter(|run| run.damaged.is_none()) else { return Ok(bad) };

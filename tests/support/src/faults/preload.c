@@ -5,6 +5,7 @@
 //   FAULT_CALL   the number of the call that fails, from 1
 //   FAULT_INODE  a file with a bad block, or whose every `stat` fails if there is no FAULT_BLOCK
 //   FAULT_BLOCK  the offset of that block
+//   FAULT_ERRNO  its error, if that is not EIO
 //
 // strace cannot do this, because it counts the calls of each thread separately.
 
@@ -33,7 +34,7 @@ static struct shared {
     char failed[PATH_MAX - 16];
 } *shared;
 static const char *root;
-static long long failing_call, bad_inode, bad_block;
+static long long failing_call, bad_inode, bad_block, block_errno;
 
 static long long number(const char *name) {
     return getenv(name) ? atoll(getenv(name)) : -1;
@@ -45,6 +46,7 @@ __attribute__((constructor)) static void start(void) {
     failing_call = number("FAULT_CALL");
     bad_inode = number("FAULT_INODE");
     bad_block = number("FAULT_BLOCK");
+    block_errno = number("FAULT_ERRNO");
     shared = mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED, fd, 0);
     if (shared == MAP_FAILED) abort();
     close(fd);
@@ -90,7 +92,7 @@ static int stat_fails(int fd, const char *name) {
 static int meets_bad_block(int fd, off64_t offset, size_t bytes) {
     int meets = bad_block >= 0 && offset < bad_block + BLOCK_BYTES
         && offset + (off64_t)bytes > bad_block && is_bad(fd, "") && !shared->is_block_replaced;
-    if (meets) errno = EIO;
+    if (meets) errno = block_errno > 0 ? block_errno : EIO;
     return meets;
 }
 
