@@ -42,7 +42,7 @@ pub(crate) struct Identity {
     /// A shortened last segment is tolerated under any recovery policy, as an event log does by
     /// default.
     pub(crate) tolerates_shortened: bool,
-    /// For that rule, the length up to which any segment has room for another batch.
+    /// For that rule, the length up to which any segment has space for another batch.
     pub(crate) unfilled_bytes_max: u64,
 }
 

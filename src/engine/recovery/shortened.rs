@@ -78,7 +78,7 @@ fn ends_in_batch(storage: &dyn Storage, tail: &SegmentEnd) -> Result<bool> {
     Ok(is_length_right && tail.offset + header.end_bytes() > tail.file_bytes)
 }
 
-/// Whether a consumer is at or past record `seq`, or has a cursor that does not tell. Unlike the
+/// Whether a consumer is at or past record `seq`, or has an unreadable cursor. Unlike the
 /// proof of a loss, this needs no certainty, so a commit before the log's last open counts too.
 fn may_be_consumed(storage: &dyn Storage, shard: ShardId, seq: u64) -> Result<bool> {
     for name in list(storage)? {
