@@ -68,8 +68,7 @@ pub struct LogStats {
     pub spares: (u64, u64),
     /// The last checkpoint.
     pub checkpoint: Option<Checkpoint>,
-    /// Whether the log was closed cleanly. After a reopen, it can stay true until about a second
-    /// after the first new record is synced.
+    /// Whether the log was closed cleanly, and has not been opened since.
     pub is_closed: bool,
     /// Whether the `state` file is missing or unreadable.
     pub is_state_lost: bool,
@@ -275,6 +274,8 @@ impl LogStats {
             }
         }
         let segments = segments_among(self.shard, names);
+        let newest = segments.last().map_or(0, |(first_seq, _)| *first_seq);
+        self.is_closed = state.as_ref().is_some_and(|state| state.is_closed_with(newest));
         if state.is_none() && segments.is_empty() {
             return Err(no_log_in(storage.dir(), "it has neither a segment nor a state file"));
         }
@@ -322,7 +323,6 @@ impl LogStats {
         self.stored_last_seq = Seq::new(last_seq);
         self.is_state_lost = state.is_none();
         self.kind = state.and_then(|state| state.kind);
-        self.is_closed = state.is_some_and(|state| state.clean);
         self.checkpoint = state.and_then(Checkpoint::of);
     }
 
