@@ -9,16 +9,22 @@
 //! 3. Preallocation leaves some space free, the *slack*: at a quota, even a write to preallocated
 //!    blocks needs space for metadata.
 //! 4. Nothing reads the file, so it is never synced and any content is valid.
+//! 5. Only an allocation shows whether a quota has space, so a test for free space takes the slack
+//!    for a moment. It holds the lock meanwhile, and a write that finds no space waits for that.
 //!
 //! Threading: any thread may call, but not from within another call's closure. All shards and
-//! consumers of a directory share the file.
+//! consumers of a directory share the file, and all logs of this process on one volume the lock.
 
+use std::collections::BTreeMap;
+use std::fs::File;
 use std::io::ErrorKind;
+use std::sync::Arc;
 
 use crate::error::{Error, Result};
-use crate::filesystem::free_bytes;
+use crate::filesystem::{copies_on_write, free_bytes};
 use crate::io::{Access, BallastLock, Storage, StorageFile, remove_if_shared};
 use crate::sync::plain::Mutex;
+use crate::sys::PerProcess;
 
 /// These are names of emergency segments that no log reaches.
 const BALLAST_NAME: &str = "spare-04000000000000000099.tmp";
@@ -29,9 +35,25 @@ const BALLAST_BYTES: u64 = 1 << 20;
 /// How often a step is tried that another shard or process can get in the way of.
 const ATTEMPTS: usize = 4;
 
+/// The locks by device number. Each btrfs subvolume has a number, and a quota, of its own.
+static LOCKS: PerProcess<Mutex<BTreeMap<u64, BallastLock>>> = PerProcess::new();
+
 impl BallastLock {
     pub(crate) fn new(bytes: u64) -> BallastLock {
-        BallastLock { mutex: Mutex::new(()), bytes }
+        BallastLock { mutex: Arc::default(), bytes }
+    }
+
+    /// The lock for `dir`, if its file system is copy-on-write.
+    pub(super) fn of(dir: &File) -> Option<BallastLock> {
+        if !copies_on_write(dir) {
+            return None;
+        }
+        let device = cfg_select! {
+            unix => dir.metadata().map_or(0, |it| std::os::unix::fs::MetadataExt::dev(&it)),
+            _ => 0,
+        };
+        let mut locks = LOCKS.get().lock();
+        Some(locks.entry(device).or_insert_with(|| BallastLock::new(BALLAST_BYTES)).clone())
     }
 
     fn slack_bytes(&self) -> u64 {
@@ -42,12 +64,6 @@ impl BallastLock {
     /// enough.
     fn step_bytes(&self) -> u64 {
         self.bytes / 4
-    }
-}
-
-impl Default for BallastLock {
-    fn default() -> BallastLock {
-        BallastLock::new(BALLAST_BYTES)
     }
 }
 
@@ -95,10 +111,26 @@ pub(crate) fn leaving_slack<T>(
     allocate()
 }
 
+/// Runs a write of the commit path, and repeats it if a test for free space may have been in its
+/// way: invariant 5. A write that succeeds takes no lock. `write` must not sync.
+pub(super) fn write_past_tests(
+    lock: Option<&BallastLock>,
+    write: impl Fn() -> Result<()>,
+) -> Result<()> {
+    match (write(), lock) {
+        (Err(error), Some(lock)) if error.is_disk_full() => {
+            let _locked = lock.mutex.lock();
+            write()
+        }
+        (written, _) => written,
+    }
+}
+
 /// Whether the disk is too full for the steps of an open or a cut.
 pub(crate) fn is_needed(storage: &dyn Storage) -> bool {
     let Some(lock) = storage.ballast_lock() else { return false };
-    require_free(storage, lock.step_bytes()).is_err_and(|error| error.is_disk_full())
+    let _locked = lock.mutex.lock();
+    lacks(storage, lock.step_bytes())
 }
 
 /// Releases the ballast if it [is needed](is_needed), and returns whether it did.
@@ -110,7 +142,7 @@ pub(crate) fn release_if_needed(storage: &dyn Storage) -> Result<bool> {
 pub(crate) fn lend<T>(storage: &dyn Storage, steps: impl FnOnce() -> Result<T>) -> Result<T> {
     let Some(lock) = storage.ballast_lock() else { return steps() };
     let _locked = lock.mutex.lock();
-    let is_released = release_if_needed(storage)?;
+    let is_released = lacks(storage, lock.step_bytes()) && release(storage)?;
     let result = steps();
     if is_released {
         let _incomplete = grow(storage, lock.bytes);
@@ -179,7 +211,11 @@ fn grow(storage: &dyn Storage, bytes: u64) -> Result<()> {
     Ok(())
 }
 
-/// Fails unless the disk has `bytes` of free space.
+fn lacks(storage: &dyn Storage, bytes: u64) -> bool {
+    require_free(storage, bytes).is_err_and(|error| error.is_disk_full())
+}
+
+/// Fails unless the disk has `bytes` of free space. The caller holds the lock: invariant 5.
 fn require_free(storage: &dyn Storage, bytes: u64) -> Result<()> {
     match storage.dir_file().and_then(free_bytes) {
         Some(free_bytes) if free_bytes >= bytes => Ok(()),

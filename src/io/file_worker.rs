@@ -386,14 +386,12 @@ fn prepare<F>(
             file.set_bytes(bytes).map_err(made)?;
         }
         let allocate = || {
-            if file.reserve(bytes)? {
+            if blocks == Blocks::Reserved && file.reserve(bytes)? {
                 return Ok(Some(had..bytes));
             }
             fill(&*file, had..bytes, stop).map(|()| None)
         };
-        if blocks == Blocks::Written {
-            fill(&*file, had..bytes, stop).map_err(made)?;
-        } else if had < bytes {
+        if had < bytes {
             never_written = ballast::leaving_slack(storage, bytes - had, allocate).map_err(made)?;
         }
         // A new file is synced so that no power cut leaves an empty segment, and zeros so that no

@@ -8,8 +8,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::error::{Error, Result, calls};
+use crate::io::ballast::write_past_tests;
 use crate::io::file_worker::{QueueFile, Shorten};
-use crate::io::{CommitFile, Storage, Strategy, timed};
+use crate::io::{BallastLock, CommitFile, Storage, Strategy, timed};
 use crate::sync::plain::Mutex;
 use crate::sys;
 
@@ -35,20 +36,27 @@ pub(super) struct RawFile {
     pub(super) file: File,
     /// Its path, which changes when a spare becomes a segment.
     path: Mutex<PathBuf>,
+    pub(super) ballast_lock: Option<BallastLock>,
 }
 
 impl RawFile {
     pub(super) fn new(file: File, path: PathBuf) -> RawFile {
-        RawFile { file, path: Mutex::new(path) }
+        RawFile { file, path: Mutex::new(path), ballast_lock: None }
     }
 
     pub(super) fn open(storage: &dyn Storage, name: &str, direct: bool) -> Result<RawFile> {
-        Ok(RawFile::new(open_for_commits(storage, name, direct)?, storage.dir().join(name)))
+        let file = RawFile::new(open_for_commits(storage, name, direct)?, storage.dir().join(name));
+        Ok(RawFile { ballast_lock: storage.ballast_lock().cloned(), ..file })
     }
 
     pub(super) fn failed(&self, op: &'static str, source: io::Error) -> Error {
         let path = self.path.lock();
         Error::io(op, path.clone(), source)
+    }
+
+    fn write_unsynced(&self, write: impl Fn() -> io::Result<()>) -> Result<()> {
+        let write = || write().map_err(|source| self.failed("write", source));
+        write_past_tests(self.ballast_lock.as_ref(), write)
     }
 }
 
@@ -56,7 +64,7 @@ impl QueueFile for RawFile {
     fn write(&self, pieces: &[&[u8]], offset: u64) -> Result<()> {
         // One call, so that the disk gets all of them at once: a direct write returns only when it
         // is complete, and eight in a row would take eight round trips.
-        sys::write_pieces(&self.file, pieces, offset).map_err(|source| self.failed("write", source))
+        self.write_unsynced(|| sys::write_pieces(&self.file, pieces, offset))
     }
 
     fn renamed(&self, path: PathBuf) {
@@ -85,7 +93,7 @@ impl CommitFile for RawFile {
             let written = sys::write_durably(&self.file, data, offset);
             return written.map(|()| None).map_err(|source| self.failed("write", source));
         }
-        self.file.write_all_at(data, offset).map_err(|source| self.failed("write", source))?;
+        self.write_unsynced(|| self.file.write_all_at(data, offset))?;
         match sync {
             Some(_) => timed(|| self.sync()),
             None => Ok(None),

@@ -12,10 +12,11 @@ use ringwal::streams::Streams;
 use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
 use ringwal::{BackendKind, Blocks, ConsumerOptions, Durability, Error, Log, Seq};
 
-use crate::{Case, EXT4, append, append_until_refused, assert_content, builder, run_case};
+use crate::{Case, EXT4, append, append_until_refused, assert_content, builder, run_case, skip};
 
 pub(crate) const BTRFS: &str = "truncate -s 120M \"$IMAGE\" && mkfs.btrfs -q \"$IMAGE\"";
 const VALUE: &[u8] = &[7; 100_000];
+const VOLUME: &str = "volume";
 
 fn btrfs(args: &[&str], path: &Path) {
     let output = Command::new("btrfs").args(args).arg(path).output().unwrap();
@@ -24,7 +25,7 @@ fn btrfs(args: &[&str], path: &Path) {
 
 /// Creates a subvolume with a quota next to `dir`, and returns the path for a log in it.
 fn with_quota(dir: &Path) -> PathBuf {
-    let volume = dir.with_file_name("volume");
+    let volume = dir.with_file_name(VOLUME);
     btrfs(&["quota", "enable"], dir.parent().unwrap());
     btrfs(&["subvolume", "create"], &volume);
     btrfs(&["qgroup", "limit", "16M"], &volume);
@@ -48,6 +49,18 @@ pub(crate) fn take_free_space(dir: &Path) {
         let piece = vec![1; bytes];
         assert!((0..100_000).any(|_| filler.write_all(&piece).is_err()), "the disk never fills");
     }
+}
+
+/// Calls `write` until the disk is full, and returns how often it has succeeded. At a quota, the
+/// log must stay usable. A full btrfs can run out of space for metadata, which fails any write.
+fn fill<T>(dir: &Path, write: impl Fn(usize) -> ringwal::Result<T>) -> usize {
+    let (count, error) = (0..10_000).find_map(|nth| Some((nth, write(nth).err()?))).unwrap();
+    assert!(matches!(error, Error::NoSpace { .. }) || !has_quota(dir), "{error}");
+    count
+}
+
+fn has_quota(dir: &Path) -> bool {
+    dir.parent().unwrap().ends_with(VOLUME)
 }
 
 fn files(dir: &Path) -> impl Iterator<Item = PathBuf> {
@@ -115,8 +128,9 @@ fn store_frees_space(dir: &Path, backend: BackendKind) {
         .backend(backend)
         .preallocate(Some(Blocks::AsTheyCome));
     let store = builder.clone().open().unwrap();
-    let keys = (0..10_000).take_while(|key| store.put(key.to_string(), VALUE).is_ok()).count();
-    let _may_be_poisoned = store.close();
+    let keys = fill(dir, |key| store.put(key.to_string(), VALUE));
+    let closed = store.close();
+    assert!(closed.is_ok() || !has_quota(dir), "{closed:?}");
     take_free_space(dir);
 
     let store = builder.clone().open().unwrap();
@@ -129,6 +143,45 @@ fn store_frees_space(dir: &Path, backend: BackendKind) {
     store.put("new", VALUE).unwrap();
     store.close().unwrap();
     assert_eq!(builder.open().unwrap().len().unwrap(), keys / 4 + 1);
+}
+
+#[test]
+fn a_slow_test_for_free_space_poisons_no_log_at_a_btrfs_quota() {
+    const TEST: &str = "a_slow_test_for_free_space_poisons_no_log_at_a_btrfs_quota";
+    const IS_SLOW: &str = "RINGWAL_CLOSES_SLOWLY";
+    let case: Case = |dir, backend| {
+        if std::env::var_os(IS_SLOW).is_some() {
+            return neighbours_fill_a_quota(&with_quota(dir), backend);
+        }
+        // The test for free space holds that space until it closes its file.
+        let options =
+            "-f --seccomp-bpf -o /dev/null -e trace=close -e inject=close:delay_enter=15ms";
+        let slowly = |command: &[String]| {
+            Command::new("strace").args(options.split(' ')).args(command).env(IS_SLOW, "").output()
+        };
+        if !slowly(&["true".to_owned()]).is_ok_and(|output| output.status.success()) {
+            return skip("it needs strace");
+        }
+        let output = slowly(&support::subprocess::program(TEST)).unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    };
+    run_case(TEST, case, Some(BTRFS));
+}
+
+/// A store writes small records all the while another one, in the same subvolume, takes the rest.
+fn neighbours_fill_a_quota(dir: &Path, backend: BackendKind) {
+    let open = |dir: &Path| DataWal::builder(dir).backend(backend).open().unwrap();
+    let large = open(dir);
+    let small = open(&dir.with_extension("small"));
+    std::thread::scope(|scope| {
+        let filling = scope.spawn(|| fill(dir, |key| large.put(key.to_string(), VALUE)));
+        support::poll_until(|| {
+            assert_matches!(small.put("key", "value"), Ok(()) | Err(Error::NoSpace { .. }));
+            filling.is_finished()
+        });
+    });
+    large.close().unwrap();
+    small.close().unwrap();
 }
 
 #[test]
@@ -164,8 +217,9 @@ fn streams_free_space(dir: &Path, backend: BackendKind) {
     let open = || Streams::builder(dir).backend(backend).open().unwrap();
     let streams = open();
     let stream = streams.stream("queue").unwrap();
-    let count = (0..10_000).take_while(|_| stream.append(VALUE).is_ok()).count() as u64;
-    let _may_be_poisoned = streams.close();
+    let count = fill(dir, |_| stream.append(VALUE)) as u64;
+    let closed = streams.close();
+    assert!(closed.is_ok() || !has_quota(dir), "{closed:?}");
     // As an earlier release left it.
     remove_ballast(dir);
     take_free_space(dir);

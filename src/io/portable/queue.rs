@@ -16,12 +16,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::error::{Error, Result};
+use crate::io::ballast::write_past_tests;
 use crate::io::file_worker::{Done, FileWorker, Opener, Outcome, QueueFile, Shorten};
 #[cfg(target_os = "linux")]
 use crate::io::raw_file::RawFile;
 use crate::io::{
-    AlignedBuf, CommitFile, Completion, FileId, IoQueue, Op, Storage, StorageFile, Strategy, Wake,
-    timed,
+    AlignedBuf, BallastLock, CommitFile, Completion, FileId, IoQueue, Op, Storage, StorageFile,
+    Strategy, Wake, timed,
 };
 
 /// An [`IoQueue`] over any [`Storage`].
@@ -41,6 +42,7 @@ struct BufferedFile {
     /// Its path, which changes when a spare becomes a segment.
     path: Mutex<PathBuf>,
     io: Box<dyn StorageFile>,
+    ballast_lock: Option<BallastLock>,
 }
 
 impl Shorten for BufferedFile {
@@ -53,7 +55,8 @@ impl Shorten for BufferedFile {
 impl QueueFile for BufferedFile {
     fn write(&self, pieces: &[&[u8]], mut offset: u64) -> Result<()> {
         for piece in pieces {
-            self.io.write_at(piece, offset).map_err(|error| self.named(error))?;
+            write_past_tests(self.ballast_lock.as_ref(), || self.io.write_at(piece, offset))
+                .map_err(|error| self.named(error))?;
             offset += piece.len() as u64;
         }
         Ok(())
@@ -121,7 +124,8 @@ impl StdQueue {
         let theirs = Arc::clone(&storage);
         let open = move |name: &str| -> Result<Arc<dyn QueueFile>> {
             let path = Mutex::new(theirs.dir().join(name));
-            Ok(Arc::new(BufferedFile { path, io: theirs.open_for_commits(name)? }))
+            let io = theirs.open_for_commits(name)?;
+            Ok(Arc::new(BufferedFile { path, io, ballast_lock: theirs.ballast_lock().cloned() }))
         };
         StdQueue::with_opener(storage, Box::new(open))
     }
@@ -312,25 +316,43 @@ mod tests {
     use crate::io::FileOp;
     use crate::io::{Blocks, SimDisk, SimFault, Strategy};
 
-    #[test]
-    fn a_failed_sync_fails_every_write_that_it_was_for_and_is_not_retried() {
-        let disk = SimDisk::new(1);
+    /// A queue that has file 1 open, and the completion of that.
+    fn with_file(disk: &SimDisk) -> (StdQueue, Vec<Completion>) {
         let mut queue = StdQueue::new(Arc::new(disk.clone())).unwrap();
         let mut done = Vec::new();
         let name = "a".to_owned();
-        queue.submit(
-            0,
-            Op::File(FileOp::Prepare {
-                file: 1,
-                name,
-                reuse: None,
-                bytes: 8192,
-                blocks: Blocks::Written,
-            }),
-        );
+        let blocks = Blocks::Written;
+        let prepare = FileOp::Prepare { file: 1, name, reuse: None, bytes: 8192, blocks };
+        queue.submit(0, Op::File(prepare));
         while done.is_empty() {
             queue.wait(None, &mut done).unwrap();
         }
+        (queue, done)
+    }
+
+    #[test]
+    #[cfg(unix)]
+    fn only_a_write_that_finds_no_space_on_a_disk_that_copies_on_write_is_repeated() {
+        const WRITE: u64 = 0;
+        const SYNC: u64 = 1;
+        for (disk, call, errno, is_repeated) in [
+            (SimDisk::copying_on_write(1), WRITE, libc::ENOSPC, true),
+            (SimDisk::copying_on_write(1), WRITE, libc::EIO, false),
+            (SimDisk::copying_on_write(1), SYNC, libc::ENOSPC, false),
+            (SimDisk::new(1), WRITE, libc::ENOSPC, false),
+        ] {
+            let (queue, _) = with_file(&disk);
+            disk.fail_at(call, SimFault::Errno(errno));
+            let file = queue.commit_file(1).unwrap();
+            let committed = file.commit(&[7; 4096], 0, Some(Strategy::WriteThenSync));
+            assert_eq!(committed.is_ok(), is_repeated, "call {call}: {committed:?}");
+        }
+    }
+
+    #[test]
+    fn a_failed_sync_fails_every_write_that_it_was_for_and_is_not_retried() {
+        let disk = SimDisk::new(1);
+        let (mut queue, mut done) = with_file(&disk);
         for (token, offset) in [(1, 0), (2, 4096)] {
             let (buf, sync) = (AlignedBuf::zeroed(4096), Some(Strategy::WriteThenSync));
             queue.submit(token, Op::Write { file: 1, offset, buf, len: 4096, sync });

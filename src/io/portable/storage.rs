@@ -19,7 +19,7 @@ use std::{sync::OnceLock, time::Instant};
 use crate::error::{Error, Result, calls};
 #[cfg(target_os = "linux")]
 use crate::filesystem::Filesystem;
-use crate::filesystem::{copies_on_write, is_linked_on_server};
+use crate::filesystem::is_linked_on_server;
 #[cfg(target_os = "linux")]
 use crate::io::DirWatch;
 use crate::io::dir::Dir;
@@ -63,8 +63,7 @@ pub struct StdStorage {
     listing: OnceLock<Arc<SharedListing>>,
     /// The oldest lock that is held, which is the log's. The headroom is past its file's end.
     first_lock: Mutex<Weak<FileLock>>,
-    copies_on_write: bool,
-    ballast_lock: BallastLock,
+    ballast_lock: Option<BallastLock>,
     /// See [`with_names`](Self::with_names).
     names: Option<Mutex<BTreeSet<String>>>,
     /// See [`for_one_pass`](Self::for_one_pass).
@@ -78,8 +77,7 @@ impl StdStorage {
     pub fn new(dir: impl Into<PathBuf>) -> StdStorage {
         let dir = Arc::new(Dir::new(dir.into()));
         StdStorage {
-            copies_on_write: dir.file().is_some_and(copies_on_write),
-            ballast_lock: BallastLock::default(),
+            ballast_lock: dir.file().and_then(BallastLock::of),
             dir,
             #[cfg(unix)]
             kept: Arc::default(),
@@ -377,7 +375,7 @@ impl Storage for StdStorage {
     }
 
     fn ballast_lock(&self) -> Option<&BallastLock> {
-        if self.copies_on_write { Some(&self.ballast_lock) } else { None }
+        self.ballast_lock.as_ref()
     }
 
     fn remove(&self, name: &str) -> Result<()> {

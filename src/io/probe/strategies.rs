@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::filesystem::Filesystem;
 use crate::io::{Refusal, Strategy};
 
-/// The strategies to try: the requested one, or all. Excludes `Dsync` where it may not be durable.
+/// The strategies to try: the requested one, or all. Excludes `Dsync` where it is unsafe.
 pub(super) fn wanted(
     requested: Option<Strategy>,
     filesystem: &Filesystem,
@@ -27,8 +27,7 @@ pub(super) fn wanted(
     }
 }
 
-/// Why an `RWF_DSYNC` write may complete before it is durable on this file system, with advice;
-/// `None` if it is safe.
+/// Why an `RWF_DSYNC` write is unsafe on this file system, with advice; `None` if it is safe.
 ///
 /// The flag is trusted on file systems known to honour it for both direct and buffered writes, and
 /// on those in memory, where nothing is durable anyway. 9p and cifs ignore it for direct writes.
@@ -41,6 +40,11 @@ fn dsync_risk(filesystem: &Filesystem, fill: bool) -> Option<(&'static str, &'st
              so this combination is disabled on all kernels",
             "enable preallocation to use it",
         )),
+        "btrfs" => Some((
+            "such a write is also a sync, so it could not be repeated if a quota refused it while \
+             the log tests for free space",
+            "a linked sync is used instead",
+        )),
         known if DSYNC_IS_DURABLE.contains(&known) => None,
         _ => Some((
             "this file system is not known to make such a write durable before it completes",
@@ -50,7 +54,7 @@ fn dsync_risk(filesystem: &Filesystem, fill: bool) -> Option<(&'static str, &'st
 }
 
 /// The file systems on which a write with `RWF_DSYNC` is known to be durable when it completes.
-const DSYNC_IS_DURABLE: [&str; 6] = ["ext4", "xfs", "btrfs", "f2fs", "tmpfs", "ramfs"];
+const DSYNC_IS_DURABLE: [&str; 5] = ["ext4", "xfs", "f2fs", "tmpfs", "ramfs"];
 
 /// Write-then-sync replaces the linked pair only if it has this many times the throughput in each
 /// of [`ROUNDS`] rounds. A round times [`BATCHES`] single batches, and as many in a backlog.
@@ -243,7 +247,8 @@ mod tests {
         assert!(refused.is_empty());
         assert_eq!(wanted(dsync, &on("ext4"), false, &mut refused), [Strategy::LinkedFsync]);
         assert_eq!(refused.len(), 1);
-        for (name, count) in ["fuse", "cifs", "smb2", "nfs", "unknown (0x1021997)"].iter().zip(2..)
+        for (name, count) in
+            ["btrfs", "fuse", "cifs", "smb2", "nfs", "unknown (0x1021997)"].iter().zip(2..)
         {
             assert!(!wanted(None, &on(name), true, &mut refused).contains(&Strategy::Dsync));
             assert_eq!(wanted(dsync, &on(name), true, &mut refused), [Strategy::LinkedFsync]);
