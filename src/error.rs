@@ -12,6 +12,7 @@ mod message;
 mod predicates;
 mod replication;
 pub(crate) mod shortage;
+pub(crate) mod warnings;
 
 use std::io;
 use std::path::PathBuf;

@@ -236,3 +236,33 @@ impl IoQueue for Hanging {
         self.0.waker()
     }
 }
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_file_that_cannot_get_the_list_of_state_causes_a_warning() {
+    use std::process::Command;
+
+    const TEST: &str = "a_file_that_cannot_get_the_list_of_state_causes_a_warning";
+    const LOG: &str = "RINGWAL_LISTED_LOG";
+    if let Some(dir) = std::env::var_os(LOG) {
+        let lines = Lines::default();
+        tracing::subscriber::set_global_default(lines.clone()).unwrap();
+        Log::open(dir).unwrap().append("one").unwrap();
+        lines.wait_for("fewer users can open them");
+        return lines.expect("WARN", "fewer users can open them");
+    }
+    let dir = tempfile::tempdir().unwrap();
+    Log::open(dir.path()).unwrap().close().unwrap();
+    // A user namespace has no name for the listed user.
+    let inside = |command: &[String]| {
+        let script = r#"setfacl -m u:4712:r "$0/state" && unshare --user --map-current-user "$@""#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(dir.path()).args(command);
+        shell.env(LOG, dir.path()).output().unwrap()
+    };
+    if !inside(&["true".to_owned()]).status.success() {
+        return support::skipped!("{TEST}: it needs setfacl and user namespaces");
+    }
+    let output = inside(&support::subprocess::program(TEST));
+    assert!(output.status.success(), "{output:?}");
+}

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use crate::engine::manifest::small_file::{describe, twice};
-use crate::engine::manifest::warnings::warn;
+use crate::error::warnings::warn;
 use crate::error::{Error, Result};
 
 fn metadata(path: &Path) -> Result<Option<fs::Metadata>> {

@@ -190,7 +190,7 @@ impl Drop for PartialDir {
         if let Err(error) = removed {
             crate::changes::note_change();
             let text = format!("{} is left over; remove it: {error}", self.partial.display());
-            crate::engine::manifest::warnings::warn(text);
+            crate::error::warnings::warn(text);
         }
     }
 }

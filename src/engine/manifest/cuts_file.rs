@@ -10,7 +10,7 @@
 //!    segments' salts.
 
 use crate::engine::manifest::small_file::{describe, twice};
-use crate::engine::manifest::warnings::warn;
+use crate::error::warnings::warn;
 use crate::error::{Error, Result};
 use crate::format::{State, older_cuts};
 use crate::io::{Access, Storage};

@@ -18,7 +18,7 @@ use std::path::Path;
 use crate::clock::Clock;
 use crate::engine::manifest::small_file::{Content, describe, twice};
 use crate::engine::manifest::state_file::StateFile;
-use crate::engine::manifest::warnings::warn;
+use crate::error::warnings::warn;
 use crate::error::{Error, Result};
 use crate::format::history::lineage;
 use crate::format::{Epoch, EpochReason, History, LogTime, State};

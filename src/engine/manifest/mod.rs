@@ -8,7 +8,6 @@
 //! | `history_file` | loads and extends the history that `state` names |
 //! | `small_file` | reads a file that the log can do without, past passing errors and bad blocks |
 //! | `unsynced_file` | tells another process what is durable elsewhere |
-//! | `warnings` | tells a command that such a file was given up |
 //! | `step_writer` | stores a step of the wall clock in both files |
 //! | `log_clock` | measures the age of a record in log time |
 //! | `checkpoint` | the user's checkpoint |
@@ -26,4 +25,3 @@ pub(crate) mod state_file;
 pub(crate) mod step_writer;
 pub(crate) mod summary;
 pub(crate) mod unsynced_file;
-pub(crate) mod warnings;

@@ -6,8 +6,10 @@
 //! 2. No copy is more open than its source, and one in a new place also obeys the umask.
 //! 3. Only root can give a file away, and only a member can give it to a group. Any other process
 //!    names that user or that group in the file's list instead.
-//! 4. A file that cannot hold its list gets narrower rights. If that could lock the service out, a
-//!    repair or a replacement refuses ([`Grant::require`]), and a writer or a consumer continues.
+//! 4. A file that cannot get its list keeps the one that it has inherited, if that has the entries
+//!    of `state`. Otherwise it gets narrower rights, with a warning. If that could lock the service
+//!    out, a repair or a replacement refuses ([`Grant::require`]), and a writer or a consumer
+//!    continues.
 //!
 //! `joining` applies the first rule to the files of a storage. `engine/dir/target_dir` finds the
 //! limits of the second.
@@ -16,11 +18,13 @@
 //! calls `fchown`, `fchmod` and `fsetxattr` only to change something, and `process` learns the
 //! umask and the groups without a call of their own.
 
+use std::fmt::Display;
 use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::Path;
 
+use crate::error::warnings::warn_and_trace;
 use crate::filesystem::is_fuse;
 use crate::io::dir::process::loses_setgid;
 use crate::io::dir::rights::{READ, Rights, WRITE};
@@ -28,6 +32,8 @@ use crate::sys::open_file;
 
 pub(crate) const ROOT: u32 = 0;
 pub(crate) const SETGID: u32 = 0o2000;
+const NO_LIST: &str = "their access control list cannot be set, as in a user namespace or on a \
+                       file system without lists";
 
 /// The owner and the rights that a new file or directory is to have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,21 +86,22 @@ impl Grant {
         let before = file.metadata()?;
         let gid = self.rights.gid();
         let found = try_chown(file, before.clone(), None, Some(gid))?;
-        let mut rights = if self.keeps_owners {
-            self.rights.naming_group(found.gid())
-        } else {
-            self.rights.for_group(found.gid())
-        };
+        let plain = self.rights.for_group(found.gid());
+        let mut rights =
+            if self.keeps_owners { self.rights.naming_group(found.gid()) } else { plain.clone() };
         let mut is_changed = found.gid() != before.gid();
         if found.uid() == ROOT && self.user != ROOT {
             // Root in a container may lack the right to change a file that it has given away.
-            is_changed |= rights.apply(file, path, self.mode)?.is_changed;
+            is_changed |= rights.apply(file, path, self.mode, &plain)?.is_changed;
         }
         let found = try_chown(file, found, Some(self.user), None)?;
         if self.keeps_owners && ![found.uid(), ROOT].contains(&self.user) {
-            rights = rights.with_user(self.user, self.mode >> 6 & 7);
+            rights = rights.with_user(self.user.into(), self.mode >> 6 & 7);
         }
-        let applied = rights.apply(file, path, self.mode)?;
+        let applied = rights.apply(file, path, self.mode, &plain)?;
+        if !applied.is_exact && self.keeps_owners && found.is_file() {
+            warn_of_narrower(path.parent().unwrap_or(path), NO_LIST);
+        }
         // If the log is root's, its service may have access only through a group.
         let needs_list = !rights.named_writers().is_empty()
             || self.user == ROOT && !rights.without_list().has_writers_of(&rights);
@@ -151,6 +158,19 @@ impl Grant {
     pub(crate) fn give_to_dir(&self, path: &Path) -> io::Result<()> {
         if loses_setgid(&fs::metadata(path)?) { Ok(()) } else { self.give_durably(path) }
     }
+}
+
+/// Reports that a file in `dir` lacks some rights of the log. It names no file, so that the next
+/// one repeats the same warning, which is left out.
+pub(super) fn warn_of_narrower(dir: &Path, cause: impl Display) {
+    // The path may be that of a descriptor.
+    let dir = fs::canonicalize(dir).unwrap_or_else(|_| dir.to_path_buf());
+    let text = format!(
+        "new files in {} lack some rights of the log, so fewer users can open them: {cause}; \
+         compare them with `getfacl`, and see \"Permissions\" in the manual",
+        dir.display()
+    );
+    warn_and_trace(dir, text);
 }
 
 /// If root has created `file` in the directory `dir`, where no log says whose it is, gives it to

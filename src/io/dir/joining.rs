@@ -1,7 +1,7 @@
 //! Gives each file that joins a log the [`Grant`] of its `state`.
 //!
 //! No failure here stops a log. A file is created with rights that are too narrow rather than too
-//! wide, and keeps them if they cannot be changed.
+//! wide, and keeps them, with a warning, if they cannot be changed.
 //!
 //! Threading: any thread. The lock is held for no I/O.
 
@@ -11,7 +11,7 @@ use std::os::unix::fs::MetadataExt;
 
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{Entry, OpenMode};
-use crate::io::dir::grant::{Grant, ROOT, adopt};
+use crate::io::dir::grant::{Grant, ROOT, adopt, warn_of_narrower};
 use crate::io::dir::rights::Rights;
 use crate::sync::plain::Mutex;
 
@@ -44,14 +44,18 @@ impl Joining {
                 Ok((file, bytes))
             }
             // There may be a `state`, and it may be private.
-            Err(_) => dir.open_creating(name, mode, 0o600),
+            Err(error) => {
+                let created = dir.open_creating(name, mode, 0o600)?;
+                warn_of_narrower(dir.shown(), format_args!("`state` cannot be examined: {error}"));
+                Ok(created)
+            }
         }
     }
 
     /// Brings the rights of a spare up to date. It may be a segment from long ago.
     pub(crate) fn renew(&self, dir: &Dir, name: &str, file: &File) {
         if let Ok(Some(grant)) = self.grant_for(dir, name) {
-            let _given = grant.give(file, &dir.real_path().join(name));
+            give(&grant, dir, name, file);
         }
     }
 
@@ -78,17 +82,25 @@ impl Joining {
     /// For a file like `model`, which has the entry `found`.
     pub(super) fn grant_of(&self, dir: &Dir, model: &str, found: Entry) -> Grant {
         let Entry { uid, gid, mode, .. } = found;
-        if let Ok(rights) = Rights::read(&dir.real_path().join(model), mode, gid) {
-            let grant = Grant::for_file(uid, &rights);
-            *self.last.lock() = Some((mode, grant.clone()));
-            return grant;
-        }
-        match &*self.last.lock() {
-            Some((old, grant)) if (*old, grant.user, grant.rights.gid()) == (mode, uid, gid) => {
-                grant.clone()
+        let error = match Rights::read(&dir.real_path().join(model), mode, gid) {
+            Ok(rights) => {
+                let grant = Grant::for_file(uid, &rights);
+                *self.last.lock() = Some((mode, grant.clone()));
+                return grant;
             }
-            _ => Grant::for_file(uid, &Rights::of_mode(0, gid)),
+            Err(error) => error,
+        };
+        if let Some((old, grant)) = &*self.last.lock()
+            && (*old, grant.user, grant.rights.gid()) == (mode, uid, gid)
+        {
+            return grant.clone();
         }
+        if mode & 0o066 != 0 {
+            let cause =
+                format_args!("the access control list of `{model}` cannot be read: {error}");
+            warn_of_narrower(dir.shown(), cause);
+        }
+        Grant::for_file(uid, &Rights::of_mode(0, gid))
     }
 }
 
@@ -101,9 +113,15 @@ pub(super) fn create_with(
 ) -> io::Result<(File, u64)> {
     let (file, bytes) = dir.open_creating(name, mode, grant.first_mode())?;
     if is_new(&file) {
-        let _given = grant.give(&file, &dir.real_path().join(name));
+        give(grant, dir, name, &file);
     }
     Ok((file, bytes))
+}
+
+fn give(grant: &Grant, dir: &Dir, name: &str, file: &File) {
+    if let Err(error) = grant.give(file, &dir.real_path().join(name)) {
+        warn_of_narrower(dir.shown(), format_args!("their mode cannot be set: {error}"));
+    }
 }
 
 /// A lock file may have existed, and may even be a hard link to somebody else's file.

@@ -9,6 +9,9 @@
 //! The kernel gives a user the entry with their id, or else those of their groups, or else the one
 //! for others. So an entry can deny access as well as grant it. Nothing here knows who is in which
 //! group, so every result holds for any membership.
+//!
+//! In a user namespace, every id that is not mapped reads as [`NO_ID`], which cannot be written. A
+//! new file can get such an entry only from the default list of its directory.
 
 #[cfg(test)]
 mod tests;
@@ -32,7 +35,11 @@ const OWNING_GROUP: u16 = 4;
 const NAMED_GROUP: u16 = 8;
 const MASK: u16 = 16;
 const OTHERS: u16 = 32;
-const NO_ID: u32 = u32::MAX;
+const NO_ID: Id = u32::MAX as Id;
+
+/// A user's or a group's id. An unmapped one is [`NO_ID`] plus the position of its entry, so that
+/// an entry which denies access is not lost in the next one.
+pub(crate) type Id = u64;
 
 pub(crate) const READ: u32 = 4;
 pub(crate) const WRITE: u32 = 2;
@@ -46,8 +53,8 @@ pub(crate) struct Rights {
     gid: u32,
     group: u32,
     others: u32,
-    users: BTreeMap<u32, u32>,
-    groups: BTreeMap<u32, u32>,
+    users: BTreeMap<Id, u32>,
+    groups: BTreeMap<Id, u32>,
     /// Limits all but `others`. Only a list has one.
     mask: Option<u32>,
 }
@@ -84,9 +91,14 @@ impl Rights {
         let mut rights = Rights::of_mode(mode, gid);
         // One failure of a disk must not narrow a file for good.
         let list = read_acl(path, ACCESS).or_else(|_| read_acl(path, ACCESS))?.unwrap_or_default();
-        for entry in list.strip_prefix(&VERSION).unwrap_or_default().as_chunks::<ENTRY_BYTES>().0 {
+        let (entries, _) =
+            list.strip_prefix(&VERSION).unwrap_or_default().as_chunks::<ENTRY_BYTES>();
+        for (position, entry) in (1..).zip(entries) {
             let granted = u32::from(entry[2]) & ALL;
-            let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
+            let id = match u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]).into() {
+                NO_ID => NO_ID + position,
+                id => id,
+            };
             match u16::from_le_bytes([entry[0], entry[1]]) {
                 NAMED_USER => _ = rights.users.insert(id, granted),
                 NAMED_GROUP => _ = rights.groups.insert(id, granted),
@@ -116,13 +128,13 @@ impl Rights {
     }
 
     /// Whether `user` can write, at least as a member of the right group.
-    pub(crate) fn may_write(&self, user: u32) -> bool {
+    pub(crate) fn may_write(&self, user: Id) -> bool {
         let own = self.map(|granted| granted);
         own.users.get(&user).unwrap_or(&own.most_of_unnamed()) & WRITE != 0
     }
 
     /// The users whose own entry lets them write.
-    pub(crate) fn named_writers(&self) -> Vec<u32> {
+    pub(crate) fn named_writers(&self) -> Vec<Id> {
         self.users.keys().copied().filter(|user| self.may_write(*user)).collect()
     }
 
@@ -145,7 +157,7 @@ impl Rights {
     /// Replaces the permissions that each entry really has, after the mask.
     fn map(&self, change: impl Fn(u32) -> u32) -> Rights {
         let mask = self.mask.unwrap_or(ALL);
-        let named = |entries: &BTreeMap<u32, u32>| {
+        let named = |entries: &BTreeMap<Id, u32>| {
             entries.iter().map(|(&id, granted)| (id, change(granted & mask))).collect()
         };
         let new = Rights {
@@ -186,6 +198,16 @@ impl Rights {
         Rights { group, others: 0, ..own }.with_fitting_mask()
     }
 
+    /// The same entries, of which the unmapped ones match none that is read from a file. They may
+    /// stand for other users than those at the same positions of another list.
+    pub(crate) fn unmatched(&self) -> Rights {
+        let change = |entries: &BTreeMap<Id, u32>| {
+            let moved = |id| if id > NO_ID { id + NO_ID } else { id };
+            entries.iter().map(|(&id, &granted)| (moved(id), granted)).collect()
+        };
+        Rights { users: change(&self.users), groups: change(&self.groups), ..*self }
+    }
+
     /// The same entries for a file that is given to the group `gid`.
     pub(crate) fn owned_by(self, gid: u32) -> Rights {
         Rights { gid, ..self }
@@ -198,11 +220,11 @@ impl Rights {
         }
         let mut new = self.map(|granted| granted);
         let least = new.least_of_unnamed();
-        let old = new.group | new.groups.remove(&self.gid).unwrap_or(0);
-        new.group = new.groups.remove(&gid).unwrap_or(least);
+        let old = new.group | new.groups.remove(&self.gid.into()).unwrap_or(0);
+        new.group = new.groups.remove(&gid.into()).unwrap_or(least);
         // Without the entry, a member would be among the others, or in another group.
         if old != new.others || old & !new.least_of_unnamed() != 0 {
-            new.groups.insert(self.gid, old);
+            new.groups.insert(self.gid.into(), old);
         }
         new.owned_by(gid).with_fitting_mask()
     }
@@ -210,7 +232,7 @@ impl Rights {
     /// These rights for a file of the group `gid`. With another group, a user may move between the
     /// classes "group" and "others", so both get only what both had.
     pub(crate) fn for_group(&self, gid: u32) -> Rights {
-        if gid == self.gid || self.groups.contains_key(&gid) {
+        if gid == self.gid || self.groups.contains_key(&gid.into()) {
             return self.naming_group(gid);
         }
         let own = self.map(|granted| granted);
@@ -219,7 +241,7 @@ impl Rights {
     }
 
     /// These rights, and an entry that grants `user` at least `granted`, unless everybody has that.
-    pub(crate) fn with_user(&self, user: u32, granted: u32) -> Rights {
+    pub(crate) fn with_user(&self, user: Id, granted: u32) -> Rights {
         if granted & !self.of_everybody() == 0 {
             return self.clone();
         }
@@ -296,9 +318,15 @@ impl Rights {
     }
 
     /// Gives these rights to `file`, which is at `path`, in place of any list that it has. The
-    /// owner's bits and the special ones come from `mode`. If the file cannot hold the list, it
-    /// gets what a mode can safely grant.
-    pub(super) fn apply(&self, file: &File, path: &Path, mode: u32) -> io::Result<Applied> {
+    /// owner's bits and the special ones come from `mode`. If the file cannot get the list, it
+    /// keeps its own if that can grant exactly `fallback`, and else gets what a mode safely can.
+    pub(super) fn apply(
+        &self,
+        file: &File,
+        path: &Path,
+        mode: u32,
+        fallback: &Rights,
+    ) -> io::Result<Applied> {
         let found = file.metadata()?;
         let old = Rights::read(path, found.mode(), self.gid).ok();
         // A file may have inherited a list from its directory.
@@ -310,6 +338,10 @@ impl Rights {
             // A list that a mode can express removes the old one, and sets the mode in one step.
             match write_acl(file, ACCESS, &self.encode(mode)) {
                 Ok(()) => applied.is_changed = true,
+                Err(_) if old.is_some_and(|old| old.differs_only_in_mode(fallback)) => {
+                    mode = private | fallback.mode();
+                    applied.is_exact = self == fallback;
+                }
                 // The group bits would become the mask of the list that stays.
                 Err(error) if may_have_list && error.kind() != ErrorKind::Unsupported => {
                     mode = private;
@@ -330,12 +362,18 @@ impl Rights {
         Ok(applied)
     }
 
+    /// Whether this list would grant what `other` does, if its file had the mode of that.
+    fn differs_only_in_mode(self, other: &Rights) -> bool {
+        let changed = Rights { mask: other.mask, others: other.others, ..self };
+        other.has_list() && changed.map(|granted| granted) == other.map(|granted| granted)
+    }
+
     fn encode(&self, mode: u32) -> Vec<u8> {
         let mut list = VERSION.to_vec();
-        let mut add = |tag: u16, granted: u32, id: u32| {
+        let mut add = |tag: u16, granted: u32, id: Id| {
             list.extend(tag.to_le_bytes());
             list.extend((granted as u16).to_le_bytes());
-            list.extend(id.to_le_bytes());
+            list.extend(u32::try_from(id).unwrap_or(u32::MAX).to_le_bytes());
         };
         add(OWNER, mode >> 6 & ALL, NO_ID);
         self.users.iter().for_each(|(&id, &granted)| add(NAMED_USER, granted, id));

@@ -26,7 +26,7 @@
 
 use super::{LeaderEnd, Replica};
 use crate::engine::manifest::small_file::{Content, describe, twice};
-use crate::engine::manifest::warnings::warn;
+use crate::error::warnings::warn;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Result};
 use crate::format::history::{EpochReason, History};
 use crate::io::{Access, Storage, StorageFile};

@@ -131,7 +131,7 @@ impl Move<'_> {
     ) -> io::Result<Grant> {
         let of_dir = fs::metadata(self.dir)?.uid();
         let mut users = old.rights.named_writers();
-        users.retain(|user| *user == of_dir || of_dir == ROOT && old.user != ROOT);
+        users.retain(|user| *user == u64::from(of_dir) || of_dir == ROOT && old.user != ROOT);
         // The group's rights cannot stand in for an entry, because its user may be no member.
         for &user in &users {
             rights = rights.with_user(user, READ | WRITE);
@@ -139,8 +139,9 @@ impl Move<'_> {
         for ListedFile { name, found, .. } in files {
             let (shard, user) = (ShardId::of_file(name), found.uid());
             let is_writers = *name == lock_name(shard) || parse_segment(shard, name).is_some();
-            if is_writers && ![old.user, ROOT].contains(&user) && old.rights.may_write(user) {
-                users.push(user);
+            let is_other = ![old.user, ROOT].contains(&user);
+            if is_writers && is_other && old.rights.may_write(user.into()) {
+                users.push(user.into());
             }
         }
         for &user in &users {

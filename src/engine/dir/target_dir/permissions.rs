@@ -49,7 +49,8 @@ impl CopyPermissions {
     /// `replaced`. The source is a directory or a file. Anything else, such as a pipe, counts as
     /// private.
     pub(crate) fn new(path: Option<&Path>, target: &Path, replaced: Option<&Metadata>) -> Self {
-        let source = path.and_then(|path| Source::of(path, parent_of(target)));
+        let source =
+            path.and_then(|path| Source::of(path, parent_of(target))).map(Source::unmatched);
         let source_dir = path.zip(source.as_ref()).and_then(|(path, source)| {
             let mode = fs::metadata(path).ok().filter(Metadata::is_dir)?.mode();
             Some(Model { mode, rights: source.dir.clone(), default: DefaultList::of(path) })
@@ -237,7 +238,7 @@ impl crate::engine::options::Builder {
             return Ok(false);
         };
         let old = Rights::of(export, &found)?;
-        let rights = old.limited(0o666).within(&source.readers());
+        let rights = old.limited(0o666).within(&source.unmatched().readers());
         if rights == old.limited(0o666) {
             return Ok(false);
         }

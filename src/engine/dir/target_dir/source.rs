@@ -64,6 +64,12 @@ impl Source {
         Source { owner: (file.uid(), file.gid()), dir: files.entering(), files }
     }
 
+    /// For a copy in a new place. A list that it inherits there must not pass for that of its
+    /// source because both name users whom a user namespace does not map.
+    pub(super) fn unmatched(self) -> Source {
+        Source { dir: self.dir.unmatched(), files: self.files.unmatched(), ..self }
+    }
+
     /// The most that one file with all the records may grant.
     pub(super) fn readers(&self) -> Rights {
         self.files.within(&self.files.admitting(READ)).within(&self.dir.admitting(ENTER))
@@ -112,7 +118,7 @@ pub(super) fn common_rights<'a>(
         let rights = rights.for_group(owner.gid());
         // The other files name this user, whose own file needs no such entry.
         if rights.has_list() && ![owner.uid(), ROOT].contains(&found.uid()) {
-            return rights.with_user(found.uid(), 6);
+            return rights.with_user(found.uid().into(), 6);
         }
         rights
     };

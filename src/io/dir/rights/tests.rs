@@ -10,16 +10,17 @@ const IDS: u32 = 3;
 /// What POSIX grants to `user`, whose groups are the bits of `member_of`.
 fn granted(rights: &Rights, user: u32, member_of: u32) -> u32 {
     let mask = rights.mask.unwrap_or(ALL);
-    if let Some(own) = rights.users.get(&user) {
+    if let Some(own) = rights.users.get(&user.into()) {
         return own & mask;
     }
-    let groups = rights.groups.iter().chain([(&rights.gid, &rights.group)]);
+    let gid = Id::from(rights.gid);
+    let groups = rights.groups.iter().chain([(&gid, &rights.group)]);
     let matching = groups.filter(|(id, _)| member_of >> **id & 1 == 1);
     matching.map(|(_, it)| it & mask).reduce(|any, it| any | it).unwrap_or(rights.others)
 }
 
 fn any_rights() -> impl Strategy<Value = Rights> {
-    let named = || btree_map(0..IDS, 0..=ALL, 0..3);
+    let named = || btree_map(0..Id::from(IDS), 0..=ALL, 0..3);
     (0..IDS, 0..0o100_u32, named(), named(), 0..=ALL).prop_map(
         |(gid, mode, users, groups, mask)| {
             let mask = (users.len() + groups.len() > 0).then_some(mask);
@@ -77,6 +78,6 @@ fn only_the_owner_has_access_to_a_file_that_cannot_hold_its_list() {
     let users = (5000..15_000).map(|user| (user, 0)).collect();
     let rights = Rights { users, ..Rights::of_mode(0o644, 0) }.with_fitting_mask();
     file.as_file().set_permissions(Permissions::from_mode(0o644)).unwrap();
-    assert!(rights.apply(file.as_file(), file.path(), 0o644).unwrap().is_changed);
+    assert!(rights.apply(file.as_file(), file.path(), 0o644, &rights).unwrap().is_changed);
     assert_eq!(file.as_file().metadata().unwrap().mode() & 0o777, 0o600);
 }
