@@ -11,6 +11,7 @@ mod machine;
 mod message;
 mod predicates;
 mod replication;
+pub(crate) mod retry;
 pub(crate) mod shortage;
 pub(crate) mod warnings;
 

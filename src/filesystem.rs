@@ -14,6 +14,7 @@ use std::fs::{File, OpenOptions, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
 
+use crate::error::retry::twice;
 use crate::sys::{open_file, page_bytes};
 
 /// The properties of a mounted file system.
@@ -58,7 +59,7 @@ impl Filesystem {
 pub fn mount_warnings(dir: &Path) -> Vec<String> {
     let open = || open_file(OpenOptions::new().read(true), dir);
     // A passing error must not hide a warning.
-    let found = Filesystem::of(open().or_else(|_| open()).ok().as_ref());
+    let found = Filesystem::of(twice(open).ok().as_ref());
     found.warnings.into_iter().chain(found.lock_warning).collect()
 }
 

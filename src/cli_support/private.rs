@@ -12,6 +12,8 @@ use crate::engine::dir::private::{close, file_limit};
 use crate::engine::dir::target_dir::permissions::CopyPermissions;
 use crate::error::Result;
 #[cfg(unix)]
+use crate::error::retry::twice;
+#[cfg(unix)]
 use crate::io::{Grant, WRITE, adopt, open_unfollowed};
 
 /// The first object of an archive, which says who may open it, as `state` does for a log.
@@ -152,7 +154,7 @@ impl ModeBefore<'_> {
 
 #[cfg(unix)]
 fn mode_of(dir: &Path) -> Option<u32> {
-    let found = dir.metadata().or_else(|_| dir.metadata()).ok()?;
+    let found = twice(|| dir.metadata()).ok()?;
     Some(std::os::unix::fs::MetadataExt::mode(&found) & 0o7777)
 }
 

@@ -6,9 +6,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::engine::manifest::small_file::twice;
 use crate::engine::{Log, recovery};
 use crate::error::Result;
+use crate::error::retry::twice;
 use crate::io::StdStorage;
 use crate::kind::LABEL_BYTES;
 use crate::segment::name::{has_log, history_name};

@@ -8,7 +8,8 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::engine::manifest::small_file::{describe, twice};
+use crate::engine::manifest::small_file::describe;
+use crate::error::retry::twice;
 use crate::error::warnings::warn;
 use crate::error::{Error, Result};
 

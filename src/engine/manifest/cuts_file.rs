@@ -9,7 +9,8 @@
 //! 3. A missing, damaged or unreadable file stops nothing. The next open restores it from the
 //!    segments' salts.
 
-use crate::engine::manifest::small_file::{describe, twice};
+use crate::engine::manifest::small_file::describe;
+use crate::error::retry::twice;
 use crate::error::warnings::warn;
 use crate::error::{Error, Result};
 use crate::format::{State, older_cuts};

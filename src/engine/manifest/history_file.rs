@@ -16,8 +16,9 @@ use std::io;
 use std::path::Path;
 
 use crate::clock::Clock;
-use crate::engine::manifest::small_file::{Content, describe, twice};
+use crate::engine::manifest::small_file::{Content, describe};
 use crate::engine::manifest::state_file::StateFile;
+use crate::error::retry::twice;
 use crate::error::warnings::warn;
 use crate::error::{Error, Result};
 use crate::format::history::lineage;

@@ -6,7 +6,7 @@
 //! | `known_slots` | notices a second writer by the state that it has stored |
 //! | `cuts_file` | loads and replaces the cuts for which `state` has no space |
 //! | `history_file` | loads and extends the history that `state` names |
-//! | `small_file` | reads a file that the log can do without, past passing errors and bad blocks |
+//! | `small_file` | reads a file that the log can do without, past bad blocks |
 //! | `unsynced_file` | tells another process what is durable elsewhere |
 //! | `step_writer` | stores a step of the wall clock in both files |
 //! | `log_clock` | measures the age of a record in log time |

@@ -1,25 +1,11 @@
 //! Reads the small files that a log can do without.
 //!
-//! A caller gives such a file up if it cannot be read, so neither a passing error nor a bad block
-//! that holds nothing may count as that.
+//! A caller gives such a file up if it cannot be read, so a bad block that holds nothing must not
+//! count as that.
 
 use crate::error::{Error, Result};
 use crate::io::StorageFile;
 use crate::io::bad_blocks::read_around;
-
-/// Calls `look` once more after a failure, unless that was a shortage, or the file is missing.
-pub(crate) fn twice<T>(look: impl Fn() -> Result<T>) -> Result<T> {
-    match look() {
-        Err(error) if may_pass(&error) => look(),
-        looked => looked,
-    }
-}
-
-/// A failed sync is final, because a second one could succeed although the data is lost.
-fn may_pass(error: &Error) -> bool {
-    matches!(error, Error::Io { .. })
-        && !(error.is_missing() || error.is_shortage() || error.is_failed_sync())
-}
 
 /// The start of a file, with zeros in place of the blocks that cannot be read.
 pub(crate) struct Content {

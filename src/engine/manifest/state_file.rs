@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::known_slots::KnownSlots;
-use crate::engine::manifest::small_file::twice;
+use crate::error::retry::twice;
 use crate::error::{Error, Result};
 use crate::format::guard::Guard;
 use crate::format::{

@@ -4,7 +4,8 @@
 //! that fails is repeated first, and so is a read that finds damage.
 
 use crate::engine::manifest::state_file::StateOnDisk;
-use crate::error::{Error, Result};
+use crate::error::Result;
+use crate::error::retry::retried;
 use crate::format::{CURSOR_BYTES, Cursor, CursorError, Standing, State};
 use crate::io::{Access, Storage, StorageFile};
 use crate::segment::name::{ConsumerFile, Role};
@@ -55,7 +56,7 @@ pub(crate) fn open_cursor(
     file_name: &str,
     access: Access,
 ) -> Result<Box<dyn StorageFile>> {
-    retried(|| storage.open(file_name, access))
+    retried(TRIES_MAX, || storage.open(file_name, access))
 }
 
 /// The current cursor of a file, and its slot.
@@ -63,21 +64,11 @@ pub(crate) fn read_cursor(file: &dyn StorageFile) -> Result<Result<(Cursor, usiz
     let mut bytes = [0; CURSOR_BYTES];
     // A read can overlap writes of both slots.
     for _ in 0..TRIES_MAX {
-        let len = retried(|| file.read_at(&mut bytes, 0))?;
+        let len = retried(TRIES_MAX, || file.read_at(&mut bytes, 0))?;
         match Cursor::newest(&bytes[..len]) {
             Err(CursorError::Damaged) => {}
             found => return Ok(found),
         }
     }
     Ok(Err(CursorError::Damaged))
-}
-
-fn retried<T>(mut call: impl FnMut() -> Result<T>) -> Result<T> {
-    for _ in 1..TRIES_MAX {
-        match call() {
-            Err(error @ Error::Io { .. }) if !error.is_missing() && !error.is_shortage() => {}
-            result => return result,
-        }
-    }
-    call()
 }

@@ -14,6 +14,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::error::Result;
+use crate::error::retry::twice;
 use crate::filesystem::has_mandatory_locks;
 use crate::io::dir::fs::{Entry, OpenMode};
 #[cfg(unix)]
@@ -63,8 +64,7 @@ impl Dir {
         let path = std::path::absolute(&shown).ok().filter(is_usable);
         // Without the descriptor, the file system and the rights are unknown for good, which a
         // passing error must not cause.
-        let open =
-            cfg!(unix).then(|| open_dir(&shown).or_else(|_| open_dir(&shown)).ok()).flatten();
+        let open = cfg!(unix).then(|| twice(|| open_dir(&shown)).ok()).flatten();
         let dir = Dir {
             path: path.unwrap_or_else(|| shown.clone()),
             shown,

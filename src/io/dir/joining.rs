@@ -9,6 +9,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 
+use crate::error::retry::twice;
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{Entry, OpenMode};
 use crate::io::dir::grant::{Grant, ROOT, adopt, warn_of_narrower};
@@ -65,14 +66,9 @@ impl Joining {
         let prefix = name.get(..7).filter(|it| it.starts_with('s') && it.ends_with('-'));
         for model in MODELS {
             let model = format!("{}{model}", prefix.unwrap_or_default());
-            let is_missing = |error: &io::Error| error.kind() == ErrorKind::NotFound;
-            let mut found = dir.entry(&model);
-            if found.as_ref().is_err_and(|error| !is_missing(error)) {
-                found = dir.entry(&model);
-            }
-            match found {
+            match twice(|| dir.entry(&model)) {
                 Ok(found) if found.is_file => return Ok(Some(self.grant_of(dir, &model, found))),
-                Err(error) if !is_missing(&error) => return Err(error),
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
         }

@@ -23,6 +23,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
+use crate::error::retry::twice;
 use crate::sys::{read_acl, write_acl};
 
 const ACCESS: &CStr = c"system.posix_acl_access";
@@ -90,7 +91,7 @@ impl Rights {
     pub(super) fn read(path: &Path, mode: u32, gid: u32) -> io::Result<Rights> {
         let mut rights = Rights::of_mode(mode, gid);
         // One failure of a disk must not narrow a file for good.
-        let list = read_acl(path, ACCESS).or_else(|_| read_acl(path, ACCESS))?.unwrap_or_default();
+        let list = twice(|| read_acl(path, ACCESS))?.unwrap_or_default();
         let (entries, _) =
             list.strip_prefix(&VERSION).unwrap_or_default().as_chunks::<ENTRY_BYTES>();
         for (position, entry) in (1..).zip(entries) {

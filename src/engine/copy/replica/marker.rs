@@ -25,7 +25,8 @@
 //!    that keeps up writes the end once in each epoch, not once for each update.
 
 use super::{LeaderEnd, Replica};
-use crate::engine::manifest::small_file::{Content, describe, twice};
+use crate::engine::manifest::small_file::{Content, describe};
+use crate::error::retry::twice;
 use crate::error::warnings::warn;
 use crate::error::{CONSUMER_NAME_BYTES_MAX, Result};
 use crate::format::history::{EpochReason, History};

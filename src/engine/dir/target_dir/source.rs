@@ -8,6 +8,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use crate::error::retry::twice;
 use crate::io::{ENTER, READ, ROOT, Rights};
 use crate::segment::name::{is_harmless, is_replaced_with_log};
 
@@ -99,7 +100,7 @@ pub(super) fn files_in(dir: &Path, has: fn(&str) -> bool) -> io::Result<Vec<List
         let name = entry.file_name().to_string_lossy().into_owned();
         // An open log may remove a file at any time, and a damaged one must remain replaceable.
         if has(&name)
-            && let Ok(found) = entry.metadata().or_else(|_| entry.metadata())
+            && let Ok(found) = twice(|| entry.metadata())
             && found.is_file()
             && let Ok(rights) = Rights::of(&entry.path(), &found)
         {
@@ -131,7 +132,7 @@ fn ancestors(dir: &Path) -> Vec<(PathBuf, Metadata)> {
     let mut path = dir.to_path_buf();
     let mut found = Vec::<(PathBuf, Metadata)>::new();
     // One failed look must not hide a directory that keeps users out.
-    while let Ok(next) = fs::metadata(&path).or_else(|_| fs::metadata(&path))
+    while let Ok(next) = twice(|| fs::metadata(&path))
         && !found.last().is_some_and(|(_, last)| is_same(last, &next))
     {
         found.push((path.clone(), next));
