@@ -69,9 +69,9 @@ fn the_advised_salvage_keeps_the_shard_and_the_options() {
     let report = run(&["salvage", "--shard", "1", "--up-to-damage", "--dry-run"], &dir);
     assert_exit(&obey(&report, &new), 1);
     assert_eq!(stdout(&run(&["dump", "--shard", "1"], &dir)), "kept\n");
-    assert_eq!(stdout(&run(&["dump"], &dir)), "a\nb\nc\n");
+    assert_eq!(stdout(&run(&["dump", "--shard", "0"], &dir)), "a\nb\nc\n");
 
-    let file = run(&["salvage", "--to", dir.join("state").to_str().unwrap()], &dir);
+    let file = run(&["salvage", "--shard", "0", "--to", dir.join("state").to_str().unwrap()], &dir);
     assert_exit(&file, 2);
     assert!(stderr(&file).contains("name a missing or empty directory"), "{file:?}");
 }
