@@ -77,6 +77,20 @@ fn an_unreadable_end_is_repaired_or_reported_after_a_short_run_and_with_a_damage
 }
 
 #[test]
+fn an_unreadable_newest_segment_is_repaired_although_the_records_before_it_are_lost_too() {
+    let disk = SimDisk::new(1);
+    builder().open_sim(&disk).unwrap().append("old").unwrap();
+    let log = builder().open_sim(&disk).unwrap();
+    log.append("new").unwrap();
+    let killed = disk.fork();
+    let copy = backup(&disk.fork());
+    records(&copy).iter().for_each(|record| hide(&killed, record));
+    let done = builder().repair_sim(&killed, &copy).unwrap();
+    assert!(done.is_sound(), "{done:?}");
+    assert_eq!(records(&backup(&killed)).len(), 2);
+}
+
+#[test]
 fn a_writer_or_a_follower_removes_the_mark_of_the_last_close_before_it_appends() {
     let disk = SimDisk::new(1);
     let log = builder().open_sim(&disk).unwrap();

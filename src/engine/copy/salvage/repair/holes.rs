@@ -103,12 +103,15 @@ impl Damage {
         let has_foreign_state = has_foreign && runs.is_empty() && files.segments.len() > 1;
         let mut plan = Plan::of(runs.clone(), &bounds);
         let last_seq = plan.runs.last().map_or(state.first_seq - 1, |run| run.last_seq);
-        let is_end_intact = plan.lost.last().is_none_or(|lost| *lost.end() < last_seq);
-        if is_end_intact && let Some(newest) = files.segments.last() {
+        let lost_seq = plan.lost.last().map_or(0, |lost| *lost.end());
+        // A hole at the end of the newest segment takes the copy's later records anyway.
+        if let Some(newest) = files.segments.last()
+            && lost_seq < last_seq.max(newest.0)
+        {
             damage.hiding_end = files.disk.hiding_end(state, newest, plan.runs.last())?;
         }
         if damage.hiding_end.is_some() {
-            plan = Plan::of(runs, &Bounds { proven_seq: last_seq + 1, ..bounds });
+            plan = Plan::of(runs, &Bounds { proven_seq: last_seq.max(lost_seq) + 1, ..bounds });
         }
         damage.is_confused = has_two_writers
             || has_foreign_state
