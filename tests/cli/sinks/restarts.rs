@@ -59,8 +59,7 @@ fn no_other_start_undoes_anything_and_skipped_records_are_named() {
         (&own, None, "nothing is undone"),
         ("none", Some(3), "skips records 1 to 2"),
         (&foreign, Some(1), "nothing is undone"),
-        (&diverged, Some(2), "nothing is undone"),
-        (&diverged, Some(7), "skips records 6 to 6"),
+        (&diverged, None, "nothing is undone"),
     ] {
         let mut sink = match from {
             Some(from) => restart(stored, &u64::to_string(&from), &dir),
@@ -72,6 +71,25 @@ fn no_other_start_undoes_anything_and_skipped_records_are_named() {
         let said = stderr(&sink.wait());
         assert!(said.contains(told) && said.is_empty() == told.is_empty(), "{from:?}: {said}");
     }
+}
+
+#[test]
+fn a_sink_that_has_diverged_is_moved_only_after_its_undo() {
+    let (_parent, dir, own) = loaded(6);
+    Log::open(&dir).unwrap().truncate_after(Seq::new(4)).unwrap();
+    raw_log(&dir, 4);
+    for from in ["first", "5", "7"] {
+        let said = restart(&own, from, &dir).refusal();
+        assert_says(&said, &["lost the sink's records 5 to 6", "only its own bookmark"]);
+        assert_eq!(committed(&dir), 6);
+    }
+    let mut sink = Sink::start(&["--bookmark", &own], &dir);
+    let common = sink.undo(4);
+    sink.ack(&common);
+    let own = sink.finish(5..=8);
+    let mut sink = restart(&own, "3", &dir);
+    sink.undo(2);
+    sink.finish(3..=8);
 }
 
 #[test]

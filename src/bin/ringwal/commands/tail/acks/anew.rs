@@ -99,15 +99,25 @@ impl Anew<'_> {
 
     /// The last record of this log that the sink is known to have, and whether that is the record
     /// of its bookmark, under the same number.
-    fn common_with(&self, own: Option<&Bookmark>) -> ringwal::Result<(Seq, bool)> {
+    fn common_with(&self, own: Option<&Bookmark>) -> Result<(Seq, bool), Failure> {
         let Some(own) = own else { return Ok((Seq::NONE, false)) };
         let common = match self.consumers.find(self.name, own) {
             Ok(found) => return Ok((found.seq(), found.seq() == own.position().seq())),
+            // A new bookmark would replace the only sign that the sink has rows to undo.
+            Err(Error::Diverged { seq, last_common, .. }) if self.args.from.is_some() => {
+                return Err(Failure::Advised(format!(
+                    "the log has lost the sink's records {} to {seq}, so the sink was not moved\n\
+                     next: run it once with only its own bookmark, which undoes those rows, and \
+                     then move it; to keep them, load this log into a new table that has no \
+                     bookmark",
+                    last_common.next()
+                )));
+            }
             Err(Error::Diverged { last_common, .. }) => last_common,
             Err(Error::Consumer(ConsumerError::Lost { first_seq, .. })) => first_seq.prev(),
             // `--from` is also the way past damage.
             Err(Error::Unmatched { .. } | Error::Corrupt(_)) => Seq::NONE,
-            Err(error) => return Err(error),
+            Err(error) => return Err(error.into()),
         };
         Ok((common, false))
     }
