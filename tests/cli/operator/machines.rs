@@ -255,20 +255,26 @@ fn a_raw_log_whose_kind_is_guessed_wrongly_continues_as_the_refusal_advises() {
         &["checkpoint", "--set", "1"],
         &["truncate", "--before", "2", "--beyond-checkpoint", "--execute"],
     ];
-    let (_parent, dir) = new_dir();
-    assert_exit(&run_with(&["append"], &dir, b"R0001 paid\nR0002 paid\n"), 0);
-    fs::remove_file(dir.join("state")).unwrap();
-    assert_exit(&run(&["recover", "--recovery", "tolerate-tail"], &dir), 0);
-    for args in commands {
-        let refused = run(args, &dir);
+    let tolerant: &[&str] = &["append", "--recovery", "tolerate-tail"];
+    for (first, is_recovered) in
+        commands.map(|it| (it, true)).into_iter().chain([(tolerant, false)])
+    {
+        let (_parent, dir) = new_dir();
+        assert_exit(&run_with(&["append"], &dir, b"R0001 paid\nR0002 paid\n"), 0);
+        fs::remove_file(dir.join("state")).unwrap();
+        if is_recovered {
+            assert_exit(&run(&["recover", "--recovery", "tolerate-tail"], &dir), 0);
+        }
+        let refused = run_with(first, &dir, b"");
         assert_exit(&refused, 2);
         let said = stderr(&refused);
-        let next = said.lines().find(|line| line.starts_with("next: ")).expect(&said);
-        assert!(said.contains("a guess") && next.ends_with(" --assume-raw"), "{said}");
-    }
-    assert_exit(&run_with(&["append", "--assume-raw"], &dir, b""), 0);
-    for args in commands {
-        assert_exit(&run(args, &dir), 0);
+        assert!(said.contains("a guess") && said.contains("\nnext: "), "{said}");
+        let options = said.split_once(" --assume-raw").unwrap().1.split_whitespace();
+        let advised = Vec::from_iter(["append", "--assume-raw"].into_iter().chain(options));
+        assert_exit(&run_with(&advised, &dir, b""), 0);
+        for args in commands {
+            assert_exit(&run(args, &dir), 0);
+        }
     }
 
     // The option does not override a kind that the log states.

@@ -78,7 +78,7 @@ fn check(dir: &Path, shard: ShardId, seq: u64, payload: Option<&str>) -> Result<
     let kind = found.kind.or_else(|| unstated_kind(dir, shard));
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
         let reason = ", which does not use checkpoints";
-        return Err(Failure::Request(refusal_of_kind(dir, kind, found.kind.is_some(), reason)));
+        return Err(Failure::Request(refusal_of_kind(dir, shard, kind, reason)));
     }
     if let Some(damage) = &found.corruption {
         return Err(Error::Corrupt(damage.clone()).into());

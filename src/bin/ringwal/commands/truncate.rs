@@ -71,7 +71,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
     if let Some(kind) = kind.filter(|kind| knows_what_it_needs(*kind)) {
         let reason = ": its oldest records may still be needed, so only its own program can free \
                       them; if it is damaged, use `ringwal repair` or `ringwal salvage`";
-        return Err(Failure::Request(refusal_of_kind(&dir, kind, stats.kind.is_some(), reason)));
+        return Err(Failure::Request(refusal_of_kind(&dir, shard, kind, reason)));
     }
     let covered = stats.checkpoint.as_ref().map_or(Seq::NONE, |last| last.seq);
     let max = if args.retention.beyond_checkpoint { Seq::new(u64::MAX) } else { covered.next() };

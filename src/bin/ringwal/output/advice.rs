@@ -10,6 +10,8 @@ use ringwal::Kind;
 use ringwal::cli_support::shell_word;
 use ringwal::replication::ShardId;
 
+use crate::options::old_kind::read_state;
+
 /// A process works on one shard at a time. It is kept here because errors give advice too, and most
 /// of them do not know it.
 static SHARD: AtomicU32 = AtomicU32::new(UNNAMED);
@@ -45,17 +47,19 @@ pub(crate) fn log_arguments(dir: &Path) -> String {
     shell_word(dir) + &shard_option()
 }
 
-/// Refuses a log for its `kind`, which is a guess unless `is_stated`. `reason` follows the kind.
-pub(crate) fn refusal_of_kind(dir: &Path, kind: Kind, is_stated: bool, reason: &str) -> String {
-    if is_stated {
+/// Refuses a log for its `kind`, which is a guess unless `state` has it. `reason` follows the kind.
+pub(crate) fn refusal_of_kind(dir: &Path, shard: ShardId, kind: Kind, reason: &str) -> String {
+    let state = read_state(dir, shard);
+    if state.as_ref().is_some_and(|state| state.kind.is_some()) {
         return format!("{} is {kind}{reason}", dir.display());
     }
     format!(
         "{} does not state its kind; a guess from the form of its records is that it is \
          {kind}{reason}\n\
          next: if so, open it with its own program; if it is a raw log, append to it once, even \
-         nothing, with: ringwal append {} --assume-raw",
+         nothing, with: ringwal append {} --assume-raw{}",
         dir.display(),
-        log_arguments(dir)
+        log_arguments(dir),
+        if state.is_none() { " --recovery tolerate-tail" } else { "" }
     )
 }

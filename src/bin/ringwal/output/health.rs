@@ -87,7 +87,7 @@ impl Health {
         Some(if freeable.is_beyond_checkpoint {
             format!(
                 "{amount}, committed by every consumer; the writer frees them as it needs space; \
-                 if only consumers need them, you can also stop it and run: \
+                 unless your service replays them, you can also run this while it is stopped: \
                  {command} --beyond-checkpoint"
             )
         } else {

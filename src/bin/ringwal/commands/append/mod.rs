@@ -133,7 +133,7 @@ fn require_raw(path: &Path, args: &AppendArgs) -> Result<(), Failure> {
     // A strict open reports a lost `state` itself.
     let opens = args.engine.tolerates_damage() || read_state(path, shard).is_some();
     match opens.then(|| unstated_kind(path, shard)).flatten() {
-        Some(kind) => Err(Failure::Request(refusal_of_kind(path, kind, false, ", not a raw log"))),
+        Some(kind) => Err(Failure::Request(refusal_of_kind(path, shard, kind, ", not a raw log"))),
         None => Ok(()),
     }
 }

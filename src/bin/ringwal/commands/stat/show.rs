@@ -157,9 +157,17 @@ impl Page<'_> {
             Some(freeable) => writeln!(f, "to free:    {freeable}"),
             None if space.freeable.is_none() => writeln!(f, "to free:    unknown"),
             None if space.spool.is_some() => {
-                writeln!(f, "to free:    nothing; the spool can free no segment yet")
+                writeln!(
+                    f,
+                    "to free:    nothing; a spool frees a segment once every consumer has \
+                     committed it, or without a consumer, once a checkpoint covers it"
+                )
             }
-            None => writeln!(f, "to free:    nothing; no segment is covered by a checkpoint"),
+            None => writeln!(
+                f,
+                "to free:    nothing; no segment is covered by a checkpoint and released by every \
+                 consumer"
+            ),
         }
     }
 
