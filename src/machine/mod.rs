@@ -51,7 +51,8 @@
 //!
 //! - A variant without fields is removed from an enum with `other`. That looks like a new name
 //!   for the variant that has `other`.
-//! - A field is dropped, and another variant of its untagged enum still has that name.
+//! - A field is dropped, and another variant of its untagged enum still has that name, or the
+//!   value also holds a variant that is a map.
 //! - A field is dropped inside an alias, and its name is also in use in something else that is new
 //!   or renamed. Inside the alias of a field, any other use of the name counts.
 //! - A field is dropped in a type that recovers from decoding errors, or in an enum of which some

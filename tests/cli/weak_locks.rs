@@ -97,18 +97,18 @@ fn no_command_locks_through_the_descriptor_that_created_the_file() {
     };
     locks("append log --generate 3");
     locks("append log --generate 3 --shard 2");
-    locks("tail log --consumer audit --commit-on-read");
+    locks("tail log --consumer audit --commit-on-read --shard 0");
     locks("backup log backup");
-    locks("salvage log --to saved");
+    locks("salvage log --to saved --shard 0");
     locks("follow replica --name standby --once -- RINGWAL ship log --shard 0");
     locks("promote replica");
     // These replace locked files with copies.
-    locks("append log --generate 3 --durability written");
+    locks("append log --generate 3 --durability written --shard 0");
     for name in ["lock", "state", "consumer-audit.cursor"] {
         fs::hard_link(mount.path("log").join(name), mount.path(name)).unwrap();
     }
-    locks("append log --generate 3");
-    locks("tail log --consumer audit --commit-on-read");
+    locks("append log --generate 3 --shard 0");
+    locks("tail log --consumer audit --commit-on-read --shard 0");
 }
 
 /// Feeds `writer` until it exits with a failure, and returns its message.

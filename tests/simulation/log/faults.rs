@@ -139,10 +139,11 @@ impl World {
             _ => return Err(format!("no cause: {error:?}")),
         };
         let says = |what: &str| source.to_string().contains(what);
-        // The error of a copy quotes its cause.
+        // The error of a copy quotes its cause, and so does one that has advice for `history`.
+        let may_quote = self.copies_on_write || says("a new history");
         let is = |errno| {
             source.raw_os_error() == Some(errno)
-                || self.copies_on_write && says(&format!("(os error {errno})"))
+                || may_quote && says(&format!("(os error {errno})"))
         };
         let named = match self.fault {
             None => true,
