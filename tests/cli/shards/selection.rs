@@ -62,15 +62,20 @@ fn a_command_that_works_on_one_shard_of_several_is_refused_until_it_is_given_one
 }
 
 #[test]
-fn several_shards_need_the_option_even_if_shard_0_is_not_among_them() {
+fn no_command_creates_shard_0_among_others_by_default() {
     let (parent, dir) = new_dir();
     FOUR.write(&dir, 1..=3);
-    FOUR.remove(&dir, 0, |_| true);
-    for line in ["stat log", "recover log", "append log"] {
-        let done = command(parent.path(), line).output().unwrap();
-        assert_exit(&done, 2);
-        assert!(stderr(&done).contains("has shards 1, 2, 3, and"), "{done:?}");
+    let removals =
+        [(0, "has shards 1, 2, 3, and"), (1, "has shards 2, 3, and"), (2, "but shard 3")];
+    for (shard, named) in removals {
+        FOUR.remove(&dir, shard, |_| true);
+        for line in ["stat log", "recover log", "append log", "follow log --name a -- false"] {
+            let done = command(parent.path(), line).output().unwrap();
+            assert_exit(&done, 2);
+            assert!(stderr(&done).contains(named), "{done:?}");
+        }
     }
+    assert_exit(&run(&["append", "--shard", "0", "--generate", "1"], &dir), 0);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use ringwal::cli_support::left_out::{list, require_one_shard};
 use ringwal::replication::ShardId;
 use serde_json::Value;
 
-use crate::options::log_dir::{log_dir, no_shard_in};
+use crate::options::log_dir::{log_dir, no_shard_in, require_log};
 use crate::output::advice::set_shard;
 use crate::output::exit::{FAILED, Failure, USAGE, exit_code};
 use crate::output::json::exact;
@@ -31,7 +31,15 @@ pub(crate) fn check_default_shard(matches: &ArgMatches) -> Result<(), Failure> {
     }
     let Ok(Some(dir)) = command.try_get_one::<PathBuf>("dir") else { return Ok(()) };
     let whose = if matches!(name, "follow" | "ship") { " for both follow and ship" } else { "" };
-    require_one_shard(&log_dir(dir)).map_err(|refusal| Failure::Request(refusal + whose))
+    let dir = log_dir(dir);
+    require_one_shard(&dir).map_err(|refusal| Failure::Request(refusal + whose))?;
+    // Nor may it create shard 0 in a directory that has only another one.
+    if let Err(missing) = require_log(&dir, ShardId::SINGLE)
+        && ShardSet::of(&dir).is_ok_and(|shards| !shards.logs().is_empty())
+    {
+        return Err(missing.into());
+    }
+    Ok(())
 }
 
 /// Judges the shard that is `given`, or else every shard of `dirs`. `judge` prints its report, and
