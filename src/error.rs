@@ -337,8 +337,9 @@ pub enum Error {
     },
     /// The log cannot tell which of its records a reader has processed. It lacks the record of the
     /// reader's [`Position`](crate::Position) and shares no epoch with it, or a salvage has lost
-    /// that record or saved several that are identical. See
-    /// [the next step](crate::manual::consumers#errors).
+    /// that record or saved several that are identical. If an older backup replaces the log in its
+    /// directory, the consumer's cursor supplies the epochs that a bookmark lacks. See [the next
+    /// step](crate::manual::consumers#when-a-consumer-cannot-resume).
     Unmatched {
         /// The consumer whose cursor has the position; `None` if the caller has given it.
         consumer: Option<String>,

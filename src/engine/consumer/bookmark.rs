@@ -46,7 +46,8 @@ use crate::seq::Seq;
 pub struct Bookmark(StoredBookmark);
 
 impl Bookmark {
-    /// No encoded bookmark is longer, in this version or a later one.
+    /// No encoded bookmark is longer, in this version or a later one. `ringwal tail` prints a
+    /// bookmark in base64, which takes up to 684 characters.
     pub const BYTES_MAX: usize = 512;
 
     /// The bookmark of `cursor` in a log that has this id, if that has the mark of a salvage.

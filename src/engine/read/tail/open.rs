@@ -51,10 +51,14 @@ impl Builder {
     /// Follows a log that another process may be writing, including across restarts of the writer.
     /// It never blocks the writer, and changes no file. Of the builder's options, only the shard
     /// applies.
+    /// The tail returns a record once the log's files prove that it is durable.
+    /// [`Tail::written_seq`] shows whether records are waiting for that proof.
     ///
-    /// The tail returns a record once the log's files prove that it is durable. A writer that has
-    /// noticed the tail shows that at once; the [manual](crate::manual::consumers#following-a-log)
-    /// says when it cannot. [`Tail::written_seq`] shows whether records are waiting for that proof.
+    /// The writer notices the tail within a second, and from then on shows it each durable record
+    /// at once, in the file `state.durable`. That needs 64-bit Linux, both processes on one
+    /// machine, and a free block. Otherwise the last batch appears with the next one, after an idle
+    /// second, or when the log is closed. If the writer is killed, its last records can wait until
+    /// the log is opened again.
     ///
     /// If the log is deleted, moved, replaced or restored from a backup, the tail ends with
     /// [`Error::Io`].

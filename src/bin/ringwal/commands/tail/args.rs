@@ -51,7 +51,15 @@ bookmark. If that is in this log, it first gets an undo_after.
 SIGINT, SIGTERM or SIGHUP ends the output at the end of a record, unless its reader takes nothing
 for 2 seconds or a second signal arrives over 50 ms later. With --acks or --bookmark, tail instead
 finishes the batch, prints its bookmark, waits for the answer, and exits 0. That wait also ends if
-the program goes away or neither reads nor answers for 30 seconds, or at a second signal.";
+the program goes away or neither reads nor answers for 30 seconds, or at a second signal.
+
+A bookmark has at most 684 characters. A slow program adds --bookmark-every N; with 1, it can
+also set aside a record that it cannot process, and continue.
+
+A rewind is refused if a limit, damage or a salvage could keep the records from coming back, and
+for a diverged program until that has run once without those options. The exit code is also 1 for
+a lost or unmatched bookmark, and if an emptied program would miss freed records; the message
+names the options to add.";
 
 /// `ringwal tail`.
 #[derive(Clone, Debug, clap::Args)]
