@@ -70,8 +70,8 @@ fn a_lost_consumer_fails_until_it_is_reset() {
     let (_parent, dir) = new_dir();
     append("one\n", &dir);
     let set = json(0, "consumers --set audit --lag-bytes-max 0 --idle-max none", &dir);
-    let manual =
-        concat!(include_str!("../../docs/command.md"), include_str!("../../docs/monitoring.md"));
+    let help = String::from_utf8(expect(0, "consumers --help", &dir).stdout).unwrap();
+    let manual = help + include_str!("../../docs/monitoring.md");
     let fields = set["consumers"][0].as_object().unwrap();
     assert!(
         fields.keys().all(|field| manual.contains(field)) && fields["idle_seconds_max"].is_null()

@@ -272,15 +272,13 @@ fn what_is_no_log_is_refused_and_left_alone() {
 }
 
 #[test]
-fn the_help_and_the_manual_have_the_same_exit_codes() {
+fn the_help_lists_the_exit_codes() {
     let command = || std::process::Command::new(env!("CARGO_BIN_EXE_ringwal"));
     let help = command().arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
     let table: Vec<_> = help.lines().skip_while(|line| !line.starts_with("Exit codes")).collect();
     assert!(table.len() > 7, "{help}");
-    let manual = include_str!("../../docs/command.md");
     for (code, meaning) in [(0, "Success"), (1, "Failure"), (2, "Invalid request")] {
         assert!(table.iter().any(|line| line.starts_with(&format!("  {code}  {meaning}"))));
-        assert!(manual.contains(&format!("| {code} | {meaning}")));
     }
 }

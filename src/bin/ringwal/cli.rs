@@ -42,8 +42,9 @@ Read-only commands take no lock and can run while the log is being written.
 Values:
   Sizes      4096, 64KiB, 64MB, 1.5G. All units are powers of 1024: M, MB and MiB are the same.
   Durations  500ms, 20s, 1.5h, \"2h 30m\". A bare number has the unit that its option states.
-  Times      2026-12-18, \"2026-12-18 03:00\", 2026-12-18T03:00:00+01:00, @1797562800, or an age
-             such as 15m. A time without an offset is UTC.
+             m is minutes, and mo is months.
+  Times      2026-12-18, \"2026-12-18 03:00\", 2026-12-18T03:00:00+01:00, @1797562800, now, or an
+             age such as 15m, in which a capital M is months. A time without an offset is UTC.
 
 Exit codes, the same for every command:
   0  Success. This includes a torn tail (an incomplete write with no evidence that it was

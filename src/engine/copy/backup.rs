@@ -135,9 +135,8 @@ impl Log {
     /// checkpoint and every record up to [`written_seq`](Self::written_seq) at the time of the
     /// call, with the same sequence numbers. That includes all durable records. It may also have
     /// records that are written during the call.
-    ///
-    /// The copy [keeps the log's consumers](crate::manual::backup#consumers-in-a-copy), except
-    /// its followers.
+    /// The copy [keeps the log's consumers](crate::manual::backup#consumers-in-a-copy), but a
+    /// follower only if its replica has consumers.
     ///
     /// Appends continue. If truncations keep interrupting the backup, it blocks truncations,
     /// checkpoints and `close` until it is done.

@@ -33,7 +33,8 @@ The copy is no more accessible than the log, or than NEWDIR if that exists. When
 command, the copy belongs to the owner of NEWDIR or, if that is missing or root's, of the log. On
 Linux, it keeps the fscrypt encryption of NEWDIR, but does not take that of the log.
 
-The copy keeps the log's consumers, except its followers. That of a standby has its leader's too.
+The copy keeps the log's consumers, but a follower only if its replica has consumers. The copy of a
+standby has its leader's consumers too.
 
 Shards are copied one after the other, not at one instant. If one is missing, the copy has the
 others, and the exit code is 1.

@@ -29,7 +29,9 @@ Examples:
 
 A service sets its own checkpoints. Use --set only if you know which records the service has
 applied, because it will not replay records up to SEQ. --set refuses a log that is in use. It
-reads only the last segment, so use `ringwal verify` to check the others.")]
+reads only the last segment, so use `ringwal verify` to check the others.
+
+JSON fields: seq, time_nanos, payload (if it is text), payload_b64.")]
 pub(crate) struct CheckpointArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,

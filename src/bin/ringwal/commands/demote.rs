@@ -24,7 +24,9 @@ archiver and followers may keep running. The log keeps every record, and `ringwa
 fetches only what it lacks. If it has records that the new leader lacks, `follow` stops and names \
 them. `ringwal promote` undoes a demotion.
 
-demote reads only the last segment, so use `ringwal verify` to check the others.")]
+demote reads only the last segment, so use `ringwal verify` to check the others.
+
+JSON fields: last_seq.")]
 pub(crate) struct DemoteArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,

@@ -66,7 +66,12 @@ written. If the writer overtakes the output and frees its next record, the exit 
 `ringwal backup`, and export that copy. An export also stops at damage, with exit code 1.
 
 If standard output is a file, users who cannot read the log lose their access to that file. For
-backups, `ringwal backup` is faster.")]
+backups, `ringwal backup` is faster.
+
+JSON fields of the first line: format_version, minor_version, log_id_b64, history_b64, kind,
+label_b64, shard, vote_b64, marked, consumers_b64, first_seq and next_seq (of the whole log),
+checkpoint (seq, time_nanos, payload_b64). A record also has starts_batch or ends_batch where a
+batch is not the run of records with one time.")]
 pub(crate) struct ExportArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,

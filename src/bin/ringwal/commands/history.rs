@@ -25,7 +25,11 @@ Examples:
   ringwal history /srv/log /srv/standby
 
 The logs may be in use, and may be replicas. With OTHER, the exit code is 1 unless one log is a \
-prefix of the other.")]
+prefix of the other.
+
+JSON fields: last_seq, epochs (id, reason, time_nanos, after_seq, previous_end_seq, end_seq).
+With OTHER: relation (same, prefix, other-prefix, diverged or unknown), last_common, last_seq,
+other_last_seq. In a directory with several shards, each object also has shard.")]
 pub(crate) struct HistoryArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,

@@ -34,7 +34,10 @@ leader had at their last contact.
 
 The leader's consumers continue at the positions that `follow` last received. If the replica \
 has a consumer of the same name, standard error says which of the two cursors is used. If that \
-consumer is running and would skip records, the command fails; stop the consumer, and repeat it.")]
+consumer is running and would skip records, the command fails; stop the consumer, and repeat it.
+
+JSON fields: last_seq, consumers, missing_records (those that the leader is known to have had
+beyond last_seq; 0 if none is known).")]
 pub(crate) struct PromoteArgs {
     /// The replica's directory.
     dir: PathBuf,

@@ -42,7 +42,10 @@ checkpoint are deleted only with --beyond-checkpoint. Records that a consumer ne
 that is in use is refused; its service must truncate it (Log::truncate_before, Retention).
 
 Both forms read the whole log. Damage is an error unless it is before SEQ or covered by the
-checkpoint. Damage before SEQ is always removed, if necessary by rewriting one segment.")]
+checkpoint. Damage before SEQ is always removed, if necessary by rewriting one segment.
+
+JSON fields: done (false without --execute), segments, bytes, first_seq, held_segments (kept for
+consumers), writer_pid.")]
 pub(crate) struct TruncateArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,

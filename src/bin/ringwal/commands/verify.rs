@@ -36,7 +36,19 @@ Examples:
 
 Exit code 1 means that the log is damaged, a shard is missing or the disk is failing.
 `ringwal repair` takes the lost records from a copy. `ringwal inspect --damage` shows the damage,
-and `ringwal salvage` copies the intact records to a new log.")]
+and `ringwal salvage` copies the intact records to a new log.
+
+JSON fields: verdict, rule, format_version, kind, label, first_seq, last_seq, records, batches,
+segments, bytes, padding_bytes, bytes_cut, cut_at (path, offset), torn_tails, corruption (path,
+offset, first_seq, last_seq, message), losses (path, first_seq, last_seq), checkpoint_gap
+(first_seq, last_seq), state_missing, state_torn, streams (a count), streams_cut (as in salvage,
+if known), machine (as in stat), export_range (from, to: what repair needs of a copy),
+elapsed_seconds.
+
+The verdict is clean, torn-tail, stale, corrupt, not-a-log, unsupported-version or unreadable.
+The last three come with path and message. Unless --shard is given or shard 0 is the only log,
+there is one object per line for each shard, with the field shard. A missing shard is not-a-log.
+--all-shards always selects that form.")]
 pub(crate) struct VerifyArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,

@@ -5,8 +5,7 @@
 //! 2. Code 2 is a bad request: an unknown option, a value out of range, or a path that is not a
 //!    log, is unreadable, is occupied, or holds a log of a newer version or another kind. clap also
 //!    uses 2. Once the command has begun to write, a failed system call is never a bad request.
-//! 3. These rules are the same for every command. The help ([`crate::cli`]) and `docs/command.md`
-//!    list the codes.
+//! 3. These rules are the same for every command. The help ([`crate::cli`]) lists the codes.
 
 use std::fmt;
 use std::io;

@@ -48,7 +48,16 @@ The log may be in use, but a consumer that is to be changed may not. After a cha
 prints that consumer. Without one, the exit code is 1 if any consumer cannot resume, or its next \
 batch is damaged.
 
-A replica also lists its leader's consumers, which do not affect the exit code.")]
+A replica also lists its leader's consumers, which do not affect the exit code.
+
+JSON fields: consumers (name, status, error, committed_seq, committed_nanos, lag_records,
+lag_bytes, lag_bytes_max, idle_seconds_max, limit_used), leader_consumers (the same, for the
+consumers that a replica has from its leader). In a directory with several shards, each object
+also has shard. \"Monitoring\" in the manual has further fields.
+
+The status is ok, near_limit, over_limit, lost, diverged, refused, damaged, unreadable, or
+corrupt if the next batch is damaged. A consumer of the leader is ahead if the replica has yet to
+receive its records. A limit is null if there is none.")]
 pub(crate) struct ConsumersArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,

@@ -49,7 +49,23 @@ with exit code 1 at any damage that it meets; `ringwal verify` checks the whole 
 says if records from the time of --since on, or all records of the range, may have been freed.
 
 dump takes no lock and can run while the log is being written. If the writer overtakes the output
-and frees its next record, the exit code is 1: make a `ringwal backup`, and dump that copy.")]
+and frees its next record, the exit code is 1: make a `ringwal backup`, and dump that copy.
+
+JSON fields of --format jsonl: seq, bytes, text or hex. With --timestamps, every JSON format also
+has time_nanos.
+
+JSON fields of --format kv: seq, op (put, delete or copy), key or key_hex, value or value_hex.
+
+JSON fields of --format streams: seq, stream, step (record, beginning, end, deletion, copy or
+beginning_copy), index, bytes, text or hex.
+
+JSON fields of --format machine: seq, type; for a command or a discarded one: number, version,
+and command or hex; for a snapshot's chunk and end: covers, bytes, and offset or version. In a
+command, byte strings and 128-bit integers are hex, and a map whose keys are not strings or
+integers is an array of pairs.
+
+An event's weight is the shortest decimal that parses to the same f32, or one of the strings
+\"inf\", \"-inf\" and \"NaN\". A NaN with other bits includes them, as in \"NaN:0xffc00001\".")]
 pub(crate) struct DumpArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,

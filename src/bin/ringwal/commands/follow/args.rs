@@ -27,7 +27,13 @@ Both replicas must fit on the disk. The new one confirms nothing until it has ca
 place. Give the option to a single run, and not to a service: it also replaces a sound replica if \
 COMMAND reaches the wrong leader.
 
-The replica can be read like any log. It can be written after `ringwal promote`.")]
+The replica can be read like any log. It can be written after `ringwal promote`.
+
+The follower stops if COMMAND exits with 2, 126 or 127, the codes of a mistake. Once a connection
+has worked, it retries instead, because a shell that cannot fork uses them too.
+
+JSON fields: durable_seq, leader_seq, lag_records, leader_written_seq, complete. With
+--rewind-to: durable_seq, removed.")]
 pub(crate) struct FollowArgs {
     /// The replica's directory. For a new replica, it must be missing or empty.
     pub(super) dir: PathBuf,

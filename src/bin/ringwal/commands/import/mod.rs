@@ -46,7 +46,9 @@ An imported datawal directory opens with ringwal::datawal. It also opens with ri
 has records that a key-value log cannot hold. The report counts those, and lists what was left out.
 
 The new log is no more accessible than SOURCE. A log imported from a pipe is private to its owner.
-To share it, create NEWDIR first, with a mode such as 0750.")]
+To share it, create NEWDIR first, with a mode such as 0750.
+
+A line has at most 65,536 JSON values.")]
 pub(crate) struct ImportArgs {
     /// The format of SOURCE.
     #[arg(long, value_enum)]

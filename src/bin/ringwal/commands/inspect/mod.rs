@@ -42,7 +42,18 @@ Examples:
 
 inspect takes no lock and can run while the log is being written. If the writer keeps freeing the
 records that --stats is about to read, the exit code is 1: make a `ringwal backup`, and inspect that
-copy.")]
+copy.
+
+JSON fields of --seq: path, offset, counts, why_not, batch (version, unit_bytes, shard,
+first_seq, last_seq, time_nanos, salt, durable_seq, records, payload_bytes, of_this_log), records
+(seq, offset, bytes, crc_matches, data_b64).
+
+JSON fields of --damage: corruption (as in verify), places (the first 20: path, offset,
+expected_seq, data_b64, likely), islands (runs of valid batches: path, offset, end, and the first
+and last fields), records_lost, lost (as in salvage).
+
+JSON fields of --stats: record_bytes, batch_records and batch_bytes (count, mean, p50, p90, p99,
+max), part_nanos, parts (from_nanos, records, batches, bytes).")]
 pub(crate) struct InspectArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,

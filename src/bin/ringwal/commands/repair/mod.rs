@@ -43,7 +43,11 @@ continue. Each damaged segment is replaced, and its old file is kept as damaged-
 The command refuses while a writer or a follower runs. If it is interrupted, repeat it.
 
 The exit code is 0 if the log is sound afterwards, or with --dry-run if it would be. Otherwise it is
-1, and another copy or `ringwal salvage` can follow.")]
+1, and another copy or `ringwal salvage` can follow.
+
+JSON fields: done (false with --dry-run), sound, repaired, moved and remaining (first_seq,
+last_seq), segments, damaged_files, state_slot_cleared, corruption (as in verify; only damage
+that loses no known record).")]
 pub(crate) struct RepairArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,

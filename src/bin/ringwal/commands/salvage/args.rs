@@ -30,7 +30,18 @@ Each standby must then start anew, and each archive needs a new prefix. Keep the
 have the lost records.
 
 The exit code is 0 if nothing is lost, or if --replace has lost no more than a given --max-loss.
-Otherwise it is 1, even if the new log was written.")]
+Otherwise it is 1, even if the new log was written.
+
+JSON fields: records_saved, records_lost, saved (first_seq, last_seq, new_first_seq), lost
+(first_seq, last_seq, after_nanos, before_nanos), streams_cut (stream, first_index,
+missing_at_front, next_index, records_lost), streams_filled (stream, first_index, next_index),
+stream_steps_lost (seq, stream, step, index), keys (seq, key or key_hex, effect), machine
+(commands, snapshot_covers, commands_discarded, may_lack_commands), records_unidentified,
+records_rescued, covered (as lost), checkpoint_seq, state_lost, bad_blocks, next_seq, written_to,
+old_dir (with --replace, the subdirectory with the old files), corruption (as in verify).
+
+In streams_cut, missing_at_front counts the lost indexes before first_index, and records_lost
+counts the records dropped after a gap.")]
 pub(crate) struct SalvageArgs {
     /// The log's directory. For an event log, the directory that contains `wal/`.
     pub(crate) dir: PathBuf,

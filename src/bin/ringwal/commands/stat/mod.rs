@@ -34,7 +34,28 @@ Examples:
 
 stat reads the header of every batch, so its time grows with the log. It does not check records; use
 `ringwal verify` for that. To find the last snapshot of a state machine, it reads the whole log. It
-takes no lock and can run while the log is being written.")]
+takes no lock and can run while the log is being written.
+
+For a spool, \"in use\" counts what it cannot free yet: the segments that are still needed, with
+their padding, and its other files except spares. Delivered segments that it could free do not
+count, although they stay on the disk until the space is needed.
+
+The command after \"to free\" is a dry run until you add --execute.
+
+JSON fields: kind, writer_pid, records, first_seq, last_seq, first_time_nanos, last_time_nanos,
+missing (first_seq, last_seq), checkpoint (seq, time_nanos), machine (commands, whole, snapshot:
+covers, version, bytes, first_seq, last_seq, time_nanos; not with --watch), held_by (the consumer
+that needs the oldest segment; not with --watch), replaced (path, bytes), closed, replica,
+incomplete, state_lost, losses (a count), spares, spare_bytes, batch_records and batch_bytes
+(count, mean, p50, p99, max), segments (path, records, batches, record_bytes, padding_bytes,
+bytes, file_bytes, and the first and last fields). With --streams: live_bytes, log_bytes, streams
+(stream, first_index, next_index, live_bytes, oldest_segment). \"Monitoring\" in the manual has
+the fields for free space and consumers.
+
+missing lists records that no batch header covers. Batch sizes exclude padding, and their
+percentiles are upper bounds within a factor of two. writer_pid can also be null for a writer in
+another container or on another machine, and outside Linux. So closed: false without a writer
+does not prove a crash.")]
 pub(crate) struct StatArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,

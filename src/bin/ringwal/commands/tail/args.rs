@@ -59,7 +59,9 @@ also set aside a record that it cannot process, and continue.
 A rewind is refused if a limit, damage or a salvage could keep the records from coming back, and
 for a diverged program until that has run once without those options. The exit code is also 1 for
 a lost or unmatched bookmark, and if an emptied program would miss freed records; the message
-names the options to add.";
+names the options to add.
+
+Records have the JSON fields that `ringwal help dump` lists.";
 
 /// `ringwal tail`.
 #[derive(Clone, Debug, clap::Args)]
