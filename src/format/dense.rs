@@ -21,6 +21,10 @@
 //!   Releases that cannot read these frames therefore refuse the log.
 //!
 //! [storage]: crate::manual::file_systems#rewritten-blocks
+//!
+//! Dense segments have a version of their own. In version 2, only a frame with a record can end a
+//! block, so each sync would need a new segment. Growing the last frame in place would keep the
+//! format, but readers in other processes rely on frames that never change.
 
 use crate::format::HEADER_SIZE;
 

@@ -17,6 +17,9 @@
 //! 2. An id is random and is used once. Two histories that share an epoch therefore agree on all
 //!    that it inherits.
 //! 3. A cut adds an epoch and removes none. Only the oldest are dropped, when there are too many.
+//!
+//! A counter could not replace the random id: it would come back with a restored backup, and then
+//! name two different runs of records.
 
 mod compare;
 pub(crate) mod lineage;

@@ -45,6 +45,10 @@
 //!
 //! A snapshot is *complete* if its chunks follow each other from offset 0, with only commands in
 //! between, and an end with their length and CRC follows. Any other chunk or end is ignored.
+//!
+//! Because a snapshot is a run of records, every kind of copy carries it, with no change to a
+//! protocol. The checkpoint does not point to it, because a checkpoint can reach a copy before the
+//! records do.
 
 use crate::seq::Seq;
 

@@ -12,6 +12,9 @@
 //! 5. Only an allocation shows whether a quota has space, so a test for free space takes the slack
 //!    for a moment. It holds the lock meanwhile, and a write that finds no space waits for that.
 //!
+//! A dead segment is removed only after `state` says so. The other order would need no ballast on a
+//! copy-on-write file system, but after a crash it would look like a loss.
+//!
 //! Threading: any thread may call, but not from within another call's closure. All shards and
 //! consumers of a directory share the file, and all logs of this process on one volume the lock.
 

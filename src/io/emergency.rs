@@ -8,6 +8,9 @@
 //! 3. A file is durably renamed before anything is written to it. Under its own name it has only
 //!    zeros, so it is valid after a crash.
 //!
+//! Emergency segments are closed files, renamed when needed. One file that shrinks to free space
+//! would be simpler, but another program could take that space first.
+//!
 //! Threading: one thread at a time changes the files. Any thread may read their sizes.
 
 mod resize;

@@ -8,8 +8,7 @@
 //!   [Retention and compaction](retention), [Full disks](full_disks), [Backup](backup),
 //!   [Replication](replication), [Failover](failover), [Recovery](recovery),
 //!   [Benchmarking](benchmarking), [Upgrading](upgrading), [File systems](file_systems)
-//! - **Internals:** [Backends and platforms](backends), [Testing](testing),
-//!   [Measurements](measurements)
+//! - **Internals:** [Backends and platforms](backends), [Measurements](measurements)
 //!
 //! These pages are the Markdown files in the repository's `docs/` directory. The
 //! [`format`](mod@crate::format) module specifies the bytes on disk.
@@ -58,24 +57,25 @@ pages! {
     spools: "spools.md",
     streams: "streams.md",
     tasks: "tasks.md",
-    testing: "testing.md",
     tuning: "tuning.md",
     upgrading: "upgrading.md",
 }
 
-// Released paths whose subjects are sections of other pages.
+// Released paths whose subjects are sections of other pages, or are outside the manual.
 
 /// See [Compaction](retention#compaction).
 pub mod compaction {}
-/// See [Damage detection](testing#damage-detection).
+/// See [Torn or damaged](recovery#torn-or-damaged).
 pub mod damage {}
 /// See [Migrating from datawal](upgrading#migrating-from-datawal).
 pub mod datawal {}
 /// See [Platforms](backends#platforms).
 pub mod platforms {}
-/// See [Promises](testing#promises).
+/// See `TESTING.md` in the repository.
 pub mod promises {}
 /// See [Salvage](recovery#salvage).
 pub mod salvage {}
 /// See [Soak test](benchmarking#soak-test).
 pub mod soak {}
+/// See `TESTING.md` in the repository.
+pub mod testing {}

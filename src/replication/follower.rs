@@ -5,6 +5,9 @@
 //! 3. Nothing on disk changes before a whole, valid update has arrived.
 //! 4. It confirms an update within about a second, and at once if it has caught up; see [`phase`].
 //!
+//! A follower stops unless a truncation is proved. A needless stop costs one command. A wrong
+//! rewind may delete the only copy of acknowledged records.
+//!
 //! Threading: one owner.
 
 mod cursors;

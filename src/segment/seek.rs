@@ -19,6 +19,9 @@
 //!    only a few batches away, the search *steps* from header to header instead.
 //! 4. The search passes over bytes that are damaged or unreadable, and reports no error.
 //!
+//! A reader keeps what it finds only in memory. An index file would cost every log writes and
+//! recovery rules.
+//!
 //! Threading: one owner; another thread or process may write the file concurrently.
 
 use std::cmp::Ordering;

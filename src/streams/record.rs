@@ -21,6 +21,10 @@
 //!    programs that only move records need not know it.
 //! 4. No kind is the `C` of a key-value log. If `state` is lost, the records must tell which kind
 //!    of log they belong to, even if all are copies.
+//!
+//! Every record contains its stream's name. Records can be decoded alone, and compaction has no
+//! name table to maintain. A stream's truncation is an ordinary record, so it shares a sync with
+//! the appends. The engine's `truncate_after` would stop the appends of all streams.
 
 use crate::streams::id::{IdRef, NAME_BYTES_MAX, StreamId};
 

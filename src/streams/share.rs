@@ -3,6 +3,9 @@
 //! A stream counts its queued bytes in two halves. A half is released when its last record is
 //! durable, even if that record was truncated meanwhile. This takes constant time and memory. The
 //! count is never too low, and at most half a share too high.
+//!
+//! A stream waits for its share of the queue outside the common wait list, so that it does not
+//! block other streams.
 
 use crate::Seq;
 

@@ -1,4 +1,4 @@
-//! Checks that each promise of the manual has a test or a script.
+//! Checks that each promise of TESTING.md has a test or a script.
 //!
 //! A comment such as `Checks promises 1, 2 and 5.` marks a test, on the line above its `#[test]`,
 //! or a script. The faults that they inject are, by promise:
@@ -47,14 +47,14 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-const PROMISES: &str = "docs/testing.md";
+const PROMISES: &str = "TESTING.md";
 const MARKED_DIRS: [&str; 4] = ["src", "tests", "examples", "integrations/archive/src"];
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// The numbers of the promises in the manual.
+/// The numbers of the promises.
 fn promises() -> BTreeSet<usize> {
     let text = fs::read_to_string(root().join(PROMISES)).unwrap();
     let section = text.split_once("\n## Promises\n").unwrap().1.split("\n#").next().unwrap();

@@ -3,6 +3,9 @@
 //! A reader cannot read several files atomically, and may even read a block while it is being
 //! written. A healthy log can therefore look damaged, so a reader confirms a finding before it
 //! reports it.
+//!
+//! A listing can miss a segment that is named while it runs. So a tail or a fast open, which trusts
+//! the names, lists again.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};

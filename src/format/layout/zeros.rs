@@ -18,6 +18,9 @@
 //!
 //! - Z1 No other write starts while one with zeros, or with filler in an open block, is in flight.
 //!   The zeros could otherwise land on the next batch.
+//!
+//! A small batch writes zeros ahead for only 15 more batches. A longer run of zeros would raise the
+//! p99 latency.
 
 use std::ops::Range;
 

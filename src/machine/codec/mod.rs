@@ -11,6 +11,13 @@
 //! | `encode`, `output` | from a value to its bytes and its digest |
 //! | `decode`, `tokens` | from bytes to a value |
 //! | `depth`, `fault` | limits on nesting; errors and panics |
+//!
+//! The codec is MessagePack. JSON allows only strings as keys. The codec must also bring back long
+//! strings and a JSON `null`, which not every CBOR crate does.
+//!
+//! A value gets the second encoding only if the first does not bring it back. The first is plain
+//! MessagePack in its compact forms, which other programs can read. The price is that a snapshot is
+//! written again when the state first needs another encoding.
 
 mod census;
 mod command;

@@ -8,6 +8,9 @@
 //! 4. A writer never appends to a segment that it did not create.
 //! 5. A record counts as durable only while its segment and the directory still have their names.
 //!    The earlier segments, and a sample of the batches, are checked about once a second.
+//!
+//! A replica is written from batches, not copied as files. The leader's segments are preallocated
+//! and recycled, and their padding suits the leader's disk.
 
 use std::io;
 use std::path::PathBuf;

@@ -20,6 +20,9 @@
 //!   and a reader checks `state` after each batch ([`StateWatch`]). After a cut, the tail discards
 //!   this proof and builds a new one.
 //!
+//! Tails in other processes wait for proof of durability instead of syncing the files, which would
+//! add a sync per tail to the writer's disk.
+//!
 //! Threading: one owner.
 
 use std::sync::Arc;
