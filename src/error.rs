@@ -119,6 +119,19 @@ pub enum Error {
     },
     /// The process that opened the handle forked, and this is the child. Only the parent may use
     /// the handle; every call in the child fails and does nothing.
+    ///
+    /// This protection has limits:
+    ///
+    /// - Methods that cannot fail, such as `first_seq` or a store's `stats`, return outdated values
+    ///   in the child, and may block if another thread was using the log at the fork. `metrics`
+    ///   returns zeros.
+    /// - Sockets and object store clients that you gave to the library stay open in the child.
+    /// - macOS does not support threads in the child of a process that has threads. Call `exec`
+    ///   there.
+    /// - A fork through a raw system call, which bypasses the C library, is not detected. Such a
+    ///   child shares its parent's locks, and so can one that is forked while another thread is
+    ///   taking a lock. If `Error::Locked` names a process that has ended, stop that process's
+    ///   children.
     Forked {
         /// The log's directory; empty for a handle that has none, such as a transport.
         path: PathBuf,

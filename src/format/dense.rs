@@ -20,11 +20,11 @@
 //! - G5 `state` has version 5 before the first dense frame is written, and while one may be live.
 //!   Releases that cannot read these frames therefore refuse the log.
 //!
-//! [storage]: crate::manual::file_systems#rewritten-blocks
-//!
 //! Dense segments have a version of their own. In version 2, only a frame with a record can end a
 //! block, so each sync would need a new segment. Growing the last frame in place would keep the
 //! format, but readers in other processes rely on frames that never change.
+//!
+//! [storage]: crate::manual::file_systems#rewritten-blocks
 
 use crate::format::HEADER_SIZE;
 

@@ -88,6 +88,19 @@ pub struct Backend {
     pub strategy: Strategy,
     /// Whether writes bypass the page cache. That can change
     /// [while another process follows the log](crate::manual::tuning#readers-in-another-process).
+    ///
+    /// The log does not switch to the page cache in these cases:
+    ///
+    /// - You have set `direct_io`.
+    /// - The system is not 64-bit Linux.
+    /// - The log writes more than 128 MiB/s, the file system is not ext4 or XFS, or its blocks or
+    ///   the system's pages are larger than the unit of direct I/O. If the reader's reads then fill
+    ///   the volume's bandwidth, open the log with `direct_io(false)`, on the standby's machine
+    ///   too.
+    /// - On XFS with Linux 5.18 to 6.5, buffered writes could rewrite durable blocks.
+    ///
+    /// A tail from a `Builder` in the writer's own process reads from the disk, and causes no
+    /// switch.
     pub direct_io: bool,
     /// Whether its direct writes could go through the page cache without touching other blocks.
     pub(crate) may_cache: bool,
@@ -121,6 +134,9 @@ pub struct Backend {
     /// BeeGFS, 9p, FUSE, SMB before Linux 5.5, or one of the mount options `nolock`,
     /// `local_lock=all`, `local_lock=flock`, `nobrl`, `localflock` and `localflocks`. Detected only
     /// on Linux, with `/proc` mounted.
+    ///
+    /// BeeGFS keeps locks local by default, 9p if its server is QEMU, and FUSE unless its server
+    /// implements locks.
     pub lock_warning: Option<String>,
     /// The median latency of a small durable write, for each strategy that was measured.
     pub measured: Vec<(Strategy, Duration)>,

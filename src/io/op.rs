@@ -170,6 +170,20 @@ impl Completion {
 ///
 /// The fastest one depends on the drive, the file system, the number of appenders and the load on
 /// the machine.
+///
+/// - `linked` is the default. The ring thread does not block, and up to `queue_depth` writes are in
+///   flight.
+/// - `write-then-sync` needs no kernel worker for the sync, and has one write in flight.
+/// - `dsync` is fastest without a volatile drive cache, but slow when all CPUs are in use. Up to
+///   `queue_depth` writes are in flight. It is available only where it is known to be safe: ext4
+///   with preallocation, XFS, f2fs, tmpfs and ramfs.
+///
+/// The log chooses once, at open: `linked`, unless it measures that `write-then-sync` is clearly
+/// faster. It uses `dsync` only on request, or if the kernel refuses the other two, because a
+/// measurement at open cannot foresee its slowdown under CPU load.
+///
+/// Without direct I/O, only one sync is in flight, whatever the strategy. A log with dense segments
+/// uses none of these: it writes to the page cache, and syncs separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 #[doc(alias = "sync_method")]

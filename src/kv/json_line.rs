@@ -5,6 +5,7 @@
 //! escapes.
 //!
 //! This is not a general JSON parser, which would be the largest dependency of the core library.
+//! `serde_json` also makes `assert_eq!(numbers, [])` ambiguous in users' code.
 
 use std::io::{self, Write};
 

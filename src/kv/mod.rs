@@ -81,6 +81,13 @@
 //! until a table shrinks. [`Stats::index_bytes`] reports the total. A snapshot takes 20 bytes per
 //! key.
 //!
+//! glibc keeps freed memory resident. With `MALLOC_MMAP_THRESHOLD_=65536` in the environment, it
+//! returns most of what the index frees.
+//!
+//! A put needs twice the size of its value in memory, and a get once. `keys` and `items` hold all
+//! results in memory, and `iter` one at a time. `export_jsonl` and `compact_to` need 60 bytes per
+//! key for sorting, plus the larger of 64 MiB and 32 bytes per key.
+//!
 //! There are no range queries; only exports, `keys` and `items` are sorted. A [`DataReader`] shows
 //! the store as of the moment it was opened, and does not follow a writer.
 

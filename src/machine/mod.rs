@@ -139,6 +139,25 @@ pub use ticket::CommandCommit;
 /// - A command or a snapshot that would come back in another shape is refused. Fields that the type
 ///   always skips are exempt. [`apply`](Self::apply) gets the command as it comes back. The
 ///   [manual](crate::manual::machine#choosing-types) has details.
+///
+/// # Types
+///
+/// - **`HashMap`, `HashSet`.** Good for lookups. If `apply` iterates, use `BTreeMap` or `BTreeSet`.
+/// - **`Slab`.** It hands out other keys once it has been loaded from a snapshot. Use a map and a
+///   counter.
+/// - **`skip`, `skip_serializing`, `skip_deserializing`.** The field comes back as its default. If
+///   `apply` needs it, as with an index, rebuild it on first use.
+/// - **`untagged`.** A value is refused if it would be decoded as an earlier variant. Prefer a tag.
+/// - **`tag`, `untagged`, `flatten`.** Serde buffers the content while it loads: 32 bytes for each
+///   byte of a `Vec<u8>`. Keep large data out of such types. It cannot buffer a `u128` or `i128`;
+///   use a plain enum, or `tag` with `content`.
+/// - **`Arc`.** Makes the clone cheap, but each reference is stored and loaded as a copy of its
+///   own. Store a shared value once, under an id.
+/// - **`Arc<Mutex>`, shared atomics.** Avoid them. A command could change the clone that a snapshot
+///   is writing, and only `check_replay` detects that.
+/// - **`Vec<u8>`.** Several times as slow as a `String`, and up to twice as large. Use the crate
+///   `serde_bytes`.
+/// - **Integers.** A type may be widened. A stored number that does not fit is an error.
 pub trait StateMachine:
     Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
 {

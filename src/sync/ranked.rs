@@ -1,6 +1,16 @@
 //! Locks with a rank: a thread takes them in ascending order, and debug builds assert it.
 //!
 //! One global lock order prevents deadlocks. Release builds omit the check.
+//!
+//! The lock order is: `state`, committer, queue, then one of segments, metrics and the batch cache.
+//! `SharedState` does not contain the committer's lock, so code that has only a `SharedState`
+//! cannot take it out of order. Debug builds assert the order from the committer's lock on. The
+//! ring thread and the housekeeping thread never wait for the `state` lock; they only try it. An
+//! event log's window is locked after `state` and before the queue. When the disk refuses a segment
+//! for which an append waits, the committer reads the cursors to name their holder, with no lock
+//! but its own. On a copy-on-write file system, the logs of one process and volume share the
+//! ballast's lock. The commit path takes it only to repeat a write that has found no space
+//! (`io/ballast.rs`).
 
 use std::ops::{Deref, DerefMut};
 

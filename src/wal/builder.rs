@@ -81,6 +81,10 @@ impl WalBuilder {
     ///
     /// Use [`RecoveryPolicy::TolerateTail`] for a single open, if no copy can repair the log. It
     /// also accepts a lost `state` file, which has the checkpoint, and then replays every event.
+    ///
+    /// To test your recovery, shut the log down and shorten its last segment to 32 bytes. Removing
+    /// a few bytes may remove only padding. A file that ends exactly with a batch is refused if it
+    /// is long enough to be a full segment, because a later one may be missing.
     pub fn recovery(mut self, policy: RecoveryPolicy) -> WalBuilder {
         self.engine.options.identity.tolerates_shortened = false;
         self.engine(|engine| engine.recovery(policy))

@@ -37,10 +37,10 @@
 //! 2. Of equal events that arrive within `dedup_window`, the first gets a sequence number. The
 //!    others get 0, once the first is durable. This holds across threads, restarts, crashes
 //!    and truncations. The [manual](crate::manual::events#deduplication) has the limits.
-//! 3. Opening returns the events after the checkpoint, each once, in order. Damaged events at the
-//!    end of the log are cut off, saved in `lost-*` files, and reported until the caller
-//!    acknowledges the loss. Any other damage is an error, as is a lost `state` file.
-//!    [`WalBuilder::recovery`] selects another policy.
+//! 3. Opening returns the events after the checkpoint, each once, in order. If the last segment has
+//!    been shortened, the lost events are reported until the caller acknowledges the loss. Any
+//!    other damage is an error, as is a lost `state` file. [`WalBuilder::recovery`] selects another
+//!    policy.
 //!
 //! Any number of threads may share a handle. To read a log that another process writes, use
 //! [`reader`], [`checkpoint`] and [`segment`]. [`format`](mod@format) has the encoding of events.

@@ -1,5 +1,8 @@
 //! A failed look is not an absence: every command, with each open, read, `stat` and listing failing
 //! once. `bench`, `probe` and `soak` use no existing log, and are left out.
+//!
+//! A run that exits 0 without a warning must have the result of the undisturbed one. By default,
+//! only a sample of the calls fails, and all of them do with `RINGWAL_FULL_TESTS=1`.
 
 mod blocks;
 mod logs;

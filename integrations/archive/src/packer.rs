@@ -1,4 +1,5 @@
-//! Copies small entries into packs, and later sweeps the originals out of `log/`.
+//! Copies small entries into packs, and later sweeps the originals out of `log/`. Many small
+//! objects would make a restore slow, so a pack has those of up to 32 KiB among 1,024 entries.
 //!
 //! 1. Every step creates an object before it deletes one, and any number of processes may take the
 //!    same step. So packing can stop anywhere, and needs no lock.

@@ -164,6 +164,13 @@ impl Archive {
     /// Build a cloud client with `ClientOptions::with_timeout_disabled`. The archive times its
     /// requests itself, and the client's limit of 30 s would fail every large upload on a slow link.
     /// Build a `LocalFileSystem` with `with_fsync(true)`, or a power cut can lose records.
+    ///
+    /// - Give a cloud client keys, or it contacts the cloud's instance metadata address, even with
+    ///   a custom endpoint.
+    /// - With the feature `s3`, `gcs` or `azure`, install a rustls crypto provider first.
+    /// - For a bucket with Object Lock, call `with_checksum_algorithm`.
+    ///
+    /// Warnings go to the callback of [`on_notice`](Self::on_notice).
     pub fn new(store: Arc<dyn ObjectStore>, prefix: impl Into<Path>) -> Archive {
         Archive {
             store,

@@ -46,6 +46,9 @@ Values:
   Times      2026-12-18, \"2026-12-18 03:00\", 2026-12-18T03:00:00+01:00, @1797562800, now, or an
              age such as 15m, in which a capital M is months. A time without an offset is UTC.
 
+The command ignores `SIGXFSZ`. A limit of 32 file descriptors is enough for any number of
+segments. `ulimit -v` must allow about 64 MiB plus four times the largest batch.
+
 Exit codes, the same for every command:
   0  Success. This includes a torn tail (an incomplete write with no evidence that it was
      acknowledged), append, soak or tail --acks stopped by a signal, and output closed by its

@@ -75,6 +75,9 @@ impl ConsumerOptions {
 
     /// The longest time without a commit while a record waits for the consumer; `None` for no
     /// limit. A consumer that has committed every record is never idle.
+    ///
+    /// A [clock](crate::manual::retention#clocks) that is ahead after a reboot can use up a limit
+    /// of a few hours.
     pub fn idle_max(self, time: Option<Duration>) -> ConsumerOptions {
         let nanos = time.and_then(|time| u64::try_from(time.as_nanos()).ok());
         ConsumerOptions { idle_nanos_max: Some(nanos.unwrap_or(UNLIMITED)), ..self }

@@ -135,11 +135,13 @@ impl Log {
     /// checkpoint and every record up to [`written_seq`](Self::written_seq) at the time of the
     /// call, with the same sequence numbers. That includes all durable records. It may also have
     /// records that are written during the call.
+    ///
     /// The copy [keeps the log's consumers](crate::manual::backup#consumers-in-a-copy), but a
     /// follower only if its replica has consumers.
     ///
-    /// Appends continue. If truncations keep interrupting the backup, it blocks truncations,
-    /// checkpoints and `close` until it is done.
+    /// Appends continue. The backup keeps the oldest segments open, with up to a quarter of the
+    /// process's file descriptors, and starts again if the writer frees one that it still needs.
+    /// After three attempts, it blocks truncations, checkpoints and `close` until it is done.
     ///
     /// The copy is synced and verified before it gets its name. It needs as much disk space as the
     /// log's batches, and the log is read twice. A crash leaves a directory

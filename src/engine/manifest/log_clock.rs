@@ -174,6 +174,15 @@ impl History {
     /// The range contains that time, and is wider if the clock that this machine has now, or
     /// another [recorded](crate::manual::retention#clocks) one, contradicts it. Returns `None` if
     /// the history has no clock for the record, so that only `time_nanos` is known.
+    ///
+    /// The correction has limits:
+    ///
+    /// - The history has space for only about ten steps. Beyond that it merges the closest ones,
+    ///   and the times of their records are no longer exact.
+    /// - If the clock is set during a reboot, the log can mistake the step for downtime.
+    /// - If the clock has changed since a record was written, it may be uncertain whether the
+    ///   record lies before or after the time that you ask for. `--since` and `--until` then name
+    ///   those records in a warning.
     pub fn wall_time_of(&self, seq: Seq, time_nanos: u64) -> Option<(u64, RangeInclusive<u64>)> {
         self.time.wall_time(seq, time_nanos, &self.time.present())
     }

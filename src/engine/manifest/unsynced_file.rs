@@ -4,6 +4,9 @@
 //! missing. Its content therefore has a digest, and names what it applies to. Nothing that frees a
 //! record or judges damage reads such a file.
 //!
+//! A slot of `state` or of a cursor would not do: a truncation or a recovery could rely on the
+//! unsynced value, and the next such write could tear it.
+//!
 //! Readers have a slower way to learn the same fact, so no failure here is an error.
 //!
 //! Threading: one owner, which holds the lock of the log or of the consumer.

@@ -26,6 +26,19 @@ use crate::io::Strategy;
 pub use slow::SlowCommit;
 
 /// A snapshot of a log's counters and histograms since it was opened.
+///
+/// # Finding the bottleneck
+///
+/// - At best, `batch_records.mean()` is the number of concurrent appenders. Queued batches can also
+///   share a sync.
+/// - `queue_micros` is the time spent waiting for the disk, before the write starts.
+/// - `commit_micros` is the disk's latency; compare it with the raw write and sync in `ringwal
+///   bench`. With dense segments, the sync is in `sync_micros` instead.
+/// - If `wake_micros` is close to `commit_micros`, the CPUs are contended. Use fewer threads, or
+///   tickets.
+/// - If `queued_bytes` is close to `queue_bytes`, appends are under backpressure.
+/// - If `padding_bytes` is most of `written_bytes`, few records share a batch, or in dense segments
+///   a sync. This costs space, but rarely time.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Metrics {
@@ -102,7 +115,14 @@ pub struct Metrics {
     pub queued_bytes: usize,
     /// Slow commits: those that took at least 1 ms and ten times the recent average.
     pub slow_batches: u64,
-    /// The last 32 slow commits, oldest first.
+    /// The last 32 commits, oldest first, that took at least ten times as long as usual and at
+    /// least 1 ms, with their queue time, their disk time and the log's concurrent activity. If the
+    /// log was doing nothing else, look for another writer on the disk, or for garbage collection
+    /// in the drive.
+    ///
+    /// A healthy disk has short ones every second. So the tracing event of a slow commit is a
+    /// warning only if it took 100 ms or more, queue time included. The shorter ones have the level
+    /// `debug`.
     ///
     /// On Linux, `bpftrace` shows which processes use the disk meanwhile. In its output, `WS` is a
     /// synchronous write and `FF` a flush.

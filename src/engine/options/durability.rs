@@ -8,6 +8,11 @@ pub enum Durability {
     /// None. The record is queued in the process's memory.
     Queued,
     /// A process crash. The operating system has the record and all earlier ones.
+    ///
+    /// The unsynced appends of a log that is opened at this level do not wait for another caller's
+    /// sync, except when a new segment begins, when a compaction frees segments, and on [some file
+    /// systems](crate::manual::file_systems). On a saturated disk, such a wait can last a few
+    /// hundred milliseconds.
     Written,
     /// A power loss. The record and all earlier ones are on stable storage.
     #[default]

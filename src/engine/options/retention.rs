@@ -65,6 +65,9 @@ impl Retention {
     /// exceed the limit by about three times their size. An open log counts each segment as a whole
     /// number of the blocks to which it pads batches. So a log of tiny segments that has moved from
     /// a disk with larger blocks can take several times the limit, until those segments are freed.
+    ///
+    /// A log that is far above its limit, as after a late checkpoint, makes appends wait while it
+    /// deletes segments, and the latency metrics do not show that wait.
     pub fn bytes(self, bytes: u64) -> Retention {
         Retention { bytes: Some(bytes), ..self }
     }
@@ -72,6 +75,17 @@ impl Retention {
     /// Frees a segment once all its batches are this old, even if the log is idle. The active
     /// segment is sealed when its first batch is an eighth of this age, or one second if that is
     /// more.
+    ///
+    /// The age comes from the times in the batches, not from those of the files. If a segment's
+    /// times cannot be read, it is freed together with the next segment. That would be too early
+    /// for imported records, whose times can be in any order. An unreadable segment of an import is
+    /// therefore kept for the whole age limit, counted from the time at which the imported log was
+    /// first opened.
+    ///
+    /// After a reboot, or on another system, the log cannot distinguish a month of downtime from a
+    /// clock that is a month ahead. To avoid deleting records early, it counts the downtime as at
+    /// most an eighth of the age limit, or 21 hours if the log has never had such a limit. If
+    /// `/proc/sys` is hidden, as by systemd's `ProcSubset=pid`, every restart counts as a reboot.
     pub fn age(self, age: Duration) -> Retention {
         Retention { age: Some(age), ..self }
     }

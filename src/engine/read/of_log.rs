@@ -89,6 +89,13 @@ impl Log {
     /// batches that it returns records from. So a new reader for each page of records is cheap. See
     /// [Reads](crate::manual::tuning#reads).
     ///
+    /// A position is found by a search of its segment's batch headers, as in a tail or a consumer,
+    /// and after either kind of open. Among batches of similar size, the search takes one to three
+    /// reads of 8 KiB. Where lone records alternate with batches of 1 MiB, it can take a few dozen
+    /// reads and a few megabytes. Segments of format 1 and stand-alone batches are scanned from
+    /// their start instead. Damage before the position usually goes unnoticed;
+    /// [`verify`](crate::Builder::verify) checks a whole log.
+    ///
     /// # Errors
     ///
     /// [`Error::Truncated`] if `seq` was truncated, [`Error::OutOfRange`] if it is further ahead;

@@ -119,8 +119,17 @@ pub struct Recovery {
     /// The segment and the offset at which the cut begins.
     pub cut_at: Option<(PathBuf, u64)>,
     /// The files in which this or an earlier recovery saved the batches that it cut off, oldest
-    /// first. The log does not need them; see the
-    /// [manual](crate::manual::recovery#saved-torn-tails).
+    /// first. The log does not need them.
+    ///
+    /// Each is named `torn-TIME-SEGMENT.bin`. After an ordinary crash the files hold only records
+    /// that were never acknowledged, and you need to do nothing.
+    ///
+    /// If you suspect the disk, the records in such a file may be the missing ones. The file has
+    /// the bytes of the segment from the first invalid batch on. A program can read them with
+    /// `format::decode`, given `SEGMENT` as the `segment` of the `format::Place`.
+    ///
+    /// A log keeps the newest 8 of these files, and at most 64 MiB, or a sixteenth of its byte
+    /// limit. On a full disk, nothing is saved.
     pub torn_tails: Vec<PathBuf>,
     /// The first damage to acknowledged records, for a read-only scan. A writable open fails with
     /// it instead.
@@ -134,6 +143,9 @@ pub struct Recovery {
     pub state_missing: bool,
     /// Whether one slot of `state` was torn or damaged, so that the other was used. No record is
     /// lost, but the last checkpoint, truncation or clean close may be undone.
+    ///
+    /// A checkpoint or a vote is in both slots before its call returns, unless the disk is too full
+    /// for the second write.
     pub state_torn: bool,
     /// Whether this open could not read the file `history`, and has begun a new
     /// [`History`](crate::replication::History). No record is lost.

@@ -18,6 +18,17 @@ use super::{EPOCHS_MAX, Epoch, EpochLink, EpochReason, History};
 use crate::seq::Seq;
 
 /// How the records of a copy relate to those of a log; see [`History::compare`].
+///
+/// A copy continues after `Prefix`. Otherwise:
+///
+/// - After `Cut`, a follower removes the records too, and an archiver starts a timeline.
+/// - After `Diverged`, a follower stops and keeps them, and an archiver stops until `--take-over`.
+/// - After `Unknown`, both stop, and keep their records. If the log has freed all archived records,
+///   an archiver starts a timeline instead.
+///
+/// A follower or an archive that has seen a promotion refuses the leader that was replaced.
+/// `--rewind-to` overrides that for a replica, and `--take-over` for an archive. The refusal also
+/// ends once the old leader has begun 256 new epochs, which is all that a history keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Comparison {
     /// Every record of the copy is in the log, or was when the log freed it.

@@ -36,6 +36,9 @@ Linux, it keeps the fscrypt encryption of NEWDIR, but does not take that of the 
 The copy keeps the log's consumers, but a follower only if its replica has consumers. The copy of a
 standby has its leader's consumers too.
 
+If the writer frees a segment that is still needed, the backup starts again. It fails after 100
+attempts.
+
 Shards are copied one after the other, not at one instant. If one is missing, the copy has the
 others, and the exit code is 1.
 

@@ -30,6 +30,12 @@ disk. It then moves the old files to a subdirectory, which it names, and deletes
 The log gets the consumers of the backup and of the replaced log, each at the position that was
 committed or reset last. The command warns if BACKUP is not known to be a copy of that log.
 
+The time of a consumer that was created but never used does not count, nor does that of a
+follower or an archiver. A cursor that is damaged in the replaced log stays damaged, until you
+reset it. The later position wins even if BACKUP is another log. That consumer then cannot resume
+unless BACKUP has its record, and the command prints the position that it had in BACKUP, to which
+you can reset it.
+
 DIR itself, other files in it, and the shards that are not restored stay as they are. If the command
 is interrupted, repeat it.")]
 pub(crate) struct RestoreArgs {

@@ -136,6 +136,10 @@ impl Builder {
     /// that are lost. Changes nothing and takes no lock. [`Salvage::write_to`] then copies the
     /// intact records to a new log. Only files that have the name of a segment are searched.
     ///
+    /// It keeps every batch whose checksum is valid for this log, even at the wrong offset or in a
+    /// segment whose name has the wrong number. It skips blocks that the drive cannot read, and
+    /// leaves out a torn tail, as recovery does. A CRC alone proves no record.
+    ///
     /// A damaged record does not cost the other records of its batch, so an atomic batch may be
     /// saved in part ([`Island::is_in_damaged_batch`]). The whole batch is lost if it is larger
     /// than 256 MiB, or if its header and record heads have more damage than one bit of the header,

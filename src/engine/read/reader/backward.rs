@@ -19,6 +19,11 @@ impl Reader {
     /// back. It keeps this last record after a [`seek`](Self::seek), until the next call. Damage
     /// that has ended a read-only log is an item only if `seq` reaches it.
     ///
+    /// Another process pages with [`read_only`](crate::Builder::read_only), and needs
+    /// [`fast_open`](crate::Builder::fast_open), or each open verifies the whole log. Each open
+    /// still reads the last segment, so keep the reader for the following pages. It does not see
+    /// records that were appended after its open.
+    ///
     /// ```
     /// let dir = tempfile::tempdir()?;
     /// let log = ringwal::Log::open(dir.path().join("log"))?;

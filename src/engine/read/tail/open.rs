@@ -51,6 +51,7 @@ impl Builder {
     /// Follows a log that another process may be writing, including across restarts of the writer.
     /// It never blocks the writer, and changes no file. Of the builder's options, only the shard
     /// applies.
+    ///
     /// The tail returns a record once the log's files prove that it is durable.
     /// [`Tail::written_seq`] shows whether records are waiting for that proof.
     ///

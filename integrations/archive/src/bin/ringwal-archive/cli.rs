@@ -27,6 +27,18 @@ Examples:
 
 A URL is file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX.
 
+Environment variables:
+  s3://  AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and optionally AWS_SESSION_TOKEN.
+         Settings: AWS_REGION, AWS_ENDPOINT_URL, AWS_ALLOW_HTTP, AWS_VIRTUAL_HOSTED_STYLE_REQUEST,
+         AWS_SERVER_SIDE_ENCRYPTION, AWS_SSE_KMS_KEY_ID. For a server without checksums, set
+         AWS_REQUEST_CHECKSUM_CALCULATION=when_required.
+  gs://  GOOGLE_APPLICATION_CREDENTIALS or GOOGLE_SERVICE_ACCOUNT_KEY.
+         Settings: GOOGLE_BASE_URL, GOOGLE_ALLOW_HTTP.
+  az://  AZURE_STORAGE_ACCOUNT_NAME, with AZURE_STORAGE_ACCOUNT_KEY, or AZURE_STORAGE_SAS_TOKEN, or
+         AZURE_CLIENT_ID, AZURE_CLIENT_SECRET and AZURE_TENANT_ID.
+         Settings: AZURE_STORAGE_ENDPOINT, AZURE_ALLOW_HTTP, AZURE_AUTHORITY_HOST.
+SSL_CERT_FILE names other root certificates; AWS_CA_BUNDLE is not read.
+
 Exit codes:
   0  success
   1  the store, the archive or the log failed, or status or verify found a problem
@@ -84,6 +96,12 @@ pub(crate) enum Command {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(after_long_help = "\
+To archive from a replica instead of the leader, run no archiver on the leader. An archiver on
+a replica waits only if another machine has written the archive. So give it an empty archive,
+or start it once with --take-over. While it runs, it accepts any leader that the replica
+follows, even a restored one. If you later start an archiver on the leader, that one takes its
+place. This can leave a gap, because the leader has held no records for the archive.")]
 pub(crate) struct RunArgs {
     /// The log's directory, or the base directory of an event log.
     pub(crate) dir: PathBuf,

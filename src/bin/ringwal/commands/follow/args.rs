@@ -29,6 +29,10 @@ COMMAND reaches the wrong leader.
 
 The replica can be read like any log. It can be written after `ringwal promote`.
 
+ssh passes the remote part of COMMAND to a shell, so a remote path with spaces needs a second
+pair of quotes. follow kills only its own child, so a script must exec its transport, or each
+timeout leaves a process running.
+
 The follower stops if COMMAND exits with 2, 126 or 127, the codes of a mistake. Once a connection
 has worked, it retries instead, because a shell that cannot fork uses them too.
 

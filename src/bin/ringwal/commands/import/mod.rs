@@ -40,7 +40,8 @@ of a store, of streams or of a state machine are errors. If the records were cha
 salvage or an excerpt, the old log's standbys and archives refuse the new one.
 
 In your own lines, a record needs data_b64 or text; seq defaults to the next number and time_nanos
-to the current time. Such a log takes the kind of the first program that opens it.
+to the current time. Such a log takes the kind of the first program that opens it. Nothing shows
+whether your own lines are missing at their end.
 
 An imported datawal directory opens with ringwal::datawal. It also opens with ringwal::kv unless it
 has records that a key-value log cannot hold. The report counts those, and lists what was left out.

@@ -26,6 +26,11 @@ Sequence numbers have no gaps, so records before a gap get higher numbers, which
 The consumers are kept, and move with their records. Damaged records that the last checkpoint covers
 count as lost only if a consumer still needs them.
 
+A program does not replay the records up to its checkpoint, so --up-to-damage does not stop at
+damage among those. It leaves out the damaged records and all earlier ones instead. With a
+checkpoint at 500 and damage at 200 and 800, the new log has records 201 to 799. A consumer that
+had not yet committed record 200 is then lost.
+
 Each standby must then start anew, and each archive needs a new prefix. Keep the old ones, which may
 have the lost records.
 

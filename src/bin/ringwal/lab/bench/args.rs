@@ -64,7 +64,7 @@ to wake the submitting thread.
 each with an fdatasync (x-raw). linked is the share of batches that were a linked write and sync.
 
 --mode age uses --bytes, --ages, --size and --window. It appends fixed amounts instead of running \
-for --secs.")]
+for --secs. A cost that rises with age indicates a leak, and the row for age 1 shows the noise.")]
 pub(crate) struct BenchArgs {
     /// A directory on the file system to measure [default: the current directory].
     pub(crate) dir: Option<PathBuf>,

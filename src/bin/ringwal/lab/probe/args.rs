@@ -12,7 +12,21 @@ use crate::lab::probe::verdict::Requirement;
 The probe uses up to 512 MiB in a temporary directory in DIR, which it removes at the end, even \
 after SIGINT or SIGTERM. It changes nothing else. Run it under the machine's usual load, because \
 other programs affect a real log in the same way. The report states the latency limits behind each \
-grade, and their source.")]
+grade, and their source.
+
+A prepared file has been written before, like the segments of the measured logs. Its syncs are \
+usually faster than those of a preallocated file, whose blocks are only reserved, or a growing \
+one.
+
+etcd's job for fio (--rw=write --ioengine=sync --fdatasync=1 --bs=2300 --size=22m) corresponds \
+to the row for a preallocated file, 2,300 bytes and write+fdatasync, at depth 1. A row times \
+each write together with its sync, but etcd's limit and fio's sync percentiles refer to \
+fdatasync alone. The report gives that time below the table, and in the JSON field sync.
+
+Compare pg_test_fsync with the rows for a prepared file and 4,096 bytes, at depth 1. Its \
+fdatasync on Linux and its fsync_writethrough on macOS are write+fdatasync, and its \
+open_datasync is rwf-dsync. Expect a difference: it overwrites the same 8 KiB each time, whereas \
+the probe moves through a file.")]
 pub(crate) struct ProbeArgs {
     /// The log's directory, or any directory on the same file system.
     pub(crate) dir: PathBuf,

@@ -76,6 +76,19 @@ impl Builder {
     /// [remains](Repair::remaining) lost, for another copy or a [salvage](Self::salvage). See the
     /// [manual](crate::manual::recovery#repairing-from-a-copy).
     ///
+    /// An equal id does not prove that a copy has the lost records, because a backup keeps the
+    /// log's id when you append to it. So the two histories must agree up to the last record that
+    /// the copy supplies.
+    ///
+    /// Each damaged segment is copied, patched, verified and then renamed. Its old file stays as
+    /// `damaged-SEGMENT-COUNT.bin`. Intact records keep their `RecordRef`, and
+    /// so do repaired ones unless the report lists them as `moved`.
+    ///
+    /// A block counts as unreadable if its read fails with `EIO`, `ENODATA`, `EILSEQ`, `EREMOTEIO`,
+    /// `EBADMSG` or `EUCLEAN`. A timeout or a transport error stops the repair. It replaces each
+    /// segment that has such a block, and clears an unreadable slot of `state`. A block that is
+    /// known to hold nothing is no obstacle.
+    ///
     /// ```
     /// use ringwal::Log;
     ///
