@@ -19,6 +19,7 @@ use std::task::{Wake, Waker};
 use crate::error::{Error, Result};
 use crate::sync::plain::Mutex;
 use crate::sync::thread::Thread;
+use crate::sys::hold;
 
 /// The slot number of a future's waker, counted from 1.
 pub(crate) type Key = NonZeroU32;
@@ -63,6 +64,16 @@ impl Wakers {
     }
 }
 
+impl Drop for Wakers {
+    fn drop(&mut self) {
+        // A future that found its event just after it had registered has left its waker here, and
+        // the drop of a waker is user code too.
+        if !self.slots.is_empty() {
+            hold::release();
+        }
+    }
+}
+
 /// Keeps the allocations of woken [`Wakers`] for reuse.
 #[derive(Debug, Default)]
 pub(crate) struct SlotPool(Mutex<Vec<Wakers>>);
@@ -95,6 +106,7 @@ fn slot_of(key: Key) -> usize {
 
 /// Runs user code on a thread of the log. The caller must hold no lock.
 pub(crate) fn run_callback(code: impl FnOnce()) {
+    hold::release();
     let _runs = WakerMark::set();
     let _panicked = catch_unwind(AssertUnwindSafe(code));
 }

@@ -34,6 +34,7 @@ pub(crate) fn warn_and_trace(dir: std::path::PathBuf, text: String) {
             if is_new {
                 // A subscriber may use the log, whose locks the caller may hold.
                 let emit = move || tracing::warn!(log = %dir.display(), "{text}");
+                crate::sys::hold::release();
                 let _best_effort = std::thread::Builder::new().spawn(emit);
             }
         }

@@ -70,6 +70,14 @@ pub(crate) fn allowed() -> io::Result<Vec<usize>> {
     Ok(cpus)
 }
 
+/// Lets `thread` run on the CPUs `wanted`. It keeps no mask of its own if its cpuset has just
+/// those, so that it gains the CPUs that the cpuset gains later.
+#[cfg(ringwal_uring)]
+pub(crate) fn free(thread: Pid, wanted: Mask) -> io::Result<()> {
+    Mask::ALL.apply_to(thread)?;
+    if Mask::of(thread)? == wanted { Ok(()) } else { wanted.apply_to(thread) }
+}
+
 /// The CPU on which the calling thread runs.
 #[cfg(ringwal_uring)]
 pub(crate) fn current() -> io::Result<usize> {

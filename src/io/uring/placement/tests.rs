@@ -3,11 +3,13 @@
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::workers::Workers;
 use super::*;
 use crate::io::uring::UringQueue;
 use crate::io::{AlignedBuf, IoQueue, Op, StdStorage, Strategy};
+use crate::wakers::{Wakers, run_callback};
 
 struct Setting {
     all: Mask,
@@ -70,8 +72,9 @@ fn with_two_cpus(test: impl FnOnce(&Setting, &mut UringQueue) + Send + 'static) 
     thread::spawn(run).join().unwrap();
 }
 
-fn hold(placement: &mut Placement) -> Option<Hold> {
-    Some(placement.begin().ok().flatten().unwrap())
+/// Makes the check of the current period without waiting for it.
+fn check(placement: &mut Placement) {
+    assert_eq!(placement.check(Instant::now() + PERIOD), None);
 }
 
 #[test]
@@ -79,32 +82,70 @@ fn a_wait_is_on_the_disks_cpu_unless_delays_have_freed_the_thread_and_its_worker
     with_two_cpus(|it, _| {
         let mut placement = it.placement();
         for _ in 0..3 {
-            let hold = hold(&mut placement);
-            assert!(mask() == Mask::only(it.disk) && have_workers(mask()));
+            assert!(placement.around(mask) == Mask::only(it.disk) && have_workers(mask()));
             let (nothing, delay, now) = (Duration::ZERO, Duration::from_secs(1), Instant::now());
             placement.credit.count(nothing, delay, now);
-            assert!(placement.end(hold).is_ok());
+            check(&mut placement);
             assert!(mask() == it.all && have_workers(it.all));
 
             placement.credit.count(nothing, delay, now + Duration::from_secs(3600));
-            assert!(placement.begin().is_ok_and(|hold| hold.is_none()) && mask() == it.all);
+            assert_eq!(placement.around(mask), it.all);
             placement.credit.count(nothing, delay, now - credit::PAUSE);
         }
     });
 }
 
 #[test]
-fn the_thread_is_held_again_only_after_it_has_woken_on_another_cpu() {
+fn a_hold_lasts_until_user_code_runs() {
+    /// Compares the mask of the thread that wakes or drops it.
+    struct Watcher(Mask, Arc<AtomicBool>);
+    impl std::task::Wake for Watcher {
+        fn wake(self: Arc<Self>) {}
+    }
+    impl Drop for Watcher {
+        fn drop(&mut self) {
+            self.1.store(mask() == self.0, Ordering::Relaxed);
+        }
+    }
+
     with_two_cpus(|it, _| {
-        for (woken_on, is_held) in [(it.disk, false), (it.other, true)] {
-            let mut placement = Placement { holds_left: 0, ..it.placement() };
-            assert!(placement.begin().is_ok_and(|hold| hold.is_none()) && mask() == it.all);
-            Mask::only(woken_on).apply().unwrap();
-            assert!(placement.end(None).is_ok());
-            Mask::ALL.apply().unwrap();
-            assert!(placement.begin().is_ok_and(|hold| hold.is_some() == is_held));
+        let mut placement = it.placement();
+        let ends: [fn(Wakers); 3] =
+            [|mut wakers| wakers.wake(), drop, |wakers| run_callback(|| drop(wakers))];
+        for end in ends {
+            let (mut wakers, was_free) = (Wakers::default(), Arc::default());
+            wakers.enter(&mut None, Arc::new(Watcher(it.all, Arc::clone(&was_free))).into());
+            placement.around(|| ());
+            Wakers::default().wake();
+            assert_eq!(mask(), Mask::only(it.disk));
+            end(wakers);
+            assert!(was_free.load(Ordering::Relaxed));
         }
     });
+}
+
+#[test]
+fn a_queue_that_has_become_idle_frees_its_thread_at_the_next_check() {
+    for has_no_iowait in [false, true] {
+        with_two_cpus(move |it, queue| {
+            queue.ring.has_no_iowait &= has_no_iowait;
+            let mut placement = it.placement();
+            placement.around(|| ());
+            queue.placement = Some(placement);
+            let (held, all, waker) = (nix::unistd::gettid(), it.all, queue.waker());
+            let watcher = thread::spawn(move || {
+                let deadline = Instant::now() + Duration::from_secs(60);
+                while Mask::of(held).unwrap() != all && Instant::now() < deadline {
+                    thread::yield_now();
+                }
+                let mask = Mask::of(held).unwrap();
+                waker.wake();
+                mask
+            });
+            queue.wait(None, &mut Vec::new()).unwrap();
+            assert_eq!(watcher.join().unwrap(), it.all);
+        });
+    }
 }
 
 #[test]
@@ -127,6 +168,9 @@ fn a_taskset_ends_the_placement_and_stays_in_force() {
                 taskset();
                 placement.around(|| ());
             }
+            // This erases a `taskset` to the disk's CPU.
+            run_callback(|| ());
+            check(&mut placement);
             assert!(placement.has_ended);
             assert!(mask() == Mask::only(cpu) && have_workers(mask()));
         });
@@ -154,14 +198,16 @@ fn no_mask_is_set_after_a_filter_is_installed() {
     with_two_cpus(|it, _| {
         let mut placement = it.placement();
         install_filter();
-        assert!(placement.begin().is_err());
-        assert_eq!(mask(), it.all);
+        assert_eq!(placement.around(mask), it.all);
+        check(&mut placement);
+        assert!(placement.has_ended);
     });
     with_two_cpus(|it, _| {
         let mut placement = it.placement();
-        let waiting = hold(&mut placement);
-        install_filter();
-        assert!(placement.end(waiting).is_err());
+        placement.around(install_filter);
+        run_callback(|| ());
+        check(&mut placement);
+        assert!(placement.has_ended);
         assert_eq!(mask(), Mask::only(it.disk));
     });
 }
@@ -178,7 +224,9 @@ fn a_queue_places_its_workers_until_its_thread_is_moved() {
 
         Mask::only(it.other).apply().unwrap();
         commit(queue);
-        assert!(queue.placement.as_ref().unwrap().has_ended);
+        let placement = queue.placement.as_mut().unwrap();
+        check(placement);
+        assert!(placement.has_ended);
         // The queue's other threads were not moved, and the workers follow those.
         assert!(mask() == Mask::only(it.other) && have_workers(it.all));
     });
@@ -201,6 +249,7 @@ fn a_cpuset_that_loses_the_disks_cpu_during_a_hold_does_not_confine_the_thread_l
         let before = mask();
         let mut placement = it.placement();
         placement.around(|| write("cpuset.cpus", &it.other.to_string()));
+        check(&mut placement);
         write("cpuset.cpus", &both);
         let after = (placement.has_ended, mask());
         drop(placement);

@@ -124,7 +124,7 @@ impl Workers {
             }
             let moved = match order {
                 Order::Pin(mask) => mask.apply_to(worker),
-                Order::Free => Mask::of_this_thread().and_then(|own| free(worker, own)),
+                Order::Free => Mask::of_this_thread().and_then(|own| cpus::free(worker, own)),
             };
             match moved {
                 Err(error) if !has_ended(&error) => return Err(error),
@@ -163,11 +163,4 @@ impl Workers {
 
 fn has_ended(error: &io::Error) -> bool {
     error.kind() == ErrorKind::NotFound || error.raw_os_error() == Some(libc::ESRCH)
-}
-
-/// Lets `thread` run on the CPUs `wanted`. It keeps no mask of its own if its cpuset has just
-/// those, so that it gains the CPUs that the cpuset gains later.
-pub(super) fn free(thread: Pid, wanted: Mask) -> io::Result<()> {
-    Mask::ALL.apply_to(thread)?;
-    if Mask::of(thread)? == wanted { Ok(()) } else { wanted.apply_to(thread) }
 }
