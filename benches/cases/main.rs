@@ -60,9 +60,12 @@ use std::process::ExitCode;
 use limit::limit;
 use rounds::{Figure, Outcome, Setup};
 #[cfg(target_os = "linux")]
-use {loads::backlog::backlog, loads::loads, loads::standby::standby, replay::replay};
+use {
+    loads::backlog::backlog, loads::growth::growth, loads::loads, loads::standby::standby,
+    replay::replay,
+};
 #[cfg(not(target_os = "linux"))]
-use {skip as backlog, skip as loads, skip as replay, skip as standby};
+use {skip as backlog, skip as growth, skip as loads, skip as replay, skip as standby};
 
 #[cfg(not(ringwal_uring))]
 fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
@@ -72,19 +75,20 @@ fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
 
 #[cfg(not(target_os = "linux"))]
 fn skip(_: &Setup) -> Outcome<Vec<Figure>> {
-    println!("SKIPPED backlog, loads, replay and standby: they need the direct I/O of Linux");
+    println!("SKIPPED backlog, growth, loads, replay and standby: they need direct I/O on Linux");
     Ok(Vec::new())
 }
 
 /// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 37] = [
+const CASES: [(&str, Case); 38] = [
     ("loads", loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
     ("limit", limit),
     ("growing", command::growing),
+    ("growth", growth),
     ("ingest", command::ingest),
     ("contention", contention::contention),
     ("get", reads::get),

@@ -3,7 +3,7 @@
 # after each that every acknowledged record is there. Needs root, FUSE and loop devices.
 #
 #   scripts/power-cuts/run.sh [KIND...]     files ext4 xfs xfs-16k xfs-64k btrfs ext4-busy xfs-busy
-#                                           ext4-followed xfs-followed
+#                                           ext4-followed xfs-followed ext4-growing xfs-growing
 #                                           ext4-restore xfs-restore btrfs-restore;
 #                                           without KIND, all that are available
 #   scripts/power-cuts/run.sh --prove       deliberate bugs: fails unless each one is found
@@ -122,7 +122,8 @@ if [ "${1:-}" = --prove ]; then
     prove
     exit
 fi
-kinds=(files ext4 xfs xfs-16k xfs-64k btrfs {ext4,xfs}-{busy,followed} {ext4,xfs,btrfs}-restore)
+kinds=(files ext4 xfs xfs-16k xfs-64k btrfs {ext4,xfs}-{busy,followed,growing}
+    {ext4,xfs,btrfs}-restore)
 for kind in "$@"; do
     [[ " ${kinds[*]} " == *" $kind "* ]] && continue
     echo "there is no kind '$kind'; the kinds are: ${kinds[*]}" >&2

@@ -9,6 +9,7 @@
 use std::sync::Arc;
 
 use crate::engine::Log;
+use crate::engine::commit::policy::long_runs::RunMode;
 use crate::engine::consumer::registry::Consumers;
 use crate::engine::copy::backup::{BackupReport, copy_on};
 use crate::engine::copy::rebuild::Rebuild;
@@ -149,6 +150,13 @@ impl Builder {
     pub fn always_busy(mut self, segment_bytes: u64) -> Builder {
         self.options.segment_bytes = segment_bytes;
         self.options.busy_mode = BusyMode::Forced;
+        self
+    }
+
+    /// Writes long runs of zeros on any disk, whether they pay or not. Unstable.
+    #[doc(hidden)]
+    pub fn always_long_runs(mut self) -> Builder {
+        self.options.run_mode = RunMode::Forced;
         self
     }
 

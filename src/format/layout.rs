@@ -24,7 +24,7 @@
 
 #[cfg(test)]
 mod tests;
-mod zeros;
+pub(crate) mod zeros;
 
 use std::ops::Range;
 
@@ -53,6 +53,8 @@ pub(crate) struct Parts {
     pub(crate) taken_bytes: usize,
     /// The frame shares no block with the one before it.
     pub(crate) starts_block: bool,
+    /// The write reaches blocks that have never been written.
+    pub(crate) has_new_blocks: bool,
 }
 
 impl Parts {
@@ -145,11 +147,13 @@ impl Layout {
         gap_bytes
     }
 
-    /// Places a batch, and returns the parts of its write from a buffer of `buffer_bytes`.
+    /// Places a batch, and returns the parts of its write from a buffer of `buffer_bytes`. Zeros
+    /// extend the write to at most `run_bytes`.
     pub(crate) fn write(
         &mut self,
         batch: Range<u64>,
         ends_block: bool,
+        run_bytes: usize,
         buffer_bytes: usize,
     ) -> Parts {
         let offset = batch.start;
@@ -158,6 +162,7 @@ impl Layout {
         if ends_block {
             self.end_block();
         }
+        let has_new_blocks = self.never_written.start < self.end().min(self.never_written.end);
         let block_start = offset - offset % self.block_bytes;
         // Only the first write to a block has to fill it (G4). So a put of 100 bytes usually writes
         // 192, and not the rest of its block again.
@@ -165,8 +170,8 @@ impl Layout {
             (self.next, self.next)
         } else {
             let blocks = (self.end() - block_start) as usize;
-            let bytes =
-                zeros::write_bytes(&mut self.never_written, block_start, blocks, buffer_bytes);
+            let new = &mut self.never_written;
+            let bytes = zeros::write_bytes(new, block_start, blocks, run_bytes, buffer_bytes);
             (self.end(), block_start + bytes as u64)
         };
         let at = |position: u64| (position - offset) as usize;
@@ -175,6 +180,7 @@ impl Layout {
             zeros: at(filler_end)..at(zeros_end),
             taken_bytes: at(self.next),
             starts_block: offset == block_start,
+            has_new_blocks,
         }
     }
 
@@ -183,6 +189,7 @@ impl Layout {
         let taken_bytes = (frames.end - frames.start) as usize;
         let len = (self.block_end(frames.end) - frames.start) as usize;
         let starts_block = frames.start.is_multiple_of(self.block_bytes);
-        Parts { filler: taken_bytes..len, zeros: len..len, taken_bytes, starts_block }
+        let (filler, zeros) = (taken_bytes..len, len..len);
+        Parts { filler, zeros, taken_bytes, starts_block, has_new_blocks: false }
     }
 }

@@ -19,6 +19,7 @@ mod handover;
 mod kv;
 mod large_segments;
 mod log;
+mod long_runs;
 #[cfg(feature = "machine")]
 mod machine;
 mod many_cuts;

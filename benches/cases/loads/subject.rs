@@ -88,12 +88,18 @@ impl Subject {
         // The first append waits until the first segment is prepared.
         subject.append(&mut vec![FILLER; plan.load.record_bytes()])?;
         if plan.load.is_ingest() {
-            for _ in 0..WARM_UP_BYTES / FILL_STEP_BYTES {
-                subject.fill_step(plan.load.record_bytes())?;
-                subject.truncate()?;
-            }
+            subject.warm_up(plan.load.record_bytes())?;
         }
         Ok(subject)
+    }
+
+    /// Ingests and truncates until the log reuses its files.
+    pub(super) fn warm_up(&self, record_bytes: usize) -> Outcome<()> {
+        for _ in 0..WARM_UP_BYTES / FILL_STEP_BYTES {
+            self.fill_step(record_bytes)?;
+            self.truncate()?;
+        }
+        Ok(())
     }
 
     /// Appends [`FILL_STEP_BYTES`], and waits only for the last record.

@@ -22,7 +22,7 @@ impl Pressure for Busy {
         builder.always_busy(16_384).preallocate(None)
     }
 
-    fn fill_disk(&self, dir: &Path) {
+    fn fill_disk(&self, dir: &Path) -> bool {
         let file = File::create(filler(dir)).expect("the disk has space");
         let len = || file.metadata().expect("the file is open").len();
         // XFS allocates nothing for a request that is too large.
@@ -32,6 +32,7 @@ impl Pressure for Busy {
             command.arg(filler(dir)).output().expect("fallocate is installed");
         }
         file.set_len(len() - LEFT_BYTES).and_then(|()| file.sync_all()).expect("a file can shrink");
+        true
     }
 
     fn free_disk(&self, dir: &Path) {

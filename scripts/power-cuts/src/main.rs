@@ -16,6 +16,7 @@
 //!   times.
 //! - `ext4-followed`, `xfs-followed`: the disk is slow, and a tail comes and goes. A record that it
 //!   has seen counts as acknowledged.
+//! - `ext4-growing`, `xfs-growing`: the log writes long runs of zeros, as on a cloud volume.
 //! - `ext4-restore`, `xfs-restore`, `btrfs-restore`: a restore runs in place of the writer.
 //!
 //! One recording gives many moments: half of them right at an acknowledgement, the others anywhere.
@@ -39,6 +40,7 @@ mod busy;
 mod files;
 mod follower;
 mod image;
+mod long_runs;
 mod mounts;
 mod restore;
 mod world;
@@ -68,6 +70,10 @@ fn main() -> ExitCode {
                 run.switches = Some(Mutex::default());
                 run.all(&image::Image::new(disk, &arguments.scratch)?.slow())
             }
+            kind if let Some(disk) = kind.strip_suffix("-growing") => {
+                Run::new(&arguments).all(&image::Image::new(disk, &arguments.scratch)?)?;
+                long_runs::LONG_RUNS.report()
+            }
             kind => Run::new(&arguments)
                 .all(&image::Image::new(kind.trim_end_matches("-busy"), &arguments.scratch)?),
         }
@@ -91,7 +97,11 @@ struct Arguments {
 
 impl Arguments {
     fn pressure(&self) -> Option<&'static dyn Pressure> {
-        if self.kind.ends_with("-busy") { Some(&busy::Busy) } else { None }
+        match self.kind.rsplit_once('-') {
+            Some((_, "busy")) => Some(&busy::Busy),
+            Some((_, "growing")) => Some(&long_runs::LONG_RUNS),
+            _ => None,
+        }
     }
 
     fn parse(arguments: &[String]) -> Result<Arguments, String> {

@@ -12,6 +12,7 @@
 //! | [`overlap`] | when does a batch start earlier, during another flush? |
 //! | [`parts`] | when is a group of appenders written in parts, instead of being waited for? |
 //! | [`joins`] | when does a batch share the write and sync of the one before? |
+//! | [`long_runs`] | when does a batch write more zeros ahead than usual? |
 //! | [`sync_delay`] | when does a dense log start the sync of batches that it has written? |
 //! | [`yielding`] | when does a blocked appender go to sleep? |
 //! | [`spin`] | when does the ring thread go to sleep? |
@@ -25,6 +26,7 @@ mod average;
 mod backoff;
 mod delay;
 pub(crate) mod joins;
+pub(crate) mod long_runs;
 mod overlap;
 mod parts;
 pub(super) mod spin;
@@ -76,6 +78,7 @@ pub(super) struct Observed {
     pub(super) took: Duration,
     /// It was written through the page cache.
     pub(super) is_cached: bool,
+    pub(super) is_disk_slow: bool,
     pub(super) in_flight: Load,
     pub(super) queued: Load,
     /// The number of appends since the log was opened.
@@ -117,7 +120,8 @@ impl CommitPolicy {
         self.flushes_since_confirmed = self.flushes_since_confirmed.saturating_add(1);
         let is_confirmed = self.flushes_since_confirmed < CONFIRMED_MEMORY;
         // No flush can overlap that of a thread that leads, and a follower needs whole groups.
-        let split = if self.overlap.has_short_flushes() && threads == 0 && !is_confirmed {
+        // Recent flushes do not show a fast disk: a whole group makes each of them long.
+        let split = if !seen.is_disk_slow && threads == 0 && !is_confirmed {
             let appends = batch.appends + queued.appends + in_flight.appends;
             let group = Group { appends, returning: batch.appends, pace: self.delay.pace() };
             self.splitter.split(group, took, self.typical_flush, now)

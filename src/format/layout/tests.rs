@@ -75,6 +75,7 @@ proptest! {
         block in proptest::sample::select(vec![512usize, 4096, 16_384]),
         is_dense: bool,
         written_blocks in 0..8u64,
+        run_bytes in 0..32_768usize,
     ) {
         let buffer_bytes = 16_384;
         let file_bytes = 2 * 24 * buffer_bytes;
@@ -91,7 +92,8 @@ proptest! {
             prop_assert!(offset + bytes as u64 <= space.end && offset % queue.unit() == 0);
             let frame_bytes = queue.place(offset, bytes as u64);
             let ends_block = matches!(then, Then::Synced);
-            let parts = committer.write(offset..offset + bytes as u64, ends_block, buffer_bytes);
+            let batch = offset..offset + bytes as u64;
+            let parts = committer.write(batch, ends_block, run_bytes, buffer_bytes);
             prop_assert_eq!(parts.filler.start as u64, frame_bytes);
             prop_assert_eq!(parts.starts_block, offset as usize == disk.used_bytes());
             prop_assert!(last_overlaps || last_write_end <= offset, "concurrent writes overlap");
@@ -119,8 +121,8 @@ proptest! {
 #[test]
 fn only_the_first_write_to_a_block_fills_it() {
     let mut layout = Layout::new(4096, true);
-    assert_eq!(layout.write(0..172, false, 8192).len(), 4096);
-    assert_eq!(layout.write(192..364, false, 8192).len(), 192);
+    assert_eq!(layout.write(0..172, false, 8192, 8192).len(), 4096);
+    assert_eq!(layout.write(192..364, false, 8192, 8192).len(), 192);
 }
 
 #[test]

@@ -131,8 +131,8 @@ impl Overlap {
     /// includes waits for a contended CPU.
     ///
     /// This depends on the load as well as on the disk: large batches take long on a fast disk, and
-    /// unsynced ones can be short on a slow one.
-    pub(super) fn has_short_flushes(&self) -> bool {
+    /// unsynced ones can be short on a slow one. Only their length decides whether they overlap.
+    fn has_short_flushes(&self) -> bool {
         self.long_flushes < SHORT_MEMORY
     }
 

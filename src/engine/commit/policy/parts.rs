@@ -1,4 +1,4 @@
-//! Parts: how a log with short flushes writes a group of appenders that is slow to return.
+//! Parts: how a log on a fast disk writes a group of appenders that is slow to return.
 //!
 //! During a [delay](super::delay), the disk waits for the appenders, and then they wait for the
 //! disk. That costs little if they return at once. Otherwise it is better to write the first part
@@ -84,7 +84,7 @@ pub(super) struct Splitter {
 }
 
 impl Splitter {
-    /// Decides after a flush that `took` this long and has ended `now`, if a recent one was short.
+    /// Decides after a flush that `took` this long and has ended `now`.
     pub(super) fn split(
         &mut self,
         group: Group,

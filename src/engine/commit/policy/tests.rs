@@ -12,12 +12,13 @@ struct Driver {
     now: Instant,
     appends: u64,
     is_cached: bool,
+    is_disk_slow: bool,
 }
 
 impl Driver {
     fn new(delay_max: Duration, depth: Depth) -> Driver {
         let policy = CommitPolicy::new(delay_max, depth);
-        Driver { policy, now: Instant::now(), appends: 0, is_cached: false }
+        Driver { policy, now: Instant::now(), appends: 0, is_cached: false, is_disk_slow: true }
     }
 
     /// A log with one flush at a time, whose first batch has just completed.
@@ -29,10 +30,12 @@ impl Driver {
 
     fn flush(&mut self, appends: u32, queued: u32, took: Duration) {
         self.now += took;
+        self.is_disk_slow &= took >= SHORT_FLUSH;
         let seen = Observed {
             batch: Load { appends, threads: 0, flushes: 1 },
             took,
             is_cached: self.is_cached,
+            is_disk_slow: self.is_disk_slow,
             in_flight: Load::default(),
             queued: Load { appends: queued, ..Load::default() },
             appends: self.appends,

@@ -126,7 +126,8 @@ impl WriteQueue {
     /// Takes back a batch whose write has ended. Returns the latch on which its leader must offer
     /// the lead. Without one, a leader must wake the ring thread unless the queue is empty.
     pub(crate) fn finish(&mut self, batch: Finished, now: Instant) -> Option<Arc<Latch>> {
-        let Finished { load, took, is_cached, buf, mut heads } = batch;
+        let Finished { load, took, is_cached, is_disk_slow, is_long_run, buf, mut heads } = batch;
+        self.bursts += u64::from(is_long_run);
         self.batches_in_flight = self.batches_in_flight.strict_sub(1);
         self.in_flight.appends -= load.appends;
         self.in_flight.threads -= load.threads;
@@ -140,6 +141,7 @@ impl WriteQueue {
             batch: load,
             took,
             is_cached,
+            is_disk_slow,
             in_flight: self.in_flight,
             queued,
             appends: self.appends,

@@ -100,7 +100,9 @@ fn a_hold_lasts_until_user_code_runs() {
     /// Compares the mask of the thread that wakes or drops it.
     struct Watcher(Mask, Arc<AtomicBool>);
     impl std::task::Wake for Watcher {
-        fn wake(self: Arc<Self>) {}
+        fn wake(self: Arc<Self>) {
+            drop(self);
+        }
     }
     impl Drop for Watcher {
         fn drop(&mut self) {

@@ -58,15 +58,25 @@ pub trait Witness: Sync {
     fn sees(&self, _log: &Log) {}
 }
 
-/// Lets a writer run on a disk that another program fills from time to time.
-pub trait Pressure {
+/// Gives a writer unusual options, larger records, or a disk that another program fills at times.
+pub trait Pressure: Sync {
     fn options(&self, builder: Builder) -> Builder;
 
-    /// Takes nearly all free space of the disk that has the log `dir`.
-    fn fill_disk(&self, dir: &Path);
+    /// The bytes to add to each record that is appended alone.
+    fn more_record_bytes(&self) -> u32 {
+        0
+    }
+
+    /// Receives the log after each append.
+    fn appended(&self, _log: &Log) {}
+
+    /// Takes nearly all free space of the disk that has the log `dir`. Returns whether it has.
+    fn fill_disk(&self, _dir: &Path) -> bool {
+        false
+    }
 
     /// Gives that space back, if it is taken.
-    fn free_disk(&self, dir: &Path);
+    fn free_disk(&self, _dir: &Path) {}
 }
 
 type Done = Result<(), Error>;
@@ -76,7 +86,7 @@ pub fn live(life: &Life, witness: &dyn Witness) {
     live_under(None, life, witness);
 }
 
-/// Like [`live`], optionally on a disk that fills.
+/// Like [`live`], optionally under pressure.
 pub fn live_under(pressure: Option<&dyn Pressure>, life: &Life, witness: &dyn Witness) {
     let mut writer =
         Writer { life, pressure, witness, rng: Rng::new(life.seed), bursts: AtomicU32::new(0) };
@@ -108,8 +118,8 @@ impl Writer<'_> {
             }
             if let Some(pressure) = self.pressure
                 && self.rng.percent(10)
+                && pressure.fill_disk(&self.life.dir)
             {
-                pressure.fill_disk(&self.life.dir);
                 self.append_until_full(&log)?;
                 self.alter(&log, "truncate-before")?;
                 self.append_until_full(&log)?;
@@ -219,9 +229,9 @@ impl Writer<'_> {
                     batch: 1,
                     bytes: 0,
                 };
-                let witness = self.witness;
-                let rng = Rng::new(seed);
-                let mut appender = Appender { log, witness, rng, ident, pending: VecDeque::new() };
+                let (witness, pressure) = (self.witness, self.pressure);
+                let (rng, pending) = (Rng::new(seed), VecDeque::new());
+                let mut appender = Appender { log, witness, pressure, rng, ident, pending };
                 appenders.push(scope.spawn(move || appender.run()));
             }
             let mut outcome = beside.map_or(Ok(()), |operation| self.alter(log, operation));
@@ -295,6 +305,7 @@ pub fn builder_in(dir: &Path) -> Builder {
 struct Appender<'a> {
     log: &'a Log,
     witness: &'a dyn Witness,
+    pressure: Option<&'a dyn Pressure>,
     rng: Rng,
     ident: Ident,
     pending: VecDeque<(Commit, Durability)>,
@@ -304,6 +315,7 @@ impl Appender<'_> {
     fn run(&mut self) -> Done {
         for _ in 0..self.rng.pick(&[1, 4, 12, 30]) {
             self.append()?;
+            self.pressure.inspect(|pressure| pressure.appended(self.log));
             if self.pending.len() > 8 {
                 self.settle()?;
             }
@@ -318,6 +330,7 @@ impl Appender<'_> {
     fn record(&mut self) -> Vec<u8> {
         let more = self.rng.pick(&[0, 1, 10, 100, 300, 2500, 9000]);
         self.ident.bytes = Ident::BYTES + self.rng.below(more + 1) as u32;
+        self.ident.bytes += self.pressure.map_or(0, Pressure::more_record_bytes);
         self.ident.content()
     }
 

@@ -13,6 +13,8 @@ pub(super) struct Disk {
     bytes_per_micro: f64,
     /// The disk throttles writes that come more often than this.
     write_gap: f64,
+    /// It also throttles above this many MB/s.
+    bandwidth: f64,
 }
 
 pub(super) const LOCAL: Disk = Disk {
@@ -22,6 +24,7 @@ pub(super) const LOCAL: Disk = Disk {
     jitter: 0.1,
     bytes_per_micro: 2500.0,
     write_gap: 0.0,
+    bandwidth: f64::INFINITY,
 };
 pub(super) const SLOW_FLUSH: Disk = Disk { name: "4 ms flush", blocking: 4000.0, ..LOCAL };
 pub(super) const CLOUD: Disk =
@@ -38,6 +41,11 @@ impl Disk {
     /// A volume that takes 0.5 ms for a write, with a limit of IOPS.
     pub(super) fn limited_to(iops: u32) -> Disk {
         Disk { name: "limited", overlapping: 500.0, write_gap: 1e6 / f64::from(iops), ..CLOUD }
+    }
+
+    /// A cloud volume with a limit of MB/s.
+    pub(super) fn with_bandwidth(bandwidth: f64) -> Disk {
+        Disk { name: "narrow cloud", bandwidth, ..CLOUD }
     }
 
     /// The mean time of a small write and its sync.
@@ -57,7 +65,8 @@ impl Backlog {
     /// Starts a write and its sync, and returns when they complete.
     pub(super) fn flush(&mut self, disk: &Disk, bytes: usize, now: f64, dice: &mut Dice) -> f64 {
         let factor = 1.0 + disk.jitter * (2.0 * dice.uniform() - 1.0);
-        self.throttled_until = self.throttled_until.max(now - BURST) + disk.write_gap;
+        let gap = disk.write_gap.max(bytes as f64 / disk.bandwidth);
+        self.throttled_until = self.throttled_until.max(now - BURST) + gap;
         let start = now.max(self.throttled_until).max(self.free_at);
         self.free_at = start + bytes as f64 / disk.bytes_per_micro + disk.blocking * factor;
         self.free_at + disk.overlapping * factor

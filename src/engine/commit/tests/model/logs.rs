@@ -5,11 +5,14 @@ use std::time::{Duration, Instant};
 
 use super::world::{Append, ModelLog, WAKE, World};
 use crate::engine::commit::owner::{Role, Taker};
-use crate::engine::commit::queue::batch::{Arrival, QueuedBatch};
+use crate::engine::commit::policy::SHORT_FLUSH;
+use crate::engine::commit::policy::long_runs::{LongRuns, Run, RunMode};
+use crate::engine::commit::queue::batch::{Arrival, Finished, QueuedBatch};
 use crate::engine::commit::queue::limits::Limits;
 use crate::engine::commit::queue::{Next, WriteQueue};
-use crate::engine::commit::tests::{ended, of_a_task, queue_with, segments_of};
+use crate::engine::commit::tests::{finished, of_a_task, queue_with, segments_of};
 use crate::engine::supply::SupplyConfig;
+use crate::format::layout::Layout;
 
 /// A writer thread that writes all waiting records, syncs, and repeats.
 #[derive(Default)]
@@ -51,6 +54,8 @@ pub(super) enum Event {
     Flushed {
         batches: Vec<QueuedBatch>,
         started: Instant,
+        /// Set if the write has reached new blocks.
+        run: Option<Run>,
     },
 }
 
@@ -66,6 +71,11 @@ pub(super) struct Ringwal {
     /// A leader is writing, and holds the committer's lock.
     is_led: bool,
     timer: u64,
+    is_disk_slow: bool,
+    layout: Layout,
+    long_runs: LongRuns,
+    /// A write with zeros is in flight, so no other may start (Z1).
+    writes_zeros: bool,
 }
 
 impl Ringwal {
@@ -83,7 +93,18 @@ impl Ringwal {
             writes: 0,
             is_led: false,
             timer: 0,
+            is_disk_slow: true,
+            layout: Layout::new(4096, false),
+            long_runs: LongRuns::new(RunMode::Never),
+            writes_zeros: false,
         }
+    }
+
+    /// A log that never reuses a block.
+    pub(super) fn growing(limits: Limits, mode: RunMode) -> Ringwal {
+        let mut log = Ringwal { long_runs: LongRuns::new(mode), ..Ringwal::new(limits) };
+        log.layout.set_never_written(0..u64::MAX);
+        log
     }
 
     fn now(&self, world: &World<Event>) -> Instant {
@@ -118,7 +139,7 @@ impl Ringwal {
 
     /// As `Committer::dispatch`.
     fn dispatch(&mut self, world: &mut World<Event>) {
-        if self.is_led {
+        if self.is_led || self.writes_zeros {
             return;
         }
         self.timer += 1;
@@ -153,20 +174,32 @@ impl Ringwal {
 
     fn write(&mut self, batches: Vec<QueuedBatch>, world: &mut World<Event>) {
         self.writes += 1;
-        let done = world.flush(batches.iter().map(|batch| batch.end).sum());
-        world.schedule(done, Event::Flushed { batches, started: self.now(world) });
+        let bytes = batches.iter().map(|batch| batch.end).sum();
+        let (offset, run_bytes) = (self.layout.end(), self.long_runs.run_bytes(self.is_disk_slow));
+        let buffer_bytes = batches.iter().map(|batch| batch.buf.len()).sum();
+        let parts = self.layout.write(offset..offset + bytes as u64, true, run_bytes, buffer_bytes);
+        let run = Run { batch_bytes: parts.taken_bytes, zero_bytes: parts.zeros.len() };
+        let (done, run) = if parts.has_new_blocks {
+            self.writes_zeros |= parts.overlaps_next();
+            (world.flush_new_blocks(parts.len()), Some(run))
+        } else {
+            (world.flush(bytes), None)
+        };
+        world.schedule(done, Event::Flushed { batches, started: self.now(world), run });
     }
 
     fn complete(&mut self, batches: Vec<QueuedBatch>, started: Instant, world: &mut World<Event>) {
         self.writes -= 1;
         let now = self.now(world);
-        let mut offers_lead = false;
+        let (mut offers_lead, is_disk_slow) = (false, self.is_disk_slow);
         for batch in batches {
             for seq in batch.first_seq..=batch.last_seq() {
                 self.pending[(seq - self.durable_seq - 1) as usize].1 = true;
             }
-            offers_lead = ended(&mut self.queue, Next::Batch(batch), now, now - started);
+            let finished = Finished { is_disk_slow, ..finished(batch, now - started) };
+            offers_lead = self.queue.finish(finished, now).is_some();
         }
+        self.is_disk_slow &= now - started >= SHORT_FLUSH;
         while let Some(&(append, true)) = self.pending.front() {
             self.pending.pop_front();
             self.durable_seq += 1;
@@ -195,7 +228,14 @@ impl ModelLog for Ringwal {
             Event::Timer(number) if number != self.timer => {}
             Event::Ring | Event::Timer(_) => self.dispatch(world),
             Event::Leader(first_seq) => self.lead(first_seq, world),
-            Event::Flushed { batches, started } => self.complete(batches, started, world),
+            Event::Flushed { batches, started, run } => {
+                if let Some(run) = run {
+                    let now = self.now(world);
+                    self.writes_zeros &= run.zero_bytes == 0;
+                    self.long_runs.completed(run, now - started, now);
+                }
+                self.complete(batches, started, world);
+            }
         }
     }
 }

@@ -8,6 +8,8 @@ use super::disk::{Backlog, Disk};
 /// The time that a woken thread needs before it runs.
 pub(super) const WAKE: f64 = 10.0;
 
+const FEED_BYTES: usize = 16_000;
+
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Clients {
     /// The number of blocking threads, and their mean pause between appends, in syncs.
@@ -16,6 +18,14 @@ pub(super) enum Clients {
     Tasks(u32, usize),
     /// The number of independent arrivals per sync.
     Arrivals(f64),
+    /// This many MB/s, in independent arrivals of [`FEED_BYTES`].
+    Feed(f64),
+}
+
+impl Clients {
+    fn is_independent(self) -> bool {
+        matches!(self, Clients::Arrivals(_) | Clients::Feed(_))
+    }
 }
 
 /// A stretch of a run, with its length in syncs.
@@ -34,7 +44,11 @@ pub(super) struct Append {
 
 impl Append {
     pub(super) fn bytes(&self) -> usize {
-        if let Clients::Tasks(_, bytes) = self.client { bytes } else { 100 }
+        match self.client {
+            Clients::Tasks(_, bytes) => bytes,
+            Clients::Feed(_) => FEED_BYTES,
+            Clients::Threads(..) | Clients::Arrivals(_) => 100,
+        }
     }
 
     pub(super) fn blocks(&self) -> bool {
@@ -95,12 +109,17 @@ impl<E> World<E> {
         self.backlog.flush(&self.disk, bytes, self.now, &mut self.disk_dice)
     }
 
+    /// Like [`flush`](Self::flush), followed by the file system's journal and its commit block.
+    pub(super) fn flush_new_blocks(&mut self, bytes: usize) -> f64 {
+        self.flush(bytes) + 2.0 * self.disk.sync()
+    }
+
     pub(super) fn acknowledge(&mut self, append: Append) {
         let work = if append.blocks() { 3.0 } else { 0.4 + append.bytes() as f64 / 5000.0 };
         let resumed = self.cpu_free_at.max(self.now + WAKE) + work;
         self.cpu_free_at = resumed;
         self.latencies.push(resumed - append.at);
-        if !matches!(append.client, Clients::Arrivals(_)) {
+        if !append.client.is_independent() {
             self.pause(append.client, resumed);
         }
     }
@@ -111,6 +130,7 @@ impl<E> World<E> {
             Clients::Threads(_, pause) => pause,
             Clients::Tasks(..) => 0.0,
             Clients::Arrivals(rate) => 1.0 / rate,
+            Clients::Feed(rate) => FEED_BYTES as f64 / rate / self.disk.sync(),
         };
         let pause = -self.client_dice.uniform().ln() * mean * self.disk.sync();
         self.insert(since + pause, Event::Client(client));
@@ -122,7 +142,7 @@ impl<E> World<E> {
         for &client in phase.load {
             let count = match client {
                 Clients::Threads(count, _) | Clients::Tasks(count, _) => count,
-                Clients::Arrivals(_) => 1,
+                Clients::Arrivals(_) | Clients::Feed(_) => 1,
             };
             (0..count).for_each(|_| self.pause(client, self.now));
         }
@@ -136,7 +156,7 @@ impl<E> World<E> {
                 Event::Client(client) => {
                     appends += 1;
                     log.append(Append { client, at: self.now }, self);
-                    if matches!(client, Clients::Arrivals(_)) {
+                    if client.is_independent() {
                         self.pause(client, self.now);
                     }
                 }

@@ -1,0 +1,209 @@
+//! Long runs: how many [zeros](crate::format::layout::zeros) a batch writes ahead on a slow disk.
+//!
+//! On a cloud volume, a commit to new blocks takes up to three requests in a row, and a commit to
+//! written blocks takes one. From about 40 MB/s, a *short* run of zeros covers no further batch.
+//! Every commit is then slow, which makes the batches larger still. A *long* run replaces up to
+//! four of those slow commits by one.
+//!
+//! But zeros double the bytes, and a volume throttles the sum of all its logs. No log knows that
+//! limit, so each judges its runs by their time. A commit delays the appends that arrive during it,
+//! and both their number and their wait grow with its time. So a run earns this *credit*, in
+//! ordinary commits to new blocks:
+//!
+//! ```text
+//!   the commits to new blocks that it replaces − (its time / an ordinary one's time)²
+//! ```
+//!
+//! Without credit, the runs are short for a *pause*. If those lose too, they are halved for the
+//! rest of it: a few short runs can keep a full volume throttled, and with it every commit slow.
+
+use std::time::{Duration, Instant};
+
+use crate::engine::commit::policy::average::smoothed;
+use crate::format::layout::zeros::{LONG_RUN_BYTES, SHORT_RUN_BYTES};
+
+/// One run loses at most this, so a log with full credit outlasts a few stalls of the disk.
+const LOSS_MAX: f32 = 6.0;
+const CREDIT_MAX: f32 = 24.0;
+/// A trial of long runs begins with this. One that throttles the volume ends it.
+const TRIAL_CREDIT: f32 = 4.0;
+
+/// The first pause, in which a log learns the time of an ordinary commit to new blocks.
+const LEARNING: Duration = Duration::from_millis(100);
+/// A failed trial can delay appends for 100 ms. More frequent ones would set the 99th percentile.
+const PAUSE_MIN: Duration = Duration::from_secs(8);
+const PAUSE_MAX: Duration = Duration::from_secs(64);
+
+/// Whether a log writes long runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RunMode {
+    /// A simulated log has no clock to judge them by.
+    Never,
+    WhileTheyPay,
+    /// For tests, whose disks are fast.
+    #[cfg(any(test, feature = "sim"))]
+    Forced,
+}
+
+/// The bytes of a write to new blocks.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Run {
+    pub(crate) batch_bytes: usize,
+    pub(crate) zero_bytes: usize,
+}
+
+impl Run {
+    fn bytes(self) -> usize {
+        self.batch_bytes + self.zero_bytes
+    }
+
+    pub(crate) fn is_long(self) -> bool {
+        self.zero_bytes > 0 && self.bytes() > SHORT_RUN_BYTES
+    }
+}
+
+/// Pure: the caller passes the time.
+#[derive(Debug)]
+pub(crate) struct LongRuns {
+    mode: RunMode,
+    /// The average time of a commit to new blocks. Its lowest value is that of an *ordinary* one,
+    /// because a throttle raises it, and a single sample is too often low.
+    average: Duration,
+    ordinary: Duration,
+    credit: f32,
+    /// The limit on a slow disk.
+    run_bytes: usize,
+    /// The end of the current pause, and the length of the next.
+    resumes_at: Option<Instant>,
+    pause: Duration,
+}
+
+impl LongRuns {
+    pub(crate) fn new(mode: RunMode) -> LongRuns {
+        LongRuns {
+            mode,
+            average: Duration::ZERO,
+            ordinary: Duration::MAX,
+            credit: CREDIT_MAX,
+            run_bytes: SHORT_RUN_BYTES,
+            resumes_at: None,
+            pause: PAUSE_MIN,
+        }
+    }
+
+    /// The most bytes, with zeros, of a write that has its own sync. On a fast disk, a long run
+    /// delays the next appends by more than it saves.
+    pub(crate) fn run_bytes(&self, is_disk_slow: bool) -> usize {
+        match self.mode {
+            RunMode::WhileTheyPay if is_disk_slow => self.run_bytes,
+            RunMode::WhileTheyPay | RunMode::Never => SHORT_RUN_BYTES,
+            #[cfg(any(test, feature = "sim"))]
+            RunMode::Forced => LONG_RUN_BYTES,
+        }
+    }
+
+    /// Learns from a write to new blocks and its own sync, which `took` this long until `now`.
+    pub(crate) fn completed(&mut self, run: Run, took: Duration, now: Instant) {
+        if self.ordinary == Duration::MAX {
+            self.resumes_at = Some(now + LEARNING);
+        }
+        self.average = smoothed(self.average, took);
+        self.ordinary = self.ordinary.min(self.average);
+        if self.resumes_at.take_if(|at| *at <= now).is_some() {
+            (self.run_bytes, self.credit) = (LONG_RUN_BYTES, TRIAL_CREDIT);
+        } else if run.is_long() {
+            self.count(run, run.batch_bytes.max(SHORT_RUN_BYTES), took);
+            self.judge_long_runs(now);
+        } else if self.resumes_at.is_some() && run.zero_bytes > 0 {
+            self.count(run, run.batch_bytes, took);
+            if self.credit < 0.0 {
+                self.run_bytes = SHORT_RUN_BYTES / 2;
+            }
+        }
+    }
+
+    /// Counts a run that replaces commits of `replaced_bytes` each.
+    fn count(&mut self, run: Run, replaced_bytes: usize, took: Duration) {
+        let replaced = run.bytes() as f32 / replaced_bytes as f32;
+        let gain = replaced - took.div_duration_f32(self.ordinary).powi(2);
+        self.credit = (self.credit + gain.max(-LOSS_MAX)).min(CREDIT_MAX);
+    }
+
+    fn judge_long_runs(&mut self, now: Instant) {
+        if self.credit < 0.0 {
+            (self.run_bytes, self.credit) = (SHORT_RUN_BYTES, CREDIT_MAX);
+            self.resumes_at = Some(now + self.pause);
+            self.pause = (4 * self.pause).min(PAUSE_MAX);
+        } else if self.credit >= CREDIT_MAX {
+            self.pause = PAUSE_MIN;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ORDINARY: Duration = Duration::from_millis(3);
+    const BATCH_BYTES: usize = 128 << 10;
+
+    struct Driver {
+        runs: LongRuns,
+        now: Instant,
+    }
+
+    impl Driver {
+        /// A log whose first trial has just begun.
+        fn new() -> Driver {
+            let runs = LongRuns::new(RunMode::WhileTheyPay);
+            let mut log = Driver { runs, now: Instant::now() };
+            assert_eq!(log.commit(1), SHORT_RUN_BYTES);
+            assert_eq!(log.wait(LEARNING), LONG_RUN_BYTES);
+            log
+        }
+
+        /// Writes a full run in this multiple of the ordinary time, and returns the next limit.
+        fn commit(&mut self, times: u32) -> usize {
+            let zero_bytes = self.runs.run_bytes(true) - BATCH_BYTES;
+            let run = Run { batch_bytes: BATCH_BYTES, zero_bytes };
+            self.runs.completed(run, times * ORDINARY, self.now);
+            self.runs.run_bytes(true)
+        }
+
+        fn wait(&mut self, time: Duration) -> usize {
+            self.now += time;
+            self.commit(1)
+        }
+    }
+
+    #[test]
+    fn runs_that_have_paid_outlast_a_few_stalls_but_not_a_throttle() {
+        let mut log = Driver::new();
+        assert_eq!(log.runs.run_bytes(false), SHORT_RUN_BYTES);
+        assert!((0..100).all(|_| log.commit(1) == LONG_RUN_BYTES));
+        assert!((0..4).all(|_| log.commit(1000) == LONG_RUN_BYTES));
+        assert_eq!(log.commit(3), SHORT_RUN_BYTES);
+    }
+
+    #[test]
+    fn each_failed_trial_lengthens_the_pause_until_one_pays() {
+        let mut log = Driver::new();
+        for seconds in [8, 32, 64, 64] {
+            assert_eq!(log.commit(3), SHORT_RUN_BYTES);
+            assert_eq!(log.wait(Duration::from_secs(seconds - 1)), SHORT_RUN_BYTES);
+            assert_eq!(log.wait(Duration::from_secs(1)), LONG_RUN_BYTES);
+        }
+        assert!((0..100).all(|_| log.commit(1) == LONG_RUN_BYTES));
+        assert!((0..100).any(|_| log.commit(3) == SHORT_RUN_BYTES));
+        assert_eq!(log.wait(PAUSE_MIN), LONG_RUN_BYTES);
+    }
+
+    #[test]
+    fn short_runs_that_lose_too_are_halved_until_the_next_trial() {
+        let mut log = Driver::new();
+        log.commit(3);
+        assert!((0..100).all(|_| log.commit(1) == SHORT_RUN_BYTES));
+        assert!((0..100).any(|_| log.commit(2) == SHORT_RUN_BYTES / 2));
+        assert_eq!(log.wait(PAUSE_MIN), LONG_RUN_BYTES);
+    }
+}
