@@ -10,7 +10,7 @@
 //! | `load` | the loads and their names |
 //! | `appenders` | runs a load for one time slice |
 //! | `subject` | prepares and verifies a log |
-//! | `hand_written` | the baseline: a hand-written log with a writer thread |
+//! | `hand_written` | the baseline: a hand-written log with a writer thread, which may link its write and sync |
 //! | `table` | the results |
 //! | `backlog`, `growth`, `standby` | other cases with the same logs |
 
@@ -26,6 +26,7 @@ mod table;
 use std::env;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ringwal::BackendKind;
@@ -139,7 +140,17 @@ fn round(setup: &Setup, row: &mut Row) -> Outcome<()> {
     for &backend in row.backends {
         subjects.push(Subject::ringwal(setup, row.plan, backend)?);
     }
-    subjects.push(Subject::hand_written(setup, row.plan)?);
+    subjects.push(Subject::hand_written(setup, row.plan, hand_written::files::write_and_sync)?);
+    #[cfg(ringwal_uring)]
+    if row.has_linked_log() {
+        subjects.push(Subject::hand_written(
+            setup,
+            row.plan,
+            hand_written::linked::write_and_sync,
+        )?);
+    }
+    let subjects: Vec<Arc<Subject>> = subjects.into_iter().map(Arc::new).collect();
+    row.logs.resize_with(subjects.len(), Default::default);
     for nth in 0..SLICES {
         let seed = (row.rounds as usize * SLICES + nth) as u64;
         for at in turns(nth, subjects.len()) {
@@ -151,12 +162,13 @@ fn round(setup: &Setup, row: &mut Row) -> Outcome<()> {
         }
     }
     for (subject, results) in subjects.into_iter().zip(&mut row.logs) {
+        let subject = Arc::into_inner(subject).expect("its tasks have ended");
         results.verified.push(subject.close_and_verify(row.plan.load)?);
     }
     Ok(())
 }
 
-fn slice(setup: &Setup, subject: &Subject, plan: Plan, seed: u64) -> Outcome<Slice> {
+fn slice(setup: &Setup, subject: &Arc<Subject>, plan: Plan, seed: u64) -> Outcome<Slice> {
     let records_before = subject.records();
     let writes_before = device_writes(&setup.dir);
     let start = Instant::now();

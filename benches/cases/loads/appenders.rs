@@ -1,9 +1,11 @@
 //! Runs a load on a log for one time slice, and waits for all of its records.
 
 use std::cell::{Cell, LazyCell};
-use std::sync::OnceLock;
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::{Duration, Instant};
 use std::{iter, thread};
+
+use tokio::runtime::Runtime;
 
 use crate::arrivals::Arrivals;
 use crate::loads::load::{Load, Plan};
@@ -18,18 +20,20 @@ const TASK_WORK: Duration = Duration::from_nanos(300);
 const TRUNCATE_EVERY: Duration = Duration::from_millis(50);
 
 /// Returns the latencies.
-pub(super) fn run(log: &Subject, plan: Plan, seed: u64) -> Outcome<Vec<Duration>> {
+pub(super) fn run(log: &Arc<Subject>, plan: Plan, seed: u64) -> Outcome<Vec<Duration>> {
     match plan.load {
         Load::Threads { count, pause_syncs } => {
             threads(log, plan, count, plan.sync.mul_f64(pause_syncs), seed)
         }
         Load::Arrivals { per_sync } => arrivals(log, plan, plan.sync.div_f64(per_sync), seed),
         Load::Window { records } => window(log, plan, records),
+        Load::Tasks { count } => tasks(log, plan, count),
         Load::Ingest { record_bytes } => ingest(log, plan, record_bytes),
     }
 }
 
 /// The end of a slice, by time or by the number of records.
+#[derive(Clone, Copy)]
 struct End {
     time: Instant,
     records: u64,
@@ -154,6 +158,28 @@ fn window(log: &Subject, plan: Plan, records: usize) -> Outcome<Vec<Duration>> {
         while resumed.get().elapsed() < TASK_WORK {}
         Ok(())
     })?;
+    Ok(latencies)
+}
+
+fn tasks(log: &Arc<Subject>, plan: Plan, count: usize) -> Outcome<Vec<Duration>> {
+    static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("threads start"));
+    let end = End::from_now(log, plan);
+    let append = |log: Arc<Subject>| async move {
+        let mut latencies = Vec::new();
+        let mut resumed = Instant::now();
+        while latencies.is_empty() || !end.is_reached(&log, resumed) {
+            while resumed.elapsed() < TASK_WORK {}
+            log.append_async(&mut [FILLER; RECORD_BYTES]).await?;
+            let started = std::mem::replace(&mut resumed, Instant::now());
+            latencies.push(resumed - started);
+        }
+        Outcome::Ok(latencies)
+    };
+    let tasks: Vec<_> = (0..count).map(|_| RUNTIME.spawn(append(Arc::clone(log)))).collect();
+    let mut latencies = Vec::new();
+    for task in tasks {
+        latencies.extend(RUNTIME.block_on(task)??);
+    }
     Ok(latencies)
 }
 

@@ -13,7 +13,7 @@ use ringwal::Log;
 
 use crate::loads::appenders;
 use crate::loads::hand_written::HandWritten;
-use crate::loads::hand_written::files::{FIRST_FILE, preallocate};
+use crate::loads::hand_written::files::{FIRST_FILE, preallocate, write_and_sync};
 use crate::loads::load::Load;
 use crate::loads::subject::{FILL_STEP_BYTES, Subject, Wal};
 use crate::records::checked;
@@ -85,7 +85,7 @@ impl Backlog {
         let file_bytes =
             (self.bytes + NEWER_BYTES) as u64 + SECONDS_MAX * self.appended_bytes_per_second;
         let mut file = File::open(preallocate(dir.path(), FIRST_FILE, file_bytes)?)?;
-        let log = HandWritten::with_one_file(dir.path())?;
+        let log = HandWritten::with_one_file(dir.path(), write_and_sync)?;
         self.measure(Subject::empty(Wal::HandWritten(log), dir), round, move || {
             let mut buffer = vec![0; 1 << 20];
             for _ in 0..self.bytes / buffer.len() {

@@ -10,14 +10,19 @@
 //! The sequence number tells a batch from the stale ones in a reused file.
 
 pub(super) mod files;
+#[cfg(ringwal_uring)]
+pub(super) mod linked;
 
 use std::fs::File;
-use std::mem;
+use std::future::poll_fn;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::task::{Poll, Waker};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
+use std::{io, mem};
 
 use ringwal::io::AlignedBuf;
 
@@ -33,6 +38,9 @@ const FRAME_BYTES: usize = 8;
 /// There is no backpressure, so a buffer holds all that any load has in flight.
 const BUFFER_BYTES: usize = INGEST_WINDOW_BYTES + (4 << 20);
 
+/// Makes bytes durable at an offset of a file. Only the writer thread calls it.
+pub(super) type WriteAndSync = fn(&File, &[u8], u64) -> io::Result<()>;
+
 pub(super) struct HandWritten {
     shared: Arc<Shared>,
     writer: JoinHandle<()>,
@@ -45,11 +53,15 @@ struct Shared {
     state: Mutex<State>,
     submitted: Condvar,
     synced: Condvar,
+    /// The last record of the last batch that has ended, so that a woken task takes no lock.
+    ended_seq: AtomicU64,
 }
 
 struct State {
     batch: AlignedBuf,
     batch_bytes: usize,
+    /// The tasks that wait for `batch`.
+    wakers: Vec<Waker>,
     submitted_seq: u64,
     durable_seq: u64,
     failure: Option<String>,
@@ -58,34 +70,37 @@ struct State {
 
 impl HandWritten {
     /// A log that cannot be truncated. The caller has prepared its [`FIRST_FILE`].
-    pub(super) fn with_one_file(dir: &Path) -> Outcome<HandWritten> {
-        Ok(HandWritten::start(dir, Output::open(dir, None)?, None))
+    pub(super) fn with_one_file(dir: &Path, write: WriteAndSync) -> Outcome<HandWritten> {
+        Ok(HandWritten::start(dir, Output::open(dir, None, write)?, None))
     }
 
     /// A log that preallocates its files, and reuses those that a truncation frees.
     pub(super) fn with_reused_files(dir: &Path) -> Outcome<HandWritten> {
         files::preallocate(dir, FIRST_FILE, FILE_BYTES)?;
         let (recycler, spares) = Recycler::start(dir);
-        Ok(HandWritten::start(dir, Output::open(dir, Some(spares))?, Some(recycler)))
+        let output = Output::open(dir, Some(spares), write_and_sync)?;
+        Ok(HandWritten::start(dir, output, Some(recycler)))
     }
 
     fn start(dir: &Path, output: Output, recycler: Option<Recycler>) -> HandWritten {
         let state = Mutex::new(State {
             batch: resident_buffer(),
             batch_bytes: HEADER_BYTES,
+            wakers: Vec::new(),
             submitted_seq: 0,
             durable_seq: 0,
             failure: None,
             is_closed: false,
         });
-        let shared = Arc::new(Shared { state, submitted: Condvar::new(), synced: Condvar::new() });
+        let (submitted, synced) = (Condvar::new(), Condvar::new());
+        let shared = Arc::new(Shared { state, submitted, synced, ended_seq: AtomicU64::new(0) });
         let for_writer = Arc::clone(&shared);
         let writer = thread::spawn(move || for_writer.write_batches(output));
         HandWritten { shared, writer, recycler, dir: dir.to_owned() }
     }
 
-    /// Returns the record's sequence number.
-    pub(super) fn submit(&self, record: &[u8]) -> u64 {
+    /// Returns the record's sequence number. `waker` is woken once its batch has ended.
+    pub(super) fn submit(&self, record: &[u8], waker: Option<Waker>) -> u64 {
         let crc = crc32c::crc32c(record);
         let mut state = self.shared.lock();
         let at = state.batch_bytes;
@@ -95,10 +110,23 @@ impl HandWritten {
         framed[FRAME_BYTES..].copy_from_slice(record);
         state.batch_bytes += FRAME_BYTES + record.len();
         state.submitted_seq += 1;
+        state.wakers.extend(waker);
         if at == HEADER_BYTES {
             self.shared.submitted.notify_one();
         }
         state.submitted_seq
+    }
+
+    /// Waits until the record's batch has ended. If that has failed, the verification fails too.
+    pub(super) async fn append_async(&self, record: &[u8]) {
+        let mut submitted = None;
+        let poll = poll_fn(|context| {
+            let submit = || self.submit(record, Some(context.waker().clone()));
+            let seq = *submitted.get_or_insert_with(submit);
+            let has_ended = self.shared.ended_seq.load(Ordering::Acquire) >= seq;
+            if has_ended { Poll::Ready(()) } else { Poll::Pending }
+        });
+        poll.await;
     }
 
     pub(super) fn wait(&self, seq: u64) -> Outcome<()> {
@@ -172,26 +200,31 @@ impl Shared {
 
     fn write_batches(&self, mut output: Output) {
         let is_idle = |state: &mut State| state.batch_bytes == HEADER_BYTES && !state.is_closed;
-        let mut batch = resident_buffer();
+        let (mut batch, mut wakers) = (resident_buffer(), Vec::new());
         loop {
             let mut state =
                 self.submitted.wait_while(self.lock(), is_idle).expect("no thread panics");
-            if state.is_closed || state.failure.is_some() {
+            if state.is_closed {
                 return;
             }
             mem::swap(&mut state.batch, &mut batch);
+            mem::swap(&mut state.wakers, &mut wakers);
             let bytes = mem::replace(&mut state.batch_bytes, HEADER_BYTES);
             let first_seq = state.durable_seq + 1;
-            let last_seq = state.submitted_seq;
+            let (last_seq, has_failed) = (state.submitted_seq, state.failure.is_some());
             drop(state);
 
             batch[..4].copy_from_slice(&(bytes as u32).to_le_bytes());
             batch[4..HEADER_BYTES].copy_from_slice(&first_seq.to_le_bytes());
-            match output.commit(&batch[..bytes.next_multiple_of(BLOCK_BYTES)], first_seq) {
-                Ok(()) => self.lock().durable_seq = last_seq,
-                Err(error) => self.lock().failure = Some(error.to_string()),
+            if !has_failed {
+                match output.commit(&batch[..bytes.next_multiple_of(BLOCK_BYTES)], first_seq) {
+                    Ok(()) => self.lock().durable_seq = last_seq,
+                    Err(error) => self.lock().failure = Some(error.to_string()),
+                }
             }
+            self.ended_seq.store(last_seq, Ordering::Release);
             self.synced.notify_all();
+            wakers.drain(..).for_each(Waker::wake);
         }
     }
 }

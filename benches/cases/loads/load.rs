@@ -22,6 +22,8 @@ pub(super) enum Load {
     Arrivals { per_sync: f64 },
     /// One thread keeps these records in flight, as that many tasks would.
     Window { records: usize },
+    /// Each task of a tokio runtime appends and waits, and never pauses.
+    Tasks { count: usize },
     /// One thread keeps `INGEST_WINDOW_BYTES` in flight, while another truncates the log.
     Ingest { record_bytes: usize },
 }
@@ -54,12 +56,13 @@ impl FromStr for Load {
             ["window", records] => {
                 Ok(Load::Window { records: number(records, 1..=10_000, "records in flight")? })
             }
+            ["tasks", count] => Ok(Load::Tasks { count: number(count, 1..=10_000, "tasks")? }),
             ["ingest", bytes] => Ok(Load::Ingest {
                 record_bytes: number(bytes, 64..=256 << 10, "bytes per record")?,
             }),
             _ => Err(format!(
                 "there is no load {name}; choose from threads:COUNT:PAUSE, arrivals:RATE, \
-                 window:RECORDS and ingest:BYTES"
+                 window:RECORDS, tasks:COUNT and ingest:BYTES"
             )),
         }
     }
@@ -84,6 +87,7 @@ impl fmt::Display for Load {
             }
             Load::Arrivals { per_sync } => write!(f, "{per_sync} arrivals per sync"),
             Load::Window { records } => write!(f, "{records} records in flight"),
+            Load::Tasks { count } => write!(f, "{count} tasks"),
             Load::Ingest { record_bytes } => write!(f, "ingest of {record_bytes}-byte records"),
         }
     }
@@ -112,7 +116,7 @@ impl Plan {
         let per_sync = match self.load {
             Load::Threads { count, pause_syncs } => count as f64 / (1.0 + pause_syncs),
             Load::Arrivals { per_sync } => per_sync,
-            Load::Window { records } => records as f64,
+            Load::Window { records } | Load::Tasks { count: records } => records as f64,
             Load::Ingest { .. } => return usize::MAX,
         };
         ((per_sync * self.slice_syncs()) as usize + 100).min(SLICE_RECORDS_MAX)

@@ -10,8 +10,8 @@ use ringwal::{BackendKind, Commit, Log};
 use tempfile::TempDir;
 
 use crate::files::{prepared_builder, prepared_file};
-use crate::loads::hand_written::HandWritten;
 use crate::loads::hand_written::files::FIRST_FILE;
+use crate::loads::hand_written::{HandWritten, WriteAndSync};
 use crate::loads::load::{Load, Plan};
 use crate::records::INGEST_WINDOW_BYTES;
 use crate::rounds::{Outcome, Setup};
@@ -68,13 +68,14 @@ impl Subject {
         Subject::new(Wal::Ringwal(builder.backend(backend).open()?), dir, plan)
     }
 
-    pub(super) fn hand_written(setup: &Setup, plan: Plan) -> Outcome<Subject> {
+    /// Ingest always has the two blocking calls, instead of `write`.
+    pub(super) fn hand_written(setup: &Setup, plan: Plan, write: WriteAndSync) -> Outcome<Subject> {
         let dir = setup.new_dir()?;
         let log = if plan.load.is_ingest() {
             HandWritten::with_reused_files(dir.path())?
         } else {
             prepared_file(dir.path(), FIRST_FILE, plan.file_bytes())?;
-            HandWritten::with_one_file(dir.path())?
+            HandWritten::with_one_file(dir.path(), write)?
         };
         Subject::new(Wal::HandWritten(log), dir, plan)
     }
@@ -126,7 +127,7 @@ impl Subject {
         let record = self.numbered(record);
         Ok(match &self.wal {
             Wal::Ringwal(log) => Ticket::Ringwal(log.submit(record)?),
-            Wal::HandWritten(log) => Ticket::HandWritten(log, log.submit(record)),
+            Wal::HandWritten(log) => Ticket::HandWritten(log, log.submit(record, None)),
         })
     }
 
@@ -134,8 +135,17 @@ impl Subject {
         let record = self.numbered(record);
         match &self.wal {
             Wal::Ringwal(log) => Ok(log.append(record).map(drop)?),
-            Wal::HandWritten(log) => log.wait(log.submit(record)),
+            Wal::HandWritten(log) => log.wait(log.submit(record, None)),
         }
+    }
+
+    pub(super) async fn append_async(&self, record: &mut [u8]) -> Outcome<()> {
+        let record = self.numbered(record);
+        match &self.wal {
+            Wal::Ringwal(log) => _ = log.append_async(record).await?,
+            Wal::HandWritten(log) => log.append_async(record).await,
+        }
+        Ok(())
     }
 
     /// Frees the records before the last durable one.
@@ -175,7 +185,7 @@ impl Subject {
             }
             Wal::HandWritten(log) => log.close_and_read(check)?,
         };
-        if let Load::Threads { .. } = load {
+        if let Load::Threads { .. } | Load::Tasks { .. } = load {
             numbers.sort_unstable();
         }
         let first = self.kept_seq.into_inner().min(numbers[0]);

@@ -60,9 +60,10 @@ pub(super) fn print_header(disk: &str, sync: Duration, backends: &[BackendKind])
     println!(
         "Disk: {disk}; one sync takes {sync:.2?}. The first figures are the mean latency\n\
          relative to a writer thread; for ingest, they are the relative rate. Then comes the\n\
-         relative median latency. The others are for {names} / writer thread.\n\n\
-         | load | {names} | median | mean, in syncs | p99, in syncs | device writes/s |\n\
-         |---|---|---|---|---|---|"
+         relative median latency, and both figures of the minimal linked log. The others are for\n\
+         {names} / writer thread / minimal linked log.\n\n\
+         | load | {names} | median | linked | mean, in syncs | p99, in syncs | device writes/s |\n\
+         |---|---|---|---|---|---|---|"
     );
 }
 
@@ -70,14 +71,19 @@ pub(super) struct Row {
     pub(super) plan: Plan,
     pub(super) rounds: u32,
     pub(super) backends: &'static [BackendKind],
-    /// ringwal on each of the backends, and then the hand-written log.
+    /// ringwal on each of the backends, the writer thread, and any minimal linked log.
     pub(super) logs: Vec<Results>,
 }
 
 impl Row {
     pub(super) fn new(plan: Plan, backends: &'static [BackendKind]) -> Row {
-        let logs = (0..=backends.len()).map(|_| Results::default()).collect();
-        Row { plan, rounds: 0, backends, logs }
+        Row { plan, rounds: 0, backends, logs: Vec::new() }
+    }
+
+    /// Whether the minimal linked log runs too. It shows the cost of a commit, which ingest hides.
+    #[cfg(ringwal_uring)]
+    pub(super) fn has_linked_log(&self) -> bool {
+        self.backends.contains(&BackendKind::Uring) && !self.plan.load.is_ingest()
     }
 
     /// A log's mean latency or rate of ingest, relative to the hand-written log, slice by slice.
@@ -134,6 +140,9 @@ impl fmt::Display for Row {
         let ratio = cell(self.on_backends(), |log| format!("{:.2}", self.ratio(log).median()));
         let median =
             cell(self.on_backends(), |log| format!("{:.2}", self.median_ratio(log).median()));
+        let linked = cell(&self.logs[self.backends.len() + 1..], |log| {
+            format!("{:.2}; {:.2}", self.ratio(log).median(), self.median_ratio(log).median())
+        });
         let mean = cell(&self.logs, |log| format!("{:.2}", log.mean_seconds().median() / sync));
         let p99 = cell(&self.logs, |log| format!("{:.1}", log.p99_seconds() / sync));
         let writes = cell(&self.logs, |log| match log.writes_per_second() {
@@ -141,6 +150,6 @@ impl fmt::Display for Row {
             None => "-".to_owned(),
         });
         let load = self.plan.load;
-        write!(f, "| {load} | {ratio} | {median} | {mean} | {p99} | {writes} |")
+        write!(f, "| {load} | {ratio} | {median} | {linked} | {mean} | {p99} | {writes} |")
     }
 }

@@ -17,6 +17,7 @@ use std::thread::{self, JoinHandle};
 
 use ringwal::io::{Access, StdStorage, Storage};
 
+use crate::loads::hand_written::WriteAndSync;
 use crate::rounds::Outcome;
 
 pub(in crate::loads) const FIRST_FILE: &str = "log-1";
@@ -31,6 +32,7 @@ pub(super) struct Output {
     offset: u64,
     /// `None` if the log has one file.
     spares: Option<Spares>,
+    write: WriteAndSync,
 }
 
 pub(super) struct Spare {
@@ -42,10 +44,10 @@ type Spares = Receiver<Outcome<Spare>>;
 
 impl Output {
     /// Starts at the beginning of [`FIRST_FILE`], which must exist.
-    pub(super) fn open(dir: &Path, spares: Option<Spares>) -> Outcome<Output> {
+    pub(super) fn open(dir: &Path, spares: Option<Spares>, write: WriteAndSync) -> Outcome<Output> {
         let file = open_direct(&dir.join(FIRST_FILE))?;
         File::open(dir)?.sync_all()?;
-        Ok(Output { dir: dir.to_owned(), file, offset: 0, spares })
+        Ok(Output { dir: dir.to_owned(), file, offset: 0, spares, write })
     }
 
     /// Makes a batch durable. The last batch of a file may extend it, so no space is wasted.
@@ -60,7 +62,7 @@ impl Output {
             self.offset = 0;
             is_renamed = true;
         }
-        write_and_sync(&self.file, batch, self.offset)?;
+        (self.write)(&self.file, batch, self.offset)?;
         self.offset += batch.len() as u64;
         // Without its name, the batch would be lost in a crash. This comes last because it is
         // cheap if the file's sync has committed the file system's journal.
@@ -145,7 +147,7 @@ pub(super) fn open_direct(path: &Path) -> io::Result<File> {
     File::options().write(true).custom_flags(libc::O_DIRECT).open(path)
 }
 
-pub(super) fn write_and_sync(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
+pub(in crate::loads) fn write_and_sync(file: &File, bytes: &[u8], offset: u64) -> io::Result<()> {
     file.write_all_at(bytes, offset)?;
     file.sync_data()
 }
