@@ -39,10 +39,11 @@ fn a_signal_ends_tail_on_a_mount_that_hangs() {
         poll() { for _ in $(seq 600); do eval "$1" && return; sleep 0.1; done; false; }
         poll 'test -e mount/state || ! kill -0 $server' && test -e mount/state || exit
         echo mounted
+        "$0" tail mount --follow >printed & tail=$!
+        poll 'test -s printed' || kill -KILL $tail
         kill -STOP $server
         poll '! grep -qv ") T " /proc/$server/task/*/stat'
-        "$0" tail mount --follow & tail=$!
-        poll 'grep -q signals /proc/$tail/task/*/comm && grep -q ") [SD] " /proc/$tail/stat'
+        sleep 1 # Its next look at the log hangs.
         kill -TERM $tail
         poll '! kill -0 $tail' || kill -KILL $tail
         wait $tail"#;
