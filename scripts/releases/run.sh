@@ -21,9 +21,9 @@ work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # docs/upgrading.md lists the formats.
 commits=(
     [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
-    [8]=3868c365 [19]=da767ce5 [20]=006ba312 [21]=51c0a373
+    [8]=3868c365 [19]=da767ce5 [20]=006ba312 [21]=51c0a373 [22]=785d9985
 )
-last=21
+last=22
 export CARGO_PROFILE_DEV_DEBUG=0
 # Earlier releases deny lints that later compilers have extended.
 export RUSTFLAGS="${RUSTFLAGS:-} --cap-lints allow"
@@ -114,6 +114,20 @@ golden_machines() {
     "$machine" "$2-killed" 10 15 exit
 }
 
+# golden_compacted RELEASE DIR: writes the logs that tests/format/releases/compacted.rs describes.
+golden_compacted() {
+    local kind from
+    program compacted "$(source_of "$1")" "compacted-r$1"
+    build "$1" ringwal
+    mkdir "$2"
+    for kind in kv streams; do
+        for from in 0 5; do
+            "$work/compacted-r$1" "$2/$kind" "$kind" "$from" $((from + 5))
+            follow "$work/ringwal-r$1" "$work/ringwal-r$1" "$2/$kind"
+        done
+    done
+}
+
 golden() {
     local source target=$PWD/tests/releases/format-$1
     [ "$1" -lt 3 ] || target=$PWD/tests/releases/copies-$1
@@ -122,6 +136,8 @@ golden() {
         rm -f "$work/golden-r$1"
         build "$1" golden
         "$work/golden-r$1" "$target"
+    elif [ "$1" = 22 ]; then
+        golden_compacted "$1" "$target"
     else
         source=$(source_of "$1")
         program copies "$source" copies --cfg "release_$1"
@@ -378,8 +394,6 @@ rolling_compacted() {
         [ "$step" != none ] || "$old_program" "$log-$step" "$2" "$count" "$count"
         "$work/compacted" "$log-$step" "$2" "$count" "$count"
     done
-    # This is why the standby comes first.
-    refuses 'NotALog|UnsupportedVersion' "$old_program" "$log" "$2" "$count" "$count"
     echo "mixed: $2 of release $1 is upgraded with the standby first, which can always take over"
 }
 

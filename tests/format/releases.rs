@@ -1,5 +1,6 @@
 //! Logs that the earlier releases wrote: they open, keep their contents, and can be extended.
 
+mod compacted;
 mod copies;
 mod damaged;
 #[cfg(feature = "machine")]
