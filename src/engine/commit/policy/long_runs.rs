@@ -14,8 +14,8 @@
 //!   the commits to new blocks that it replaces − (its time / an ordinary one's time)²
 //! ```
 //!
-//! Without credit, the runs are short for a *pause*. If those lose too, they are halved for the
-//! rest of it: a few short runs can keep a full volume throttled, and with it every commit slow.
+//! Without credit, the runs are short for a *pause*. If those lose too, they are halved for a
+//! moment: a few short runs can keep a full volume throttled, and with it every commit slow.
 
 use std::time::{Duration, Instant};
 
@@ -30,9 +30,11 @@ const TRIAL_CREDIT: f32 = 4.0;
 
 /// The first pause, in which a log learns the time of an ordinary commit to new blocks.
 const LEARNING: Duration = Duration::from_millis(100);
-/// A failed trial can delay appends for 100 ms. More frequent ones would set the 99th percentile.
-const PAUSE_MIN: Duration = Duration::from_secs(8);
-const PAUSE_MAX: Duration = Duration::from_secs(64);
+/// A failed trial can delay appends for 100 ms. If a load comes in bursts, one trial in ten seconds
+/// would set its 99th percentile.
+const PAUSE: Duration = Duration::from_secs(60);
+/// Long enough for the volume to catch up. A halved run covers no batch from about 20 MB/s.
+const HALVED_FOR: Duration = Duration::from_secs(4);
 
 /// Whether a log writes long runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,11 +73,10 @@ pub(crate) struct LongRuns {
     average: Duration,
     ordinary: Duration,
     credit: f32,
-    /// The limit on a slow disk.
+    /// The limit on a slow disk, unless it is halved.
     run_bytes: usize,
-    /// The end of the current pause, and the length of the next.
     resumes_at: Option<Instant>,
-    pause: Duration,
+    halved_until: Option<Instant>,
 }
 
 impl LongRuns {
@@ -87,7 +88,7 @@ impl LongRuns {
             credit: CREDIT_MAX,
             run_bytes: SHORT_RUN_BYTES,
             resumes_at: None,
-            pause: PAUSE_MIN,
+            halved_until: None,
         }
     }
 
@@ -95,7 +96,13 @@ impl LongRuns {
     /// delays the next appends by more than it saves.
     pub(crate) fn run_bytes(&self, is_disk_slow: bool) -> usize {
         match self.mode {
-            RunMode::WhileTheyPay if is_disk_slow => self.run_bytes,
+            RunMode::WhileTheyPay if is_disk_slow => {
+                if self.halved_until.is_some() {
+                    SHORT_RUN_BYTES / 2
+                } else {
+                    self.run_bytes
+                }
+            }
             RunMode::WhileTheyPay | RunMode::Never => SHORT_RUN_BYTES,
             #[cfg(any(test, feature = "sim"))]
             RunMode::Forced => LONG_RUN_BYTES,
@@ -109,34 +116,29 @@ impl LongRuns {
         }
         self.average = smoothed(self.average, took);
         self.ordinary = self.ordinary.min(self.average);
+        self.halved_until.take_if(|at| *at <= now);
         if self.resumes_at.take_if(|at| *at <= now).is_some() {
             (self.run_bytes, self.credit) = (LONG_RUN_BYTES, TRIAL_CREDIT);
         } else if run.is_long() {
-            self.count(run, run.batch_bytes.max(SHORT_RUN_BYTES), took);
-            self.judge_long_runs(now);
-        } else if self.resumes_at.is_some() && run.zero_bytes > 0 {
-            self.count(run, run.batch_bytes, took);
-            if self.credit < 0.0 {
-                self.run_bytes = SHORT_RUN_BYTES / 2;
+            if self.ends_credit(run, run.batch_bytes.max(SHORT_RUN_BYTES), took) {
+                (self.run_bytes, self.resumes_at) = (SHORT_RUN_BYTES, Some(now + PAUSE));
             }
+        } else if self.resumes_at.is_some()
+            && run.zero_bytes > 0
+            && self.ends_credit(run, run.batch_bytes, took)
+        {
+            self.halved_until = Some(now + HALVED_FOR);
         }
     }
 
-    /// Counts a run that replaces commits of `replaced_bytes` each.
-    fn count(&mut self, run: Run, replaced_bytes: usize, took: Duration) {
+    /// Counts a run that replaces commits of `replaced_bytes` each. If that uses up the credit, the
+    /// shorter runs that follow get a full one.
+    fn ends_credit(&mut self, run: Run, replaced_bytes: usize, took: Duration) -> bool {
         let replaced = run.bytes() as f32 / replaced_bytes as f32;
         let gain = replaced - took.div_duration_f32(self.ordinary).powi(2);
-        self.credit = (self.credit + gain.max(-LOSS_MAX)).min(CREDIT_MAX);
-    }
-
-    fn judge_long_runs(&mut self, now: Instant) {
-        if self.credit < 0.0 {
-            (self.run_bytes, self.credit) = (SHORT_RUN_BYTES, CREDIT_MAX);
-            self.resumes_at = Some(now + self.pause);
-            self.pause = (4 * self.pause).min(PAUSE_MAX);
-        } else if self.credit >= CREDIT_MAX {
-            self.pause = PAUSE_MIN;
-        }
+        let credit = self.credit + gain.max(-LOSS_MAX);
+        self.credit = if credit < 0.0 { CREDIT_MAX } else { credit.min(CREDIT_MAX) };
+        credit < 0.0
     }
 }
 
@@ -186,24 +188,21 @@ mod tests {
     }
 
     #[test]
-    fn each_failed_trial_lengthens_the_pause_until_one_pays() {
+    fn one_throttled_run_ends_a_trial_until_the_pause_is_over() {
         let mut log = Driver::new();
-        for seconds in [8, 32, 64, 64] {
+        for _ in 0..3 {
             assert_eq!(log.commit(3), SHORT_RUN_BYTES);
-            assert_eq!(log.wait(Duration::from_secs(seconds - 1)), SHORT_RUN_BYTES);
-            assert_eq!(log.wait(Duration::from_secs(1)), LONG_RUN_BYTES);
+            assert_eq!(log.wait(PAUSE / 2), SHORT_RUN_BYTES);
+            assert_eq!(log.wait(PAUSE / 2), LONG_RUN_BYTES);
         }
-        assert!((0..100).all(|_| log.commit(1) == LONG_RUN_BYTES));
-        assert!((0..100).any(|_| log.commit(3) == SHORT_RUN_BYTES));
-        assert_eq!(log.wait(PAUSE_MIN), LONG_RUN_BYTES);
     }
 
     #[test]
-    fn short_runs_that_lose_too_are_halved_until_the_next_trial() {
+    fn short_runs_that_lose_too_are_halved_for_a_moment() {
         let mut log = Driver::new();
         log.commit(3);
         assert!((0..100).all(|_| log.commit(1) == SHORT_RUN_BYTES));
         assert!((0..100).any(|_| log.commit(2) == SHORT_RUN_BYTES / 2));
-        assert_eq!(log.wait(PAUSE_MIN), LONG_RUN_BYTES);
+        assert_eq!(log.wait(HALVED_FOR), SHORT_RUN_BYTES);
     }
 }
