@@ -228,7 +228,7 @@ check() {
 # append COMMAND LOG COUNT: appends records that no other call appends, each in its own batch.
 append() {
     appended=$((appended + $3))
-    seq $((appended - $3 + 1)) "$appended" | "$1" append "$2" --window 1 2>/dev/null
+    seq $((appended - $3 + 1)) "$appended" | "$1" append "$2" --shard 0 --window 1 2>/dev/null
 }
 
 # same LOG COPY: both have the same records.
