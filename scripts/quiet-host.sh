@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Runs a benchmark under the rule of the published figures: a run counts if the host of this virtual
-# machine took under 2% of its CPU time, by the column `steal` of /proc/stat.
+# machine took under 5% of its CPU time, by the column `steal` of /proc/stat. Publish that share with
+# the figures. A shared host takes up to 4% from a load that wakes its CPUs as often as a log does.
 #
 #   scripts/quiet-host.sh COMMAND...
 #   scripts/quiet-host.sh cargo bench --features cli --bench cases -- replay
 #
 # A disturbed run is repeated, at most three times. Nothing else causes a repetition, because one
-# that depended on the result would select lucky figures. If all four runs are disturbed, publish the
-# least disturbed one, and mark its figures; if the host took over 5% even then, publish none. The
-# exit code is that of the last run.
+# that depended on the result would select lucky figures. If all four runs are disturbed, publish
+# none. The exit code is that of the last run.
 #
 # Build the benchmark first, or the build counts as part of the run.
 set -euo pipefail
@@ -34,7 +34,7 @@ for run in 1 2 3 4; do
     stolen=$((${after#* } - ${before#* }))
     per_mille=$((stolen == 0 ? 0 : 1000 * stolen / all))
     share="run $run: the host took $((per_mille / 10)).$((per_mille % 10))% of the CPU time"
-    if [ "$per_mille" -lt 20 ]; then
+    if [ "$per_mille" -lt 50 ]; then
         echo "QUIET $share" >&2
         break
     fi
