@@ -10,7 +10,7 @@
 //! | `load` | the loads and their names |
 //! | `appenders` | runs a load for one time slice |
 //! | `subject` | prepares and verifies a log |
-//! | `hand_written` | the baseline: a hand-written log with a writer thread, which may link its write and sync |
+//! | `hand_written` | the baseline: a hand-written log with a writer thread, and its linked form |
 //! | `table` | the results |
 //! | `backlog`, `growth`, `standby` | other cases with the same logs |
 

@@ -69,7 +69,8 @@ const FACADE_EXCEPTIONS: [(&str, &str); 2] = [
 ];
 
 /// The only files that may contain `unsafe`.
-const UNSAFE_ISLANDS: [&str; 14] = [
+const UNSAFE_ISLANDS: [&str; 15] = [
+    "benches/cases/loads/hand_written/linked.rs",
     "examples/minimal_ring.rs",
     "integrations/archive/tests/fork.rs",
     // The command sees only the public API, so it cannot use `src/sys.rs`.
