@@ -17,6 +17,8 @@ mod full_spool;
 mod held_syncs;
 mod joined_writes;
 mod large_records;
+#[cfg(not(ringwal_model))]
+mod long_runs;
 #[cfg(any(ringwal_loom, ringwal_shuttle))]
 pub(crate) mod model_check;
 mod page_cache;

@@ -16,6 +16,11 @@
 //!
 //! Without credit, the runs are short for a *pause*. If those lose too, they are halved for a
 //! moment: a few short runs can keep a full volume throttled, and with it every commit slow.
+//!
+//! A disk can also become slower for good, and then every run would look throttled. So the time of
+//! an ordinary commit is learned anew, but only while the log writes halved runs or no zeros at
+//! all. At other times, its own zeros may be what slows the volume down. A throttle that other
+//! programs keep up for that long cannot be told from a slower disk.
 
 use std::time::{Duration, Instant};
 
@@ -35,6 +40,12 @@ const LEARNING: Duration = Duration::from_millis(100);
 const PAUSE: Duration = Duration::from_secs(60);
 /// Long enough for the volume to catch up. A halved run covers no batch from about 20 MB/s.
 const HALVED_FOR: Duration = Duration::from_secs(4);
+/// Commits must have taken this long in total before their time is ordinary. Counting wall time
+/// would let the throttled end of a short burst decide.
+const RELEARNING: Duration = Duration::from_secs(2);
+/// Up to this multiple of the ordinary time, even a run that replaces only two commits pays, so
+/// there is nothing to learn.
+const SLOWER_FROM: f32 = std::f32::consts::SQRT_2;
 
 /// Whether a log writes long runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,11 +83,23 @@ pub(crate) struct LongRuns {
     /// because a throttle raises it, and a single sample is too often low.
     average: Duration,
     ordinary: Duration,
+    candidate: Candidate,
     credit: f32,
     /// The limit on a slow disk, unless it is halved.
     run_bytes: usize,
     resumes_at: Option<Instant>,
     halved_until: Option<Instant>,
+}
+
+/// The latest commits, if all were slow although none had a full run.
+#[derive(Debug)]
+struct Candidate {
+    lowest_average: Duration,
+    total: Duration,
+}
+
+impl Candidate {
+    const NONE: Candidate = Candidate { lowest_average: Duration::MAX, total: Duration::ZERO };
 }
 
 impl LongRuns {
@@ -85,6 +108,7 @@ impl LongRuns {
             mode,
             average: Duration::ZERO,
             ordinary: Duration::MAX,
+            candidate: Candidate::NONE,
             credit: CREDIT_MAX,
             run_bytes: SHORT_RUN_BYTES,
             resumes_at: None,
@@ -117,6 +141,7 @@ impl LongRuns {
         self.average = smoothed(self.average, took);
         self.ordinary = self.ordinary.min(self.average);
         self.halved_until.take_if(|at| *at <= now);
+        self.relearn(run, took);
         if self.resumes_at.take_if(|at| *at <= now).is_some() {
             (self.run_bytes, self.credit) = (LONG_RUN_BYTES, TRIAL_CREDIT);
         } else if run.is_long() {
@@ -128,6 +153,23 @@ impl LongRuns {
             && self.ends_credit(run, run.batch_bytes, took)
         {
             self.halved_until = Some(now + HALVED_FOR);
+        }
+    }
+
+    /// Makes a slower time ordinary once it has lasted without full runs.
+    fn relearn(&mut self, run: Run, took: Duration) {
+        let is_full_run = run.zero_bytes > 0 && self.halved_until.is_none();
+        // A throttle lets a commit through now and then, which a slower disk never does.
+        if is_full_run || took.div_duration_f32(self.ordinary) <= SLOWER_FROM {
+            self.candidate = Candidate::NONE;
+            return;
+        }
+        self.candidate.lowest_average = self.candidate.lowest_average.min(self.average);
+        // One long stall must not fill the whole time.
+        self.candidate.total += took.min(self.average);
+        if self.candidate.total >= RELEARNING {
+            self.ordinary = self.candidate.lowest_average;
+            self.halved_until = None;
         }
     }
 
@@ -204,5 +246,43 @@ mod tests {
         assert!((0..100).all(|_| log.commit(1) == SHORT_RUN_BYTES));
         assert!((0..100).any(|_| log.commit(2) == SHORT_RUN_BYTES / 2));
         assert_eq!(log.wait(HALVED_FOR), SHORT_RUN_BYTES);
+    }
+
+    #[test]
+    fn a_slower_disk_becomes_ordinary_but_a_throttle_that_the_log_causes_does_not() {
+        for is_throttle in [false, true] {
+            let mut log = Driver::new();
+            let mut limits = Vec::new();
+            let mut limit = LONG_RUN_BYTES;
+            let mut full_run_at = log.now;
+            let end = log.now + 2 * PAUSE;
+            while log.now < end {
+                // A throttled volume needs a second of halved runs to catch up.
+                let has_caught_up = log.now - full_run_at > Duration::from_secs(1);
+                let times = if is_throttle && has_caught_up { 1 } else { 4 };
+                log.now += times * ORDINARY;
+                if limit >= SHORT_RUN_BYTES {
+                    full_run_at = log.now;
+                }
+                limit = log.commit(times);
+                limits.push(limit);
+            }
+            let halved = limits.iter().filter(|&&limit| limit < SHORT_RUN_BYTES).count();
+            if is_throttle {
+                assert!(halved > limits.len() * 9 / 10 && log.runs.ordinary == ORDINARY);
+            } else {
+                assert!(halved < limits.len() / 10 && limit == LONG_RUN_BYTES);
+            }
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_throttled_burst_does_not_become_ordinary() {
+        let mut log = Driver::new();
+        assert!((0..100).any(|_| log.commit(4) == SHORT_RUN_BYTES / 2));
+        log.commit(1000);
+        log.now += HALVED_FOR;
+        log.commit(4);
+        assert_eq!(log.runs.ordinary, ORDINARY);
     }
 }

@@ -48,6 +48,11 @@ impl Disk {
         Disk { name: "narrow cloud", bandwidth, ..CLOUD }
     }
 
+    /// The same disk, whose requests take this many times as long.
+    pub(super) fn slower(self, times: f64) -> Disk {
+        Disk { blocking: self.blocking * times, overlapping: self.overlapping * times, ..self }
+    }
+
     /// The mean time of a small write and its sync.
     pub(super) fn sync(&self) -> f64 {
         self.blocking + self.overlapping
