@@ -8,8 +8,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The disk of {{ $labels.log }} has hung for {{ $value | humanizeDuration }}."
-          description: Appends are waiting. Check the disk, or move the work to another machine.
+          summary: "The log {{ $labels.log }} has been stalled for {{ $value | humanizeDuration }}."
+          description: Appends are waiting for the disk or a callback. The stall's event says which.
 
       - alert: RingwalFailed
         # The counter catches a log that was reopened between two scrapes.

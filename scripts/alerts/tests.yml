@@ -14,8 +14,8 @@ tests:
         exp_alerts:
           - exp_labels: { log: /a, severity: critical }
             exp_annotations:
-              summary: The disk of /a has hung for 1m 4s.
-              description: Appends are waiting. Check the disk, or move the work to another machine.
+              summary: The log /a has been stalled for 1m 4s.
+              description: Appends are waiting for the disk or a callback. The stall's event says which.
       - { eval_time: 3m, alertname: RingwalStalled }
 
   - name: a failure fires until the log is reopened, and for ten minutes at least

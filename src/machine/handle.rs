@@ -320,7 +320,13 @@ impl<S: StateMachine> Durable<S> {
         self.log().metrics()
     }
 
-    /// The age of the oldest unfinished disk operation; see [`Log::stalled_for`].
+    /// Why every call fails, if it does: [`MachineError::Panicked`], or the error that has poisoned
+    /// the log. Like [`Log::failure`], this never waits, not even for the state.
+    pub fn failure(&self) -> Option<Arc<Error>> {
+        self.machine().failure()
+    }
+
+    /// The age of the oldest unfinished disk operation or callback; see [`Log::stalled_for`].
     pub fn stalled_for(&self) -> Duration {
         self.log().stalled_for()
     }
@@ -392,7 +398,10 @@ impl<S: StateMachine> Clone for Durable<S> {
 
 impl<S: StateMachine> fmt::Debug for Durable<S> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Durable").field("log", self.log()).finish_non_exhaustive()
+        f.debug_struct("Durable")
+            .field("log", self.log())
+            .field("failure", &self.failure())
+            .finish_non_exhaustive()
     }
 }
 

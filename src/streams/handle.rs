@@ -243,7 +243,12 @@ impl Streams {
         self.open.log.metrics()
     }
 
-    /// The age of the oldest unfinished disk operation; see
+    /// The error that has poisoned the log, if any; see [`Log::failure`](crate::Log::failure).
+    pub fn failure(&self) -> Option<Arc<Error>> {
+        self.open.log.failure()
+    }
+
+    /// The age of the oldest unfinished disk operation or callback; see
     /// [`Log::stalled_for`](crate::Log::stalled_for).
     pub fn stalled_for(&self) -> std::time::Duration {
         self.open.log.stalled_for()

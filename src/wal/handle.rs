@@ -345,7 +345,12 @@ impl WalHandle {
         self.log.metrics()
     }
 
-    /// The age of the oldest unfinished disk operation; see
+    /// The error that has poisoned the log, if any; see [`Log::failure`](crate::Log::failure).
+    pub fn failure(&self) -> Option<Arc<Error>> {
+        self.log.failure()
+    }
+
+    /// The age of the oldest unfinished disk operation or callback; see
     /// [`Log::stalled_for`](crate::Log::stalled_for).
     pub fn stalled_for(&self) -> std::time::Duration {
         self.log.stalled_for()

@@ -25,6 +25,8 @@ mod fuse;
 #[cfg(unix)]
 mod hard_links;
 #[cfg(all(feature = "sim", feature = "machine"))]
+mod health;
+#[cfg(all(feature = "sim", feature = "machine"))]
 mod held_space;
 mod idle_compaction;
 #[cfg(feature = "sim")]

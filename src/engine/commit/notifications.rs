@@ -30,6 +30,16 @@ pub(crate) struct Notifications {
 }
 
 impl Notifications {
+    /// Whether their delivery can call a waker, a callback, a subscriber or a recorder.
+    pub(crate) fn may_run_user_code(&self) -> bool {
+        cfg!(feature = "metrics")
+            || !self.acknowledged.is_empty()
+            || self.completed_at.is_some()
+            || self.wake_waiters
+            || !self.stalled.is_empty()
+            || !self.events.is_empty()
+    }
+
     /// Queues an event if the `tracing` feature is enabled.
     pub(crate) fn trace(&mut self, event: impl FnOnce() -> Event) {
         if cfg!(feature = "tracing") {

@@ -182,7 +182,7 @@ pub(crate) const HISTOGRAMS: [(Named<(u64, u64)>, f64); 6] = [
 
 /// The watchdog thread sets this gauge, so it changes while the committer hangs.
 pub(crate) const STALL_GAUGE: (&str, &str) =
-    ("ringwal_stalled_seconds", "Age of the oldest disk operation during a stall, else 0.");
+    ("ringwal_stalled_seconds", "Age of a stalled disk operation or callback, else 0.");
 
 /// Registers [`STALL_GAUGE`] for one log.
 #[cfg(feature = "metrics")]

@@ -3,7 +3,7 @@
 //! | file | job |
 //! |---|---|
 //! | `slow` | detects slow commits and records their context |
-//! | `stall` | detects a write or sync that hangs |
+//! | `stall` | detects a write, a sync or a callback that hangs |
 //! | `export` | metric names, and the `metrics` feature |
 //! | `failure_gauge` | shows that snapshots or compactions keep failing |
 //! | `trace` | events, and the `tracing` feature |

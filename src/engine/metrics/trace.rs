@@ -125,10 +125,10 @@ mod events {
         error!(log = %dir.display(), %cause, "a snapshot has failed, so the log keeps growing");
     }
 
-    pub(crate) fn trace_stall(dir: &Path, operation: &str, duration: Duration) {
+    pub(crate) fn trace_stall(dir: &Path, operation: &str, duration: Duration, cause: &str) {
         let log = dir.display();
         let stalled_millis = duration.as_millis() as u64;
-        warn!(%log, operation, stalled_millis, "the disk is stalled");
+        warn!(%log, operation, stalled_millis, "{cause}");
     }
 
     pub(crate) fn trace_stall_end(dir: &Path, duration: Duration) {
@@ -157,7 +157,7 @@ mod events {
     #[cfg(feature = "machine")]
     pub(crate) fn trace_snapshot_failure(_dir: &Path, _cause: &Error) {}
 
-    pub(crate) fn trace_stall(_dir: &Path, _operation: &str, _duration: Duration) {}
+    pub(crate) fn trace_stall(_dir: &Path, _operation: &str, _took: Duration, _cause: &str) {}
 
     pub(crate) fn trace_stall_end(_dir: &Path, _duration: Duration) {}
 }

@@ -52,7 +52,7 @@ macro_rules! engine_setters {
             label(label: [u8; $crate::LABEL_BYTES]);
         }
 
-        /// Reports a disk that hangs. See [`Builder::on_stall`](crate::Builder::on_stall).
+        /// Reports a stall. See [`Builder::on_stall`](crate::Builder::on_stall).
         pub fn on_stall(
             self,
             threshold: std::time::Duration,

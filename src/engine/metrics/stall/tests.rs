@@ -1,3 +1,5 @@
+use std::task::{Context, Waker};
+
 use crossbeam_channel::{Receiver, unbounded};
 
 use super::*;
@@ -93,6 +95,73 @@ fn each_kind_of_operation_is_reported_while_it_hangs_and_the_log_continues() {
         assert!(log.metrics().inline_batches > 0);
         log.close().unwrap();
         assert_eq!(log.stalled_for(), Duration::ZERO);
+    }
+}
+
+#[test]
+fn a_callback_is_blamed_for_a_commit_that_it_keeps_waiting_but_not_for_a_hung_one() {
+    let (start, ms) = (Instant::now(), Duration::from_millis);
+    for (callback_after, cause) in [(1, CALLBACK), (999, "commit")] {
+        let mut state = State::default();
+        for (after, operation) in [(0, "commit"), (callback_after, CALLBACK)] {
+            state.running.insert(Begun { since: start + ms(after), operation, is_excused: false });
+        }
+        assert_eq!(state.oldest(start + ms(1000)), Some((ms(1000), cause)));
+    }
+}
+
+/// Blocks the ring thread, and no other, until its sender is dropped.
+struct Blocker(Receiver<()>);
+
+impl std::task::Wake for Blocker {
+    fn wake(self: Arc<Self>) {
+        if thread::current().name() == Some("ringwal-ring") {
+            let _released = self.0.recv();
+        }
+    }
+}
+
+#[test]
+fn user_code_that_blocks_the_ring_thread_is_a_stall_that_does_not_blame_the_disk() {
+    /// Registers the waker, and returns what must be kept for it to run.
+    type Register = fn(&Log, Waker) -> Box<dyn std::any::Any>;
+    fn poll_with(waker: &Waker, future: impl Future + 'static) -> Box<dyn std::any::Any> {
+        let mut future = Box::pin(future);
+        let _pending = future.as_mut().poll(&mut Context::from_waker(waker));
+        Box::new(future)
+    }
+    let registers: [Register; 3] = [
+        |log, waker| {
+            log.submit("x").unwrap().on_done(move |_| waker.wake());
+            Box::new(())
+        },
+        |log, waker| poll_with(&waker, log.submit("x").unwrap()),
+        |log, waker| {
+            let (log, seq) = (log.clone(), log.submit("x").unwrap().seq());
+            poll_with(&waker, async move { log.wait_durable_async(seq).await })
+        },
+    ];
+    for backend in [BackendKind::Auto, BackendKind::Std] {
+        let dir = tempfile::tempdir().unwrap();
+        let (log, activity, stalls) = open(Log::builder(dir.path()).backend(backend));
+        log.append("first").unwrap();
+        for register in registers {
+            wait_until(|| activity.state.lock().is_asleep);
+            stalls.try_iter().for_each(drop);
+            let (release, released) = unbounded();
+            // The record is not written before the waker is registered.
+            set_gate(&activity, Some("commit"));
+            let _kept = register(&log, Arc::new(Blocker(released)).into());
+            set_gate(&activity, None);
+            let oldest = || activity.state.lock().oldest(Instant::now());
+            wait_until(|| oldest().is_some_and(|(age, it)| it == CALLBACK && age > SHORT));
+            assert!(log.stalled_for() > Duration::ZERO);
+            // On a loaded machine, the stall may have begun with the commit.
+            let stall = Stall { operation: CALLBACK, ..stalls.recv().unwrap() };
+            assert!(!stall.to_string().contains("disk"), "{stall}");
+            drop(release);
+            log.append("continues").unwrap();
+        }
     }
 }
 
