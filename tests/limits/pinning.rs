@@ -74,6 +74,10 @@ fn a_callback_has_the_affinity_of_the_thread_that_opened_the_log() {
     };
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open(dir.path()).unwrap();
+    if log.backend().cpu.is_none() {
+        let test = "pinning::a_callback_has_the_affinity_of_the_thread_that_opened_the_log";
+        return support::skipped!("{test}: the log has pinned nothing on this machine");
+    }
     let (seen, sights) = std::sync::mpsc::channel();
     for _ in 0..50 {
         let seen = seen.clone();
