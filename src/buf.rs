@@ -290,9 +290,9 @@ impl PlannedBuf {
 
 /// A bounded pool of buffers.
 ///
-/// The bytes in use stay within the limit, with one exception: if no buffer is in use, one of any
-/// size is granted, so that a record larger than the limit can be written. Returned buffers of at
-/// least the standard size are reused until [`take_unused`](Self::take_unused).
+/// Its owner asks for capacity before it takes a buffer. If no buffer is in use, there is capacity
+/// for one of any size, so that a record larger than the limit can be written. Returned buffers of
+/// at least the standard size are reused until [`take_unused`](Self::take_unused).
 #[derive(Debug)]
 pub(crate) struct BufPool {
     /// Buffer sizes are multiples of this.
@@ -300,6 +300,8 @@ pub(crate) struct BufPool {
     standard_bytes: usize,
     limit_bytes: usize,
     lent_bytes: usize,
+    /// This many of the bytes in use do not count against the limit. They are the next to return.
+    pub(crate) extra_bytes: usize,
     free: Vec<AlignedBuf>,
     /// Unused buffers above the standard size, oldest first; at most `limit_bytes` in total.
     oversized: Vec<AlignedBuf>,
@@ -323,6 +325,7 @@ impl BufPool {
             standard_bytes,
             limit_bytes,
             lent_bytes: 0,
+            extra_bytes: 0,
             free,
             oversized,
             evicted: Vec::new(),
@@ -330,23 +333,18 @@ impl BufPool {
         }
     }
 
-    /// Takes a buffer of at least `bytes`, with arbitrary content, while leaving `reserved` bytes
-    /// of the limit for permits. It has the standard size if that fits, and otherwise the minimum
-    /// size. Returns `None` if neither fits. If `large`, a standard buffer uses huge pages.
-    pub(crate) fn take(
-        &mut self,
-        bytes: usize,
-        reserved: usize,
-        large: bool,
-    ) -> Option<AlignedBuf> {
-        let size = match self.has_capacity(bytes, reserved) {
-            true => self.standard_size(bytes),
-            false if self.has_min_capacity(bytes, reserved) => self.min_size(bytes),
-            false => return None,
+    /// Takes a buffer of at least `bytes`, with arbitrary content. It has the standard size if that
+    /// leaves `reserved` bytes of the limit for permits, and otherwise the minimum size. If
+    /// `large`, a standard buffer uses huge pages.
+    pub(crate) fn take(&mut self, bytes: usize, reserved: usize, large: bool) -> AlignedBuf {
+        let size = if self.has_capacity(bytes, reserved) {
+            self.standard_size(bytes)
+        } else {
+            self.min_size(bytes)
         };
         self.lent_bytes += size;
         if size > self.standard_bytes {
-            return Some(self.plan_oversized(size).allocate());
+            return self.plan_oversized(size).allocate();
         }
         let is_standard = size == self.standard_bytes;
         // Use huge pages only if buffers fill them exactly, so that no memory is wasted.
@@ -358,7 +356,7 @@ impl BufPool {
             }
         }
         let free = if is_standard { self.free.pop() } else { None };
-        Some(free.unwrap_or_else(|| AlignedBuf::mapped(size)))
+        free.unwrap_or_else(|| AlignedBuf::mapped(size))
     }
 
     /// Plans a buffer for `bytes`, which does not count as lent yet. Allocations are rounded up to
@@ -381,8 +379,7 @@ impl BufPool {
 
     /// Whether a standard buffer for `bytes` fits, in addition to `reserved` bytes.
     pub(crate) fn has_capacity(&self, bytes: usize, reserved: usize) -> bool {
-        let used = self.lent_bytes + reserved;
-        used == 0 || used + self.standard_size(bytes) <= self.limit_bytes
+        self.has_min_capacity(self.standard_size(bytes), reserved)
     }
 
     /// The size of the smallest buffer for `bytes`.
@@ -392,12 +389,13 @@ impl BufPool {
 
     /// Whether the smallest buffer for `bytes` fits, in addition to `reserved` bytes.
     pub(crate) fn has_min_capacity(&self, bytes: usize, reserved: usize) -> bool {
-        let used = self.lent_bytes + reserved;
+        let used = (self.lent_bytes + reserved).saturating_sub(self.extra_bytes);
         used == 0 || used + self.min_size(bytes) <= self.limit_bytes
     }
 
     pub(crate) fn give_back(&mut self, buf: AlignedBuf) {
         self.lent_bytes -= buf.len();
+        self.extra_bytes = self.extra_bytes.saturating_sub(buf.len());
         if self.stale_bytes > 0 {
             self.stale_bytes = self.stale_bytes.saturating_sub(buf.len());
             self.evicted.push(buf);
@@ -464,21 +462,21 @@ mod tests {
     #[test]
     fn the_pool_lends_up_to_its_limit_and_reuses_what_comes_back() {
         let mut pool = BufPool::new(4096, 8192, 512);
-        let first = pool.take(10, 0, false).unwrap();
+        let first = pool.take(10, 0, false);
         let first_address = first.as_ptr();
-        let _second = pool.take(10, 0, false).unwrap();
-        assert!(pool.take(10, 0, false).is_none());
+        let _second = pool.take(10, 0, false);
+        assert!(!pool.has_min_capacity(10, 0));
         pool.give_back(first);
-        assert_eq!(pool.take(10, 0, false).unwrap().as_ptr(), first_address);
+        assert_eq!(pool.take(10, 0, false).as_ptr(), first_address);
     }
 
     #[test]
     fn large_batches_get_buffers_that_share_huge_pages_and_not_a_byte() {
         let mut pool = BufPool::new(1 << 20, 8 << 20, 4096);
-        let usual = pool.take(10, 0, false).unwrap();
+        let usual = pool.take(10, 0, false);
         assert!(!usual.is_huge());
         pool.give_back(usual);
-        let mut buffers: Vec<_> = (0..3).map(|_| pool.take(10, 0, true).unwrap()).collect();
+        let mut buffers: Vec<_> = (0..3).map(|_| pool.take(10, 0, true)).collect();
         assert_eq!(pool.free.len(), 1, "two lie in one page");
         for (mark, buf) in (1..).zip(&mut buffers) {
             assert!(buf.is_huge() && buf.len() == 1 << 20);
@@ -487,7 +485,7 @@ mod tests {
         }
         assert!((1..).zip(&buffers).all(|(mark, buf)| buf.iter().all(|&byte| byte == mark)));
         buffers.drain(..).for_each(|buf| pool.give_back(buf));
-        assert!(pool.take(10, 0, false).unwrap().is_huge(), "they are used again");
+        assert!(pool.take(10, 0, false).is_huge(), "they are used again");
     }
 
     #[test]
@@ -508,17 +506,17 @@ mod tests {
     #[test]
     fn oversized_buffers_are_reused_within_the_limit_until_the_pool_is_emptied() {
         let mut pool = BufPool::new(4096, 1 << 20, 4096);
-        let first = pool.take(300_000, 0, false).unwrap();
+        let first = pool.take(300_000, 0, false);
         let address = first.as_ptr();
         pool.give_back(first);
-        let second = pool.take(500_000, 0, false).unwrap();
+        let second = pool.take(500_000, 0, false);
         assert_eq!((second.as_ptr(), second.len()), (address, 503_808));
         pool.give_back(second);
-        let above_the_limit = pool.take(2 << 20, 0, false).unwrap();
+        let above_the_limit = pool.take(2 << 20, 0, false);
         pool.give_back(above_the_limit);
         assert!(pool.oversized.is_empty());
         assert_eq!(std::mem::take(&mut pool.evicted).len(), 2);
-        let lent = pool.take(300_000, 0, false).unwrap();
+        let lent = pool.take(300_000, 0, false);
         assert_eq!(pool.take_unused().len(), 1);
         pool.give_back(lent);
         assert!(pool.oversized.is_empty() && pool.evicted.len() == 1);
@@ -527,19 +525,17 @@ mod tests {
     #[test]
     fn buffers_that_would_waste_huge_pages_get_none() {
         let mut pool = BufPool::new((1 << 20) + 4096, 8 << 20, 4096);
-        assert!(!pool.take(10, 0, true).unwrap().is_huge());
+        assert!(!pool.take(10, 0, true).is_huge());
         let mut pool = BufPool::new(4 << 20, 8 << 20, 4096);
-        assert_eq!(
-            pool.take(10, 0, true).map(|buf| (buf.is_huge(), buf.len())),
-            Some((true, 4 << 20))
-        );
+        let buf = pool.take(10, 0, true);
+        assert_eq!((buf.is_huge(), buf.len()), (true, 4 << 20));
     }
 
     #[test]
     fn buffers_fit_the_padding_of_a_large_unit() {
         let mut pool = BufPool::new(5000, 1 << 20, 64 << 10);
         for bytes in [1, 5000, 70_000] {
-            let buf = pool.take(bytes, 0, false).unwrap();
+            let buf = pool.take(bytes, 0, false);
             assert_eq!(buf.len(), bytes.next_multiple_of(64 << 10));
             pool.give_back(buf);
         }
@@ -548,10 +544,11 @@ mod tests {
     #[test]
     fn one_buffer_larger_than_the_limit_is_granted_when_nothing_else_is_lent() {
         let mut pool = BufPool::new(4096, 8192, 512);
-        let small = pool.take(10, 0, false).unwrap();
-        assert!(pool.take(100_000, 0, false).is_none());
+        let small = pool.take(10, 0, false);
+        assert!(!pool.has_min_capacity(100_000, 0));
         pool.give_back(small);
-        let large = pool.take(100_000, 0, false).unwrap();
+        assert!(pool.has_capacity(100_000, 0));
+        let large = pool.take(100_000, 0, false);
         assert!(large.len() >= 100_000);
         pool.give_back(large);
         assert_eq!(pool.lent_bytes(), 0);

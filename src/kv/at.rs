@@ -154,8 +154,7 @@ impl DataWal {
     /// The async form of [`submit`](Self::submit). Callers get queue capacity in FIFO order. A
     /// future that is dropped before it is ready writes nothing.
     ///
-    /// Use it in place of [`Log::reserve`](crate::Log::reserve). The store has no permits:
-    /// compaction needs queue capacity too, so an unused permit could stall it and every writer.
+    /// Use it in place of [`Log::reserve`](crate::Log::reserve); the store has no permits.
     ///
     /// # Errors
     ///

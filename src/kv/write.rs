@@ -153,7 +153,7 @@ impl Store {
     ) -> Result<Option<(Commit, Newest)>> {
         self.log.require_own_process()?;
         let payload = self.log.payload(write.records, write.purpose())?;
-        let mut admission = self.log.at(write.durability).admission();
+        let mut admission = self.log.at(write.durability).task_admission();
         let mut entry = Entry { store: self, waits: None };
         poll_fn(|context| self.poll_write(write, &payload, &mut admission, &mut entry, context))
             .await

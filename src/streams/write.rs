@@ -116,7 +116,7 @@ impl Shared {
         self.log.require_own_process()?;
         let writes = &[Write { stream, change: &Change::Append(data.into()) }];
         let request = Request { writes, durability, purpose: Purpose::Keep };
-        let mut admission = self.log.at(request.durability).admission();
+        let mut admission = self.log.at(request.durability).task_admission();
         // `outcome` must drop before `admission`: it may hold the queue lock, which `admission`
         // needs in order to leave the wait list.
         let outcome = self.attempt(request, &mut admission, false)?;
@@ -130,7 +130,7 @@ impl Shared {
     pub(crate) async fn submit_async(&self, request: Request<'_>) -> Result<(u64, Commit)> {
         loop {
             self.log.require_own_process()?;
-            let mut admission = self.log.at(request.durability).admission();
+            let mut admission = self.log.at(request.durability).task_admission();
             let attempt = poll_fn(|context| {
                 if let Err(forked) = self.log.require_own_process() {
                     return Poll::Ready(Err(forked));

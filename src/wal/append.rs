@@ -89,8 +89,8 @@ impl WalHandle {
     }
 
     /// Reserves queue capacity for `events` events, without blocking a thread. Waiters are served
-    /// in FIFO order. Use or drop the permit before you wait for more capacity, or you may deadlock
-    /// on your own reservation.
+    /// in FIFO order. Use or drop the permit before you reserve again, or you may deadlock on your
+    /// own reservation.
     ///
     /// # Errors
     ///
@@ -178,7 +178,7 @@ impl<'a> At<'a> {
     ///
     /// As [`WalHandle::append_async`].
     pub async fn append_async<E: Events>(self, events: E) -> Result<E::Seqs> {
-        let mut admission = self.log().admission();
+        let mut admission = self.log().task_admission();
         let mut tickets = poll_fn(move |context| -> Poll<Result<E::Tickets>> {
             // Cloning a waker runs user code, so do it before taking any lock.
             let waker = context.waker().clone();

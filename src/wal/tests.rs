@@ -87,13 +87,7 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
     for backend in [BackendKind::Std, BackendKind::Auto] {
         let dir = tempfile::tempdir().unwrap();
         let wal = narrow(dir.path(), backend);
-        let permit = block_on(wal.reserve(1)).unwrap();
-        let mut permits = vec![permit];
-        // Other appends may use the rest of the block.
-        while let Poll::Ready(permit) = poll_once(&mut Box::pin(wal.reserve(1))) {
-            permits.push(permit.unwrap());
-            assert!(permits.len() < 1_000_000, "the queue never fills");
-        }
+        let permit = wal.log.occupy(1);
         assert!(matches!(wal.try_submit(event(1)), Err(Error::QueueFull)));
         assert_eq!(wal.dedup_entries(), 0);
         let mut first = Box::pin(wal.append_async(event(1)));
@@ -104,7 +98,7 @@ fn an_event_that_finds_no_room_leaves_no_trace_in_the_window() {
         assert!(poll_once(&mut batch).is_pending());
         assert_eq!(wal.dedup_entries(), 0, "nothing that is dropped now is remembered");
         drop(first);
-        drop(permits);
+        drop(permit);
         assert_eq!(block_on(second).unwrap(), 1, "the first was dropped, so this one is new");
         assert_eq!(block_on(batch).unwrap(), [2, 0, 3]);
         assert_eq!(block_on(wal.append_async(event(1))).unwrap(), 0);
@@ -163,7 +157,7 @@ fn a_permit_takes_its_events_where_nobody_else_has_room_and_always_gives_the_roo
     let permit = || block_on(wal.reserve(130)).unwrap();
     assert!(matches!(permit().submit(&events), Err(Error::PermitTooSmall { .. })));
     let reserved = permit();
-    assert!(matches!(wal.try_submit(&events), Err(Error::QueueFull)));
+    assert!(poll_once(&mut Box::pin(wal.reserve(130))).is_pending());
     assert_eq!(reserved.submit(&events[..130]).unwrap()[129].wait().unwrap(), 130);
     assert!(permit().submit(event(0)).unwrap().is_duplicate());
     assert_eq!(permit().submit(&events).unwrap()[130].wait().unwrap(), 131);

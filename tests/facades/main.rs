@@ -3,6 +3,8 @@
 #![allow(clippy::disallowed_methods, reason = "`Path::exists` will do for an assertion")]
 #![allow(clippy::unwrap_used, reason = "test helpers may panic")]
 
+#[cfg(all(feature = "sim", feature = "machine"))]
+mod backpressure;
 #[cfg(feature = "sim")]
 mod clocks;
 #[cfg(feature = "sim")]

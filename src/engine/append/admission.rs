@@ -24,7 +24,7 @@ use crate::engine::append::ticket::Commit;
 use crate::engine::append::waiter::{Attempt, Waiter, seqs_exhausted};
 use crate::engine::append::{At, Pushed};
 use crate::engine::commit::committer::Shared;
-use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled, PermitBytes};
+use crate::engine::commit::queue::batch::{Arrival, Blocked, Filled, PermitBytes, WaiterKind};
 use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::error::{Error, Result};
 use crate::format::HEADER_SIZE;
@@ -80,8 +80,18 @@ pub(crate) struct Queued<'a> {
 }
 
 impl<'a> At<'a> {
+    /// An admission for a caller that blocks its thread.
     pub(crate) fn admission(&self) -> Admission<'a> {
-        let waiter = Waiter::new(self.log().shared());
+        self.admission_as(WaiterKind::Thread)
+    }
+
+    /// An admission for a future.
+    pub(crate) fn task_admission(&self) -> Admission<'a> {
+        self.admission_as(WaiterKind::Task)
+    }
+
+    fn admission_as(&self, kind: WaiterKind) -> Admission<'a> {
+        let waiter = Waiter::new(self.log().shared(), kind);
         Admission { at: *self, waiter, mode: AdmissionMode::Wait, own_permit: None }
     }
 
@@ -132,7 +142,8 @@ impl<'a> Admission<'a> {
         let at = self.at;
         at.log().shared().require_own_process()?;
         let permit_bytes = self.given_permit(payload)?;
-        let arrival = Arrival { permit_bytes, ..at.arrival(payload, waits) };
+        let waiter_kind = self.waiter.kind;
+        let arrival = Arrival { permit_bytes, waiter_kind, ..at.arrival(payload, waits) };
         let placed = match payload.is_large(at.log().options()) {
             true => self.push_large(payload, arrival)?,
             false => self.try_take(|queue, waiter_id| {
@@ -149,9 +160,12 @@ impl<'a> Admission<'a> {
         arrival: Arrival<'_>,
     ) -> Result<Result<Placed, Queued<'a>>> {
         let log = self.at.log();
+        let acquire = |queue: &mut WriteQueue, waiter_id| {
+            queue.acquire_permit(payload.len(), waiter_id, arrival.waiter_kind)
+        };
         let permit_bytes = match arrival.permit_bytes {
             Some(given) => given,
-            None => match self.try_take(|queue, id| queue.acquire_permit(payload.len(), id))? {
+            None => match self.try_take(acquire)? {
                 Ok(acquired) => {
                     self.own_permit = Some(Permit::new(log, self.at.durability(), acquired));
                     acquired

@@ -69,6 +69,23 @@ impl Batch {
         self.records as usize
     }
 
+    /// The size to pass to [`reserve`](crate::Log::reserve) for this batch: that of its records,
+    /// plus 8 bytes for each record after the first.
+    ///
+    /// ```
+    /// let dir = tempfile::tempdir()?;
+    /// let log = ringwal::Log::open(dir.path().join("log"))?;
+    /// let mut batch = ringwal::Batch::new();
+    /// batch.push("debit 10")?.push("credit 10")?;
+    /// tokio::runtime::Runtime::new()?.block_on(async {
+    ///     log.reserve(batch.bytes()).await?.submit(&batch)?.await
+    /// })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn bytes(&self) -> usize {
+        self.payload.len().saturating_sub(RECORD_HEAD_SIZE)
+    }
+
     /// Whether the batch has no records.
     pub fn is_empty(&self) -> bool {
         self.records == 0

@@ -4,7 +4,7 @@ use std::task::{Context, Poll};
 
 use crate::engine::commit::committer::Shared;
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::batch::Blocked;
+use crate::engine::commit::queue::batch::{Blocked, WaiterKind};
 use crate::engine::supply::demand::Request;
 use crate::error::{Error, Result};
 use crate::seq::Seq;
@@ -14,6 +14,7 @@ use crate::sync::RankedGuard;
 /// after a failed attempt, and leaves it when dropped.
 pub(super) struct Waiter<'a> {
     shared: &'a Shared,
+    pub(super) kind: WaiterKind,
     waiter_id: Option<u64>,
     /// It has a permit, so it waits only for a segment or for the end of a freeze.
     has_permit: bool,
@@ -28,12 +29,12 @@ pub(super) enum Attempt<'a, T> {
 }
 
 impl<'a> Waiter<'a> {
-    pub(super) fn new(shared: &'a Shared) -> Waiter<'a> {
-        Waiter { shared, waiter_id: None, has_permit: false, request: Request::default() }
+    pub(super) fn new(shared: &'a Shared, kind: WaiterKind) -> Waiter<'a> {
+        Waiter { shared, kind, waiter_id: None, has_permit: false, request: Request::default() }
     }
 
     pub(super) fn with_permit(shared: &'a Shared) -> Waiter<'a> {
-        Waiter { has_permit: true, ..Waiter::new(shared) }
+        Waiter { has_permit: true, ..Waiter::new(shared, WaiterKind::Thread) }
     }
 
     /// Whether it has not joined the wait list yet.
@@ -75,7 +76,8 @@ impl<'a> Waiter<'a> {
         if needs_ring {
             self.shared.wake_ring();
         }
-        let waiter_id = self.waiter_id.get_or_insert_with(|| queue.wait_list.join(self.has_permit));
+        let join = || queue.wait_list.join(self.kind, self.has_permit);
+        let waiter_id = self.waiter_id.get_or_insert_with(join);
         Attempt::Wait(queue, *waiter_id)
     }
 
@@ -103,12 +105,17 @@ impl<'a> Waiter<'a> {
     fn leave(&self, waiter_id: u64) {
         let mut queue = self.shared.queue();
         queue.supply.withdraw(&self.request);
-        let has_waiter_ahead = queue.wait_list.has_waiter_ahead(Some(waiter_id));
+        let was_first = !queue.wait_list.has_waiter_ahead(Some(waiter_id));
+        let has_kept_appends_waiting = self.kind != WaiterKind::Reservation
+            && !queue.wait_list.has_ahead(self.kind, Some(waiter_id));
         let waker = queue.wait_list.leave(waiter_id);
-        match has_waiter_ahead {
-            // An earlier waiter will wake the later ones.
-            true => drop(queue),
-            false => self.shared.notify_waiter_left(queue),
+        if was_first {
+            self.shared.notify_waiter_left(queue);
+        } else if has_kept_appends_waiting {
+            // An earlier waiter will wake the later ones, but they may pass it until then.
+            self.shared.notify_passing(queue, None);
+        } else {
+            drop(queue);
         }
         drop(waker);
     }

@@ -107,13 +107,14 @@ fn a_future_that_is_woken_and_not_polled_does_not_stop_the_log() {
         let builder = Log::builder(dir.path()).backend(backend);
         let log = builder.batch_bytes(4096).queue_bytes(4096).open().unwrap();
         let task = Arc::new(Task);
-        let Poll::Ready(permit) = poll(pin!(log.reserve(1)), &task) else { panic!("no capacity") };
+        let permit = log.occupy(1);
         let mut first = pin!(log.append_async("first"));
         assert!(poll(first.as_mut(), &task).is_pending());
         // This notifies the future.
         drop(permit);
         let (other, done) = (log.clone(), std::sync::mpsc::channel());
-        let appender = std::thread::spawn(move || done.0.send(other.append("other")).unwrap());
+        let append = move || done.0.send(block_on(other.append_async("other"))).unwrap();
+        let appender = std::thread::spawn(append);
         assert_eq!(done.1.recv_timeout(PATIENCE).unwrap().unwrap(), Seq::new(1));
         appender.join().unwrap();
         assert_eq!(block_on(first).unwrap(), Seq::new(2));
@@ -132,7 +133,8 @@ fn many_unpolled_futures_do_not_stop_the_log() {
     let mut futures = [(); 9].map(|()| Box::pin(log.append_async("late")));
     futures.iter_mut().for_each(|future| assert!(poll(future.as_mut(), &task).is_pending()));
     let (other, done) = (log.clone(), std::sync::mpsc::channel());
-    let appender = std::thread::spawn(move || done.0.send(other.append("other")).unwrap());
+    let append = move || done.0.send(block_on(other.append_async("other"))).unwrap();
+    let appender = std::thread::spawn(append);
     spin_until!(log.shared().queue().wait_list.len() >= 10);
     log.shared().queue().thaw();
     drop(permit);

@@ -109,7 +109,7 @@ fn many_tasks_on_one_thread_with_next_to_no_room_get_on_beside_threads_and_compa
 fn nobody_waits_for_a_task_that_waits_for_room() {
     on_backends(|open| {
         let store = open();
-        let permit = block_on(store.store().log.reserve(WHOLE_CAPACITY)).unwrap();
+        let permit = store.store().log.occupy(WHOLE_CAPACITY);
         let mut first = Box::pin(store.put_async("k", "1"));
         assert!(poll_once(&mut first).is_pending());
         std::thread::scope(|scope| {
@@ -293,7 +293,7 @@ fn a_batch_is_submitted_where_there_is_room_and_needs_nobody_to_wait() {
     on_backends(|open| {
         let store = open();
         let batch = put_of("a", &"0".repeat(WHOLE_CAPACITY));
-        let permit = block_on(store.store().log.reserve(WHOLE_CAPACITY)).unwrap();
+        let permit = store.store().log.occupy(WHOLE_CAPACITY);
         assert!(matches!(store.try_submit(&batch), Err(Error::QueueFull)));
         assert!(store.keys().unwrap().is_empty());
         drop(permit);
@@ -311,7 +311,7 @@ fn a_batch_is_submitted_where_there_is_room_and_needs_nobody_to_wait() {
 fn a_task_gets_a_ticket_when_there_is_room_and_writes_nothing_if_it_gives_up_before() {
     on_backends(|open| {
         let (store, batches) = (open(), [put_of("a", "1"), put_of("b", "2")]);
-        let permit = block_on(store.store().log.reserve(WHOLE_CAPACITY)).unwrap();
+        let permit = store.store().log.occupy(WHOLE_CAPACITY);
         let [mut first, mut second] = batches.each_ref().map(|it| Box::pin(store.submit_async(it)));
         assert!(poll_once(&mut first).is_pending() && poll_once(&mut second).is_pending());
         drop((first, permit));

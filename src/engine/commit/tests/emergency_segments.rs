@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::{give_back, limits, of_a_task, take};
+use super::{give_back, limits, of_a_task, reserve, take};
 use crate::engine::commit::queue::batch::{Arrival, Blocked};
 use crate::engine::commit::queue::{Placed, WriteQueue};
 use crate::engine::supply::gate::Gate;
@@ -83,14 +83,14 @@ fn an_emergency_segment_rejects_normal_writes_until_it_is_replaced() {
 #[test]
 fn an_emergency_segment_honours_earlier_permits_and_grants_no_new_one() {
     let mut queue = with_emergency_files(2, 65_536);
-    let permit_bytes = Some(queue.acquire_permit(8, None).unwrap());
+    let permit_bytes = Some(reserve(&mut queue, 8).unwrap());
     // The first attempt only gives up the growth of segments.
     for class in [None, Some(Purpose::Compact)] {
         assert!(matches!(push_for(&mut queue, Purpose::Compact, 13_000), Err(Blocked::Segment)));
         assert_eq!(request(&mut queue), class);
     }
     push_for(&mut queue, Purpose::Compact, 13_000).unwrap();
-    assert!(matches!(queue.acquire_permit(8, None), Err(Blocked::Segment)));
+    assert!(matches!(reserve(&mut queue, 8), Err(Blocked::Segment)));
     let permitted = Arrival { permit_bytes, ..of_a_task(8) };
     queue.push(permitted, Instant::now, |place| place.fill(7)).unwrap();
 }

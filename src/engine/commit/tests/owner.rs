@@ -82,7 +82,7 @@ fn no_batch_is_delayed_while_appenders_yield_or_wait_for_capacity() {
 
     let (mut queue, now) = after(1, 8);
     let taken = queue.take(now + 2 * FLUSH, Taker::Leader);
-    let waiter_id = queue.wait_list.join(false);
+    let waiter_id = queue.wait_list.join(WaiterKind::Task, false);
     queue.wait_list.sleep(waiter_id, Waker::noop().clone());
     ended(&mut queue, taken, now, FLUSH);
     assert_eq!(push_as_waiter(&mut queue, 8, waiter_id).unwrap().role, Role::Lead);

@@ -6,6 +6,7 @@
 
 mod acts;
 mod failure;
+mod shared_lock;
 
 use crate::sync::plain::Mutex;
 use std::path::Path;

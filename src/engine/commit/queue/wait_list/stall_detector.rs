@@ -1,6 +1,6 @@
 //! The stall detector: the ring thread checks that the wait list makes progress.
 //!
-//! A future that is woken but never polled would block all later waiters, and its task may be
+//! A future that is woken but never polled would block all later tasks, and its own task may be
 //! waiting for one of them, as in a `select!` loop. So while there are waiters, the ring thread
 //! checks ten times a second. If the log has been idle since the last check and no woken waiter has
 //! retried, the notified waiter is skipped: the detector wakes one more waiter, then two, then
