@@ -1,6 +1,8 @@
 //! `tail --consumer` needs `--commit-on-read` for a pipe or a socket, and then commits a record
 //! only once it has left that.
 
+mod files;
+
 use std::fs::File;
 use std::io::Read;
 use std::os::fd::OwnedFd;
@@ -124,7 +126,7 @@ impl Drop for Tail {
 }
 
 #[test]
-fn without_an_option_only_a_file_or_a_terminal_gets_the_records() {
+fn without_an_option_only_a_file_gets_the_records() {
     let parent = memory_dir();
     let dir = parent.path().join("log");
     Log::open(&dir).unwrap().append("one").unwrap();
@@ -133,12 +135,14 @@ fn without_an_option_only_a_file_or_a_terminal_gets_the_records() {
         ringwal(&["tail", "--consumer", name], &dir).stdout(out).output().unwrap()
     };
     let (_reader, socket) = UnixStream::pair().unwrap();
+    let (_person, screen) = terminal();
     let mut closed = Command::new("sh");
     closed.args(["-c", "exec \"$0\" tail \"$1\" --consumer sink >&-"]);
     for refused in [
         tail("sink", Stdio::piped()),
         tail("sink", Stdio::null()),
         tail("sink", OwnedFd::from(socket).into()),
+        tail("sink", screen.try_clone().unwrap().into()),
         closed.arg(env!("CARGO_BIN_EXE_ringwal")).arg(&dir).output().unwrap(),
     ] {
         assert_exit(&refused, 2);
@@ -147,8 +151,9 @@ fn without_an_option_only_a_file_or_a_terminal_gets_the_records() {
     }
     assert_eq!(support::files(&dir), before);
 
-    let (_person, screen) = terminal();
-    assert_exit(&tail("screen", screen.into()), 0);
+    let mut on_read = ringwal(&["tail", "--consumer", "screen", "--commit-on-read"], &dir);
+    assert_exit(&on_read.stdout(screen).output().unwrap(), 0);
+    // This file has never had a name.
     assert_exit(&tail("file", tempfile::tempfile().unwrap().into()), 0);
     let listed = Log::builder(&dir).consumers().list().unwrap();
     assert_eq!(Vec::from_iter(listed.iter().map(|it| it.lag_records)), [0, 0]);

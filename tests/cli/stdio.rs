@@ -248,7 +248,7 @@ fn the_file_size_limit_is_named_whatever_it_stops() {
     let done = run_into(limited("-f 128", &["dump"], &dir), Sink::File, Sink::File);
     assert_eq!(done.code, Some(1), "{done:?}");
     assert!(done.stderr.contains("standard output: ") && done.stderr.contains(NAMED), "{done:?}");
-    assert_eq!(done.stdout.len(), 65536);
+    assert!((65_000..=65_536).contains(&done.stdout.len()) && done.stdout.ends_with('\n'));
 }
 
 #[test]

@@ -23,6 +23,7 @@ pub(crate) mod shortage;
 pub(crate) mod stdio;
 pub(crate) mod stopping;
 pub(crate) mod times;
+pub(crate) mod torn_record;
 pub(crate) mod usage;
 pub(crate) mod view;
 pub(crate) mod whole_records;

@@ -170,14 +170,6 @@ pub(crate) fn regular_stdout() -> io::Result<Option<std::fs::File>> {
     Ok(is_regular.then_some(file))
 }
 
-/// Makes standard output durable if it is a regular file.
-pub(crate) fn sync_stdout() -> Result<(), Failure> {
-    match regular_stdout().map_err(Failure::Output)? {
-        Some(file) => file.sync_all().map_err(Failure::Output),
-        None => Ok(()),
-    }
-}
-
 /// Shows the reader of standard output its end. Nothing may be printed afterwards.
 pub(crate) fn close_stdout() -> Result<(), Failure> {
     #[cfg(unix)]

@@ -4,12 +4,14 @@
 //!    that append to one file do not split each other's records.
 //! 2. The only writer of a pipe, or of a socket with default buffers, blocks inside a record only
 //!    if that exceeds an atomic write. So among smaller ones, a stop waits for no reader.
+//! 3. After a failed write, a file ends with a whole record ([`TornRecord`]).
 
 use std::io::{self, Write};
 
 use crate::output::intake::{WRITE_BYTES_MAX, add_written, sink, whole_write_bytes, written_bytes};
 use crate::output::stdio::{Stdout, stdout};
 use crate::output::stopping::{begin_write, end_writes, is_signalled};
+use crate::output::torn_record::TornRecord;
 
 const BUFFER_BYTES: usize = WRITE_BYTES_MAX;
 
@@ -19,14 +21,13 @@ pub(crate) struct RecordWriter {
     buffer: Vec<u8>,
     /// The offsets in `buffer` at which records end, in ascending order.
     ends: Vec<usize>,
-    /// Whether only a part of a record has been written.
-    is_torn: bool,
+    torn: Option<TornRecord>,
 }
 
 impl RecordWriter {
     pub(crate) fn new() -> RecordWriter {
         let buffer = Vec::with_capacity(BUFFER_BYTES);
-        RecordWriter { out: stdout(), buffer, ends: Vec::new(), is_torn: false }
+        RecordWriter { out: stdout(), buffer, ends: Vec::new(), torn: None }
     }
 
     /// The value of [`written_bytes`] once the buffer is written.
@@ -40,7 +41,7 @@ impl RecordWriter {
             self.ends.push(self.buffer.len());
         }
         // Otherwise its rest would wait for later records, which may be slow to read.
-        if self.is_torn { self.flush() } else { Ok(()) }
+        if self.torn.is_some() { self.flush() } else { Ok(()) }
     }
 
     /// Like `flush`, but asks `end` before each write whether the output ends early: at an
@@ -55,7 +56,12 @@ impl RecordWriter {
         self.buffer.drain(..limit);
         self.ends.clear();
         // After an error, there is nothing that a signal could wait for.
-        if !self.is_torn || written.is_err() {
+        if written.is_err()
+            && let Some(torn) = self.torn.take()
+        {
+            torn.remove();
+        }
+        if self.torn.is_none() {
             end_writes()?;
         }
         written.and_then(|()| self.out.flush())
@@ -83,7 +89,7 @@ impl RecordWriter {
             if done == limit {
                 return Ok(());
             }
-            begin_write(self.is_torn)?;
+            begin_write(self.torn.is_some())?;
             let end = self.end_of_write(done).map_or(limit, |end| end.min(limit));
             let bytes = match self.out.write_once(&self.buffer[done..end], sink()) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
@@ -91,9 +97,20 @@ impl RecordWriter {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             };
-            done += bytes;
             add_written(bytes);
-            self.is_torn = self.ends.binary_search(&done).is_err();
+            self.note_write(done, done + bytes);
+            done += bytes;
+        }
+    }
+
+    /// Notes which record is torn, once the buffer is written from `start` to `end`.
+    fn note_write(&mut self, start: usize, end: usize) {
+        let passed = &self.ends[..self.ends.partition_point(|&it| it <= end)];
+        match (passed.last(), &mut self.torn) {
+            (Some(&last), _) if last == end => self.torn = None,
+            (Some(&last), _) if last > start => self.torn = Some(TornRecord::begin(end - last)),
+            (_, Some(torn)) => torn.extend(end - start),
+            (_, None) => self.torn = Some(TornRecord::begin(end - start)),
         }
     }
 }

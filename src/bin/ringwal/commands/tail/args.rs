@@ -30,10 +30,14 @@ Without --follow, tail ends with the records that were written when it began. Th
 the next record is freed, or if a followed log is deleted, moved, replaced or rolled back.
 Without --acks, --follow waits out a lack of threads or descriptors.
 
---consumer alone needs a terminal, or a regular file, which it syncs before each commit. With
---commit-on-read, tail commits what its reader takes, even if that program then fails, and outside
-Linux all that it writes. It waits until all is read, the reader closes its end, or a signal
-arrives. Both stop at a record that contains a newline, unless you pass --format or --framing.
+--consumer alone needs a regular file of its own, which it syncs before each commit. The exit code
+is 1 if that file is deleted. A rotation should rename it and restart tail before it compresses it;
+logrotate's copytruncate loses records.
+
+With --commit-on-read, tail commits what its reader takes, even if that program then fails, and on
+a terminal or outside Linux all that it writes. It waits until all is read, the reader closes its
+end, or a signal arrives. Both forms stop at a record that contains a newline, unless you pass
+--format or --framing.
 
 With --acks, a line {\"bookmark\":\"...\"} follows whenever no more records are ready, and between
 batches after about each MiB. Once the program has processed the records before it, it writes the

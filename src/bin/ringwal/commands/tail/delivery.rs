@@ -13,13 +13,16 @@
 //!    read.
 
 use std::collections::VecDeque;
+use std::fs::File;
+use std::io;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use ringwal::{Position, Record};
 
 use crate::output::exit::Failure;
 use crate::output::intake::{sink, written_bytes};
-use crate::output::stdio::{Sink, regular_stdout, stdout_is_terminal, stdout_sends_datagrams};
+use crate::output::stdio::{Sink, regular_stdout, stdout_sends_datagrams};
 use crate::output::stopping::{delay_signals, is_signalled};
 use crate::util::signal::STOP_TICK;
 use crate::util::system::{Peer, stdout_backlog};
@@ -27,16 +30,21 @@ use crate::util::system::{Peer, stdout_backlog};
 /// The output between two looks at the reader, which bounds the list of unread records.
 const LOOK_BYTES: u64 = 64 << 10;
 
+/// Whether the output was a file with a name at the start. A program can read back a temporary file
+/// that has never had one.
+static HAD_NAME: OnceLock<bool> = OnceLock::new();
+
 /// Refuses an output from which records can vanish. Nothing shows whether the reader of a pipe has
-/// processed what it has read, and a closed output looks like `/dev/null`.
-pub(super) fn require_file_or_terminal() -> Result<(), Failure> {
-    if stdout_is_terminal() || regular_stdout().map_err(Failure::Output)?.is_some() {
+/// processed what it has read, a terminal may lead to a pipe, as with `ssh -t`, and a closed output
+/// looks like `/dev/null`.
+pub(super) fn require_file() -> Result<(), Failure> {
+    if regular_stdout().map_err(Failure::Output)?.is_some() {
         return Ok(());
     }
-    let told = "standard output is not a regular file or a terminal, so --consumer cannot know \
-                which records were processed; pass --acks if the reader writes each bookmark back, \
-                --bookmark if it also stores them, or --commit-on-read, which can both skip and \
-                repeat records (see `ringwal help tail`)";
+    let told = "standard output is not a regular file, so --consumer cannot know which records \
+                were processed; redirect it to a file, or pass --acks if the reader writes each \
+                bookmark back, --bookmark if it also stores them, or --commit-on-read, which can \
+                both skip and repeat records (see `ringwal help tail`)";
     Err(Failure::Request(told.to_owned()))
 }
 
@@ -48,6 +56,38 @@ pub(super) fn require_stream() -> Result<(), Failure> {
         return Err(Failure::Request(told.to_owned()));
     }
     Ok(())
+}
+
+/// Notes what [`secure_file`] must find before each commit.
+pub(super) fn note_file_name() -> io::Result<()> {
+    if let Some(file) = regular_stdout()? {
+        let has_name = has_name(&file)?;
+        HAD_NAME.get_or_init(|| has_name);
+    }
+    Ok(())
+}
+
+/// If the output is a regular file, makes it durable, and fails if it has been deleted. Writes and
+/// syncs still succeed then, as after a rotation has compressed it, but nobody gets the records.
+pub(super) fn secure_file() -> io::Result<()> {
+    let Some(file) = regular_stdout()? else { return Ok(()) };
+    file.sync_all()?;
+    // After the sync, so that a deletion during that wait counts.
+    if HAD_NAME.get() == Some(&true) && !has_name(&file)? {
+        return Err(io::Error::other(
+            "the file has been deleted, so its last records are not committed; run the command \
+             again, and let a rotation restart it before it compresses or deletes the file",
+        ));
+    }
+    Ok(())
+}
+
+fn has_name(file: &File) -> io::Result<bool> {
+    let links = cfg_select! {
+        windows => winapi_util::file::information(file)?.number_of_links(),
+        _ => std::os::unix::fs::MetadataExt::nlink(&file.metadata()?),
+    };
+    Ok(links > 0)
 }
 
 /// Whether the reader has closed the pipe or the socket. An idle log causes no write that would

@@ -25,7 +25,7 @@ use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
 pub(crate) use crate::commands::tail::args::TailArgs;
 use crate::commands::tail::delivery::{
-    Delivery, has_reader_gone, require_file_or_terminal, require_stream,
+    Delivery, has_reader_gone, note_file_name, require_file, require_stream,
 };
 use crate::commands::tail::silence::{EXPLAIN_AFTER, Explainer};
 use crate::commands::tail::since::Since;
@@ -72,9 +72,10 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     args.check().map_err(Failure::Request)?;
     if args.consumer.is_some() {
         if !args.has_acks() && !args.commit_on_read {
-            require_file_or_terminal()?;
+            require_file()?;
         }
         require_stream()?;
+        note_file_name().map_err(Failure::Output)?;
     }
     let dir = log_dir(&args.dir);
     let shard = ShardId::new(args.shard);

@@ -9,11 +9,11 @@ use ringwal::{
     Builder, Consumer, ConsumerError, Error, Kind, Position, Record, Seq, Tail, TailFrom,
 };
 
-use crate::commands::tail::delivery::{Delivery, pauses};
+use crate::commands::tail::delivery::{Delivery, pauses, secure_file};
 use crate::output::exit::Failure;
 use crate::output::records::print_through;
 use crate::output::shortage::lacks_threads_or_descriptors;
-use crate::output::stdio::{say, sync_stdout};
+use crate::output::stdio::say;
 use crate::output::stopping::is_signalled;
 use crate::output::view::RESTARTS_MAX;
 use crate::output::whole_records::RecordWriter;
@@ -125,7 +125,7 @@ impl Source {
     fn commit(&mut self, printed: &mut Printed) -> Result<(), Failure> {
         let Handle::Consumer(consumer) = &mut self.handle else { return Ok(()) };
         printed.delivery.commit(|read| {
-            sync_stdout()?;
+            secure_file().map_err(Failure::Output)?;
             consumer.commit(read)?;
             printed.committed = Some(read.seq());
             Ok(())
