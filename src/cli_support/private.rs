@@ -100,7 +100,7 @@ impl ArchiveDir {
             let path = self.dir.join(object);
             let is_first = object == Path::new(MODEL) && !self.dir.join(ENTRIES).try_exists()?;
             if is_first && let Ok(file) = open_unfollowed(&path) {
-                let _adopted = self.dir.metadata().and_then(|dir| adopt(&file, &dir));
+                let _adopted = adopt(&file, &self.dir);
             }
             if let Some(grant) = self.grant(is_first)? {
                 let _given = grant.give_durably(&path);

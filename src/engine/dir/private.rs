@@ -78,7 +78,7 @@ pub(crate) fn adopt_dir(inner: &Path) -> Result<()> {
     let adopt = || {
         let file = open_unfollowed(inner)?;
         let is_empty = fs::read_dir(inner)?.next().is_none();
-        if is_empty && adopt(&file, &inner.join("..").metadata()?)? {
+        if is_empty && adopt(&file, &inner.join(".."))? {
             file.sync_all()?;
         }
         Ok(())

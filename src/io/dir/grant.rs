@@ -10,6 +10,8 @@
 //!    of `state`. Otherwise it gets narrower rights, with a warning. If that could lock the service
 //!    out, a repair or a replacement refuses ([`Grant::require`]), and a writer or a consumer
 //!    continues.
+//! 5. No file is given to an id that a user namespace does not map, and no list can name one. The
+//!    ids of a grant therefore come from [`Owner`], never straight from a file's metadata.
 //!
 //! `joining` applies the first rule to the files of a storage. `engine/dir/target_dir` finds the
 //! limits of the second.
@@ -26,6 +28,7 @@ use std::path::Path;
 
 use crate::error::warnings::warn_and_trace;
 use crate::filesystem::is_fuse;
+use crate::io::dir::owner::{Owner, UNMAPPED};
 use crate::io::dir::process::loses_setgid;
 use crate::io::dir::rights::{READ, Rights, WRITE};
 use crate::sys::open_file;
@@ -65,14 +68,15 @@ impl Grant {
     /// For a file that stands beside the one at `path`.
     pub(crate) fn like_file(path: &Path) -> io::Result<Grant> {
         let found = fs::metadata(path)?;
-        Ok(Grant::for_file(found.uid(), &Rights::of(path, &found)?))
+        Ok(Grant::for_file(Owner::of(path, &found).user, &Rights::of(path, &found)?))
     }
 
     /// For a directory that admits the same users as the one at `path`.
     pub(crate) fn like_dir(path: &Path) -> io::Result<Grant> {
         let found = fs::metadata(path)?;
         let rights = Rights::of(path, &found)?;
-        Ok(Grant { user: found.uid(), rights, mode: found.mode() | 0o700, keeps_owners: true })
+        let user = Owner::of(path, &found).user;
+        Ok(Grant { user, rights, mode: found.mode() | 0o700, keeps_owners: true })
     }
 
     /// The mode with which to create the file, before its group and its list are known. Whoever
@@ -81,21 +85,26 @@ impl Grant {
         0o600 | ((self.rights.of_everybody() & (READ | WRITE)) * 0o11)
     }
 
+    fn owner(&self) -> Owner {
+        Owner { user: self.user, group: self.rights.gid() }
+    }
+
     /// Gives this to `file`, which is at `path`, as far as the process and the file system allow.
     pub(crate) fn give(&self, file: &File, path: &Path) -> io::Result<Given> {
         let before = file.metadata()?;
-        let gid = self.rights.gid();
-        let found = try_chown(file, before.clone(), None, Some(gid))?;
-        let plain = self.rights.for_group(found.gid());
+        let found = try_chown(file, before.clone(), None, Some(self.rights.gid()))?;
+        let gid = self.owner().counterpart(path, &found).group;
+        let plain = self.rights.for_group(gid);
         let mut rights =
-            if self.keeps_owners { self.rights.naming_group(found.gid()) } else { plain.clone() };
+            if self.keeps_owners { self.rights.naming_group(gid) } else { plain.clone() };
         let mut is_changed = found.gid() != before.gid();
         if found.uid() == ROOT && self.user != ROOT {
             // Root in a container may lack the right to change a file that it has given away.
             is_changed |= rights.apply(file, path, self.mode, &plain)?.is_changed;
         }
         let found = try_chown(file, found, Some(self.user), None)?;
-        if self.keeps_owners && ![found.uid(), ROOT].contains(&self.user) {
+        let uid = self.owner().counterpart(path, &found).user;
+        if self.keeps_owners && ![uid, ROOT].contains(&self.user) {
             rights = rights.with_user(self.user.into(), self.mode >> 6 & 7);
         }
         let applied = rights.apply(file, path, self.mode, &plain)?;
@@ -116,7 +125,7 @@ impl Grant {
     pub(crate) fn require(&self, file: &File, path: &Path, command: &str) -> io::Result<Given> {
         let given = self.give(file, path)?;
         let user = self.user;
-        let is_owned = file.metadata()?.uid() == user;
+        let is_owned = self.owner().counterpart(path, &file.metadata()?).user == user;
         // Only the list then admits the owner of `state`. A FUSE mount can store a list that it
         // does not enforce, and nothing tells.
         let is_in_doubt =
@@ -124,7 +133,13 @@ impl Grant {
         if given.admits_service && !is_in_doubt {
             return Ok(given);
         }
-        let reason = if is_owned && user != ROOT {
+        let reason = if user == UNMAPPED || user == ROOT && self.rights.gid() == UNMAPPED {
+            format!(
+                "the log's service might be unable to open the new files, because this user \
+                 namespace may not map the owner or the group of `state`; the log is unchanged, so \
+                 run this as its owner, or as root outside the container: {command}"
+            )
+        } else if is_owned && user != ROOT {
             format!(
                 "the log has other writers than its owner, and the new files cannot get the access \
                  control list that admits them; the log is unchanged, so let them read any backup \
@@ -175,14 +190,15 @@ pub(super) fn warn_of_narrower(dir: &Path, cause: impl Display) {
 
 /// If root has created `file` in the directory `dir`, where no log says whose it is, gives it to
 /// the owner of that directory. Returns whether it has.
-pub(crate) fn adopt(file: &File, dir: &Metadata) -> io::Result<bool> {
-    let new = file.metadata()?;
+pub(crate) fn adopt(file: &File, dir: &Path) -> io::Result<bool> {
+    let (new, found) = (file.metadata()?, dir.metadata()?);
     // A shared directory does not tell whose log this is.
-    let shared = if dir.gid() == new.gid() { 0o022 } else { 0o002 };
-    if new.uid() != ROOT || dir.uid() == ROOT || dir.mode() & shared != 0 {
+    let shared = if found.gid() == new.gid() { 0o022 } else { 0o002 };
+    if new.uid() != ROOT || found.uid() == ROOT || found.mode() & shared != 0 {
         return Ok(false);
     }
-    Ok(try_chown(file, new, Some(dir.uid()), Some(dir.gid()))?.uid() != ROOT)
+    let Owner { user, group } = Owner::of(dir, &found);
+    Ok(try_chown(file, new, Some(user), Some(group))?.uid() != ROOT)
 }
 
 /// Changes the ids in which `found` differs, if the process may. Returns the new metadata, because
@@ -193,8 +209,8 @@ fn try_chown(
     user: Option<u32>,
     group: Option<u32>,
 ) -> io::Result<Metadata> {
-    let user = user.filter(|user| *user != found.uid());
-    let group = group.filter(|group| *group != found.gid());
+    let user = user.filter(|user| ![found.uid(), UNMAPPED].contains(user));
+    let group = group.filter(|group| ![found.gid(), UNMAPPED].contains(group));
     if user.is_none() && group.is_none() {
         return Ok(found);
     }

@@ -13,6 +13,7 @@ use crate::error::retry::twice;
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{Entry, OpenMode};
 use crate::io::dir::grant::{Grant, ROOT, adopt, warn_of_narrower};
+use crate::io::dir::owner::Owner;
 use crate::io::dir::rights::Rights;
 use crate::sync::plain::Mutex;
 
@@ -23,9 +24,9 @@ const MODELS: [&str; 4] = ["state", "history", "replica", "replica.incomplete"];
 /// Creates the files of one directory.
 #[derive(Debug, Default)]
 pub(crate) struct Joining {
-    /// The mode of the last model whose list could be read, and its grant. A list is read by path,
+    /// The entry of the last model whose list could be read, and its grant. A list is read by path,
     /// so a service that has since entered a `chroot` would otherwise shut its readers out.
-    last: Mutex<Option<(u32, Grant)>>,
+    last: Mutex<Option<(Entry, Grant)>>,
 }
 
 impl Joining {
@@ -40,7 +41,7 @@ impl Joining {
             Ok(None) => {
                 let (file, bytes) = dir.open(name, mode)?;
                 if is_new(&file) {
-                    let _adopted = dir.real_path().metadata().and_then(|dir| adopt(&file, &dir));
+                    let _adopted = adopt(&file, &dir.real_path());
                 }
                 Ok((file, bytes))
             }
@@ -78,16 +79,18 @@ impl Joining {
     /// For a file like `model`, which has the entry `found`.
     pub(super) fn grant_of(&self, dir: &Dir, model: &str, found: Entry) -> Grant {
         let Entry { uid, gid, mode, .. } = found;
-        let error = match Rights::read(&dir.real_path().join(model), mode, gid) {
+        let path = dir.real_path().join(model);
+        let owner = Owner::shown_as(&path, uid, gid);
+        let error = match Rights::read(&path, mode, owner.group) {
             Ok(rights) => {
-                let grant = Grant::for_file(uid, &rights);
-                *self.last.lock() = Some((mode, grant.clone()));
+                let grant = Grant::for_file(owner.user, &rights);
+                *self.last.lock() = Some((found, grant.clone()));
                 return grant;
             }
             Err(error) => error,
         };
         if let Some((old, grant)) = &*self.last.lock()
-            && (*old, grant.user, grant.rights.gid()) == (mode, uid, gid)
+            && (old.mode, old.uid, old.gid) == (mode, uid, gid)
         {
             return grant.clone();
         }
@@ -96,7 +99,7 @@ impl Joining {
                 format_args!("the access control list of `{model}` cannot be read: {error}");
             warn_of_narrower(dir.shown(), cause);
         }
-        Grant::for_file(uid, &Rights::of_mode(0, gid))
+        Grant::for_file(owner.user, &Rights::of_mode(0, owner.group))
     }
 }
 

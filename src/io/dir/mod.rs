@@ -11,7 +11,8 @@
 //! | `writable` | replaces a file that has another hard link | Unix |
 //! | `grant` | the rule for the owner and the rights of every new file | Unix |
 //! | `joining` | gives the new files of a log the rights of its `state` | Unix |
-//! | `process` | the umask and the groups of this process | Unix |
+//! | `owner` | the ids of a file that a user namespace really maps | Unix |
+//! | `process` | the umask, the ids and the user namespace of this process | Unix |
 //! | `rights` | reads, combines and sets modes and access control lists | Unix |
 //! | `listing` | one recent listing for all shards | Unix |
 //! | `inotify` | reports the changes of another process | Linux |
@@ -30,6 +31,8 @@ pub(super) mod joining;
 pub(super) mod kept;
 #[cfg(unix)]
 pub(super) mod listing;
+#[cfg(unix)]
+pub(super) mod owner;
 #[cfg(unix)]
 pub(super) mod process;
 #[cfg(unix)]

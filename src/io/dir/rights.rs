@@ -24,6 +24,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 
 use crate::error::retry::twice;
+use crate::io::dir::owner::Owner;
 use crate::sys::{read_acl, write_acl};
 
 const ACCESS: &CStr = c"system.posix_acl_access";
@@ -79,10 +80,9 @@ impl Rights {
     /// read, only its owner has any, because the list may deny what the mode grants. Fails only if
     /// the file is gone.
     pub(crate) fn of(path: &Path, found: &Metadata) -> io::Result<Rights> {
-        match Rights::read(path, found.mode(), found.gid()) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                Ok(Rights::of_mode(0, found.gid()))
-            }
+        let gid = Owner::of(path, found).group;
+        match Rights::read(path, found.mode(), gid) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Ok(Rights::of_mode(0, gid)),
             read => read,
         }
     }

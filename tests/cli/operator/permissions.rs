@@ -3,6 +3,8 @@
 #[cfg(target_os = "linux")]
 mod consumers;
 #[cfg(target_os = "linux")]
+mod containers;
+#[cfg(target_os = "linux")]
 mod namespaces;
 #[cfg(target_os = "linux")]
 mod users;

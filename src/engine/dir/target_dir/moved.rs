@@ -15,7 +15,7 @@ use crate::engine::dir::target_dir::parent_of;
 use crate::engine::dir::target_dir::permissions::CopyPermissions;
 use crate::engine::dir::target_dir::source::{ListedFile, Source, common_rights, files_in};
 use crate::error::{Error, Result};
-use crate::io::{Grant, READ, ROOT, Rights, WRITE, open_unfollowed};
+use crate::io::{Grant, Owner, READ, ROOT, Rights, WRITE, open_unfollowed};
 use crate::segment::name::{
     incomplete_name, is_replaced_with_log, lock_name, parse_segment, replica_name, state_name,
 };
@@ -129,15 +129,15 @@ impl Move<'_> {
         mut rights: Rights,
         files: &[&ListedFile],
     ) -> io::Result<Grant> {
-        let of_dir = fs::metadata(self.dir)?.uid();
+        let of_dir = Owner::of(self.dir, &fs::metadata(self.dir)?).user;
         let mut users = old.rights.named_writers();
         users.retain(|user| *user == u64::from(of_dir) || of_dir == ROOT && old.user != ROOT);
         // The group's rights cannot stand in for an entry, because its user may be no member.
         for &user in &users {
             rights = rights.with_user(user, READ | WRITE);
         }
-        for ListedFile { name, found, .. } in files {
-            let (shard, user) = (ShardId::of_file(name), found.uid());
+        for ListedFile { name, owner, .. } in files {
+            let (shard, user) = (ShardId::of_file(name), owner.user);
             let is_writers = *name == lock_name(shard) || parse_segment(shard, name).is_some();
             let is_other = ![old.user, ROOT].contains(&user);
             if is_writers && is_other && old.rights.may_write(user.into()) {
@@ -207,9 +207,9 @@ fn shard_of(path: &Path) -> ShardId {
 fn grant_of(files: &[&ListedFile]) -> Option<Grant> {
     let is_state = |file: &&&ListedFile| file.name == state_name(ShardId::of_file(&file.name));
     if let Some(state) = files.iter().find(is_state) {
-        return Some(Grant::for_file(state.found.uid(), &state.rights));
+        return Some(Grant::for_file(state.owner.user, &state.rights));
     }
     let rest = files.iter().copied().filter(|file| is_replaced_with_log(&file.name));
-    let owner = rest.clone().find(|file| file.found.uid() != ROOT).or(rest.clone().next())?;
-    Some(Grant::for_file(owner.found.uid(), &common_rights(rest, &owner.found)))
+    let model = rest.clone().find(|file| file.owner.user != ROOT).or(rest.clone().next())?;
+    Some(Grant::for_file(model.owner.user, &common_rights(rest, model.owner)))
 }

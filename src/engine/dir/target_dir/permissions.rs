@@ -15,14 +15,15 @@ use crate::engine::dir::private::{closed_dir, file_limit};
 use crate::engine::dir::target_dir::parent_of;
 use crate::engine::dir::target_dir::source::Source;
 use crate::io::{
-    DefaultList, Grant, READ, ROOT, Rights, SETGID, allowed_by_umask, loses_setgid, open_unfollowed,
+    DefaultList, Grant, Owner, READ, ROOT, Rights, SETGID, allowed_by_umask, loses_setgid,
+    open_unfollowed,
 };
 
 /// The most that a copy may grant, and its owner.
 #[derive(Debug)]
 pub(crate) struct CopyPermissions {
-    /// The user and the group; `None` keeps those of the process.
-    owner: Option<(u32, u32)>,
+    /// `None` keeps the user and the group of the process.
+    owner: Option<Owner>,
     /// See [`Grant::keeps_owners`].
     pub(super) keeps_owners: bool,
     source: Option<Source>,
@@ -58,16 +59,16 @@ impl CopyPermissions {
         let mut owner = source.as_ref().map(|source| source.owner);
         let mut keeps_owners = false;
         if let Some(replaced) = replaced {
-            let (user, group) = (replaced.uid(), replaced.gid());
+            let Owner { user, group } = Owner::of(target, replaced);
             owner = match owner {
-                Some((of_source, _)) if user == ROOT && replaced.mode() & SETGID != 0 => {
-                    Some((of_source, group))
+                Some(of_source) if user == ROOT && replaced.mode() & SETGID != 0 => {
+                    Some(Owner { group, ..of_source })
                 }
-                Some((of_source, _)) if user == ROOT && of_source != ROOT => owner,
-                _ => Some((user, group)),
+                Some(of_source) if user == ROOT && of_source.user != ROOT => owner,
+                _ => Some(Owner { user, group }),
             };
             // An entry for anybody else could make the copy more open than its source.
-            keeps_owners = user != ROOT && source.as_ref().is_none_or(|it| it.owner.0 == user);
+            keeps_owners = user != ROOT && source.as_ref().is_none_or(|it| it.owner.user == user);
         }
         let replaced = replaced.and_then(|found| {
             let rights = Rights::of(target, found).ok()?;
@@ -106,10 +107,10 @@ impl CopyPermissions {
             (None, None) if self.is_private => top.rights.limited(0),
             (None, _) => top.rights,
         }
-        .for_group(self.ids(&found).1);
+        .for_group(self.ids(&found).group);
         // The content comes first, while the directory still belongs to this process.
         self.apply_below(dir, &top.rights)?;
-        let keeps_bit = top.mode & SETGID != 0 && top.rights.gid() == found.gid();
+        let keeps_bit = top.mode & SETGID != 0 && top.rights.gid() == Owner::of(dir, &found).group;
         if keeps_bit && loses_setgid(&found) {
             let inner = dir.join("setgid");
             top.create_dir(&inner)?;
@@ -156,7 +157,7 @@ impl CopyPermissions {
     fn of_dir(&self, path: &Path, found: &Metadata) -> io::Result<Grant> {
         let rights = match &self.source {
             Some(source) => source.dir.limited(self.allowed_in(found.mode())),
-            None => Rights::of(path, found)?.owned_by(self.ids(found).1),
+            None => Rights::of(path, found)?.owned_by(self.ids(found).group),
         };
         Ok(self.grant(found, &rights, found.mode() | 0o700))
     }
@@ -168,7 +169,7 @@ impl CopyPermissions {
         let rights = if let Some(source) = &self.source {
             source.guarded(source.files.limited(self.allowed_in(dir_mode)), top)
         } else {
-            let own = Rights::of(path, &found)?.owned_by(self.ids(&found).1);
+            let own = Rights::of(path, &found)?.owned_by(self.ids(&found).group);
             match file_limit(top) {
                 Some(limit) if self.is_private => own.within(&limit),
                 _ => own,
@@ -203,12 +204,12 @@ impl CopyPermissions {
     }
 
     /// The user and the group for a new file.
-    fn ids(&self, found: &Metadata) -> (u32, u32) {
-        self.owner.unwrap_or((found.uid(), found.gid()))
+    fn ids(&self, found: &Metadata) -> Owner {
+        self.owner.unwrap_or(Owner { user: found.uid(), group: found.gid() })
     }
 
     fn grant(&self, found: &Metadata, rights: &Rights, mode: u32) -> Grant {
-        let (user, group) = self.ids(found);
+        let Owner { user, group } = self.ids(found);
         Grant { user, rights: rights.for_group(group), mode, keeps_owners: self.keeps_owners }
     }
 }

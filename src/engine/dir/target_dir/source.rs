@@ -9,13 +9,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::error::retry::twice;
-use crate::io::{ENTER, READ, ROOT, Rights};
+use crate::io::{ENTER, Owner, READ, ROOT, Rights};
 use crate::segment::name::{is_harmless, is_replaced_with_log};
 
 #[derive(Debug)]
 pub(super) struct Source {
-    /// The user and the group.
-    pub(super) owner: (u32, u32),
+    pub(super) owner: Owner,
     /// The most that a directory of the copy may grant, and the most that a file may.
     pub(super) dir: Rights,
     pub(super) files: Rights,
@@ -31,10 +30,11 @@ impl Source {
     fn look_at(path: &Path, parent: &Path) -> Option<Source> {
         let found = fs::metadata(path).ok()?;
         let rights = Rights::of(path, &found).ok()?;
+        let owner = Owner::of(path, &found);
         let (mut new, above) = if found.is_dir() {
-            (Source::of_dir(path, &found, &rights)?, path.join(".."))
+            (Source::of_dir(path, owner, &rights)?, path.join(".."))
         } else if found.is_file() {
-            (Source::of_file(&found, &rights), fs::canonicalize(path).ok()?.parent()?.to_path_buf())
+            (Source::of_file(owner, &rights), fs::canonicalize(path).ok()?.parent()?.to_path_buf())
         } else {
             return None;
         };
@@ -47,22 +47,22 @@ impl Source {
         Some(new)
     }
 
-    fn of_dir(path: &Path, dir: &Metadata, rights: &Rights) -> Option<Source> {
+    fn of_dir(path: &Path, dir: Owner, rights: &Rights) -> Option<Source> {
         let mut files = files_in(path, is_replaced_with_log).ok()?;
         if files.is_empty() {
             // The source of an import has other names.
             files = files_in(path, |name| !is_harmless(name)).ok()?;
         }
         // A service may own its files but not their directory.
-        let mut owners = std::iter::once(dir).chain(files.iter().map(|file| &file.found));
-        let owner = owners.find(|it| it.uid() != ROOT).unwrap_or(dir);
-        let (dir, files) = (rights.for_group(owner.gid()), common_rights(&files, owner));
-        Some(Source { owner: (owner.uid(), owner.gid()), dir, files })
+        let mut owners = std::iter::once(dir).chain(files.iter().map(|file| file.owner));
+        let owner = owners.find(|it| it.user != ROOT).unwrap_or(dir);
+        let (dir, files) = (rights.for_group(owner.group), common_rights(&files, owner));
+        Some(Source { owner, dir, files })
     }
 
-    fn of_file(file: &Metadata, rights: &Rights) -> Source {
+    fn of_file(owner: Owner, rights: &Rights) -> Source {
         let files = rights.within(&rights.admitting(READ)).limited(0o666);
-        Source { owner: (file.uid(), file.gid()), dir: files.entering(), files }
+        Source { owner, dir: files.entering(), files }
     }
 
     /// For a copy in a new place. A list that it inherits there must not pass for that of its
@@ -89,7 +89,7 @@ impl Source {
 #[derive(Debug)]
 pub(super) struct ListedFile {
     pub(super) name: String,
-    pub(super) found: Metadata,
+    pub(super) owner: Owner,
     pub(super) rights: Rights,
 }
 
@@ -104,7 +104,7 @@ pub(super) fn files_in(dir: &Path, has: fn(&str) -> bool) -> io::Result<Vec<List
             && found.is_file()
             && let Ok(rights) = Rights::of(&entry.path(), &found)
         {
-            files.push(ListedFile { name, found, rights });
+            files.push(ListedFile { name, owner: Owner::of(&entry.path(), &found), rights });
         }
     }
     Ok(files)
@@ -113,18 +113,18 @@ pub(super) fn files_in(dir: &Path, has: fn(&str) -> bool) -> io::Result<Vec<List
 /// What all the files grant, for a file with the user and the group of `owner`.
 pub(super) fn common_rights<'a>(
     files: impl IntoIterator<Item = &'a ListedFile>,
-    owner: &Metadata,
+    owner: Owner,
 ) -> Rights {
-    let rights = |ListedFile { found, rights, .. }: &ListedFile| {
-        let rights = rights.for_group(owner.gid());
+    let rights = |file: &ListedFile| {
+        let rights = file.rights.for_group(owner.group);
         // The other files name this user, whose own file needs no such entry.
-        if rights.has_list() && ![owner.uid(), ROOT].contains(&found.uid()) {
-            return rights.with_user(found.uid().into(), 6);
+        if rights.has_list() && ![owner.user, ROOT].contains(&file.owner.user) {
+            return rights.with_user(file.owner.user.into(), 6);
         }
         rights
     };
     let all = files.into_iter().map(rights).reduce(|all, next| all.within(&next));
-    all.unwrap_or_else(|| Rights::of_mode(0o666, owner.gid())).limited(0o666)
+    all.unwrap_or_else(|| Rights::of_mode(0o666, owner.group)).limited(0o666)
 }
 
 /// `dir` and the directories above it, as far as this process may see them.

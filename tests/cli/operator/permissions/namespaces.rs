@@ -6,7 +6,7 @@ use support::rights::User::{Operator, Root, Service, Stranger};
 use super::users::{APPEND, WITHOUT_LISTS, begin, site, site_with_strace};
 use crate::command::{assert_exit, damage_the_middle, stderr};
 
-const WARNING: &str = "fewer users can open them";
+pub(super) const WARNING: &str = "fewer users can open them";
 
 /// Runs `script` as the service, and returns how often it has warned of narrower files.
 #[track_caller]
@@ -17,7 +17,7 @@ fn run_inside(site: &Site, script: &str) -> usize {
     stderr(&output).matches(WARNING).count()
 }
 
-fn site_with_namespaces(test: &str) -> Option<Site> {
+pub(super) fn site_with_namespaces(test: &str) -> Option<Site> {
     let site = site(test)?;
     if site.run(Service, 0o022, "unshare --user --map-current-user true").status.success() {
         return Some(site);
