@@ -278,14 +278,12 @@ impl Stream {
     ///
     /// # Errors
     ///
-    /// [`Error::NoStream`], and as [`append`](Self::append).
+    /// [`Error::NoStream`] if it does not exist. The deletion is recorded all the same, so that
+    /// `compact` also removes a stream that was emptied. Otherwise as [`append`](Self::append).
     pub fn delete(&self) -> Result<()> {
-        if self.exists()? {
-            return self.write_change(&Change::Delete).map(drop);
-        }
-        // A change in flight may be what has removed the stream, and a crash would undo it.
-        self.open.log.wait_until_at(self.open.log.appended_seq(), self.durability)?;
-        Err(self.no_stream())
+        let existed = self.exists()?;
+        self.write_change(&Change::Delete)?;
+        if existed { Ok(()) } else { Err(self.no_stream()) }
     }
 
     fn truncate(&self, change: &Change<'_>) -> Result<()> {
