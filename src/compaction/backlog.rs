@@ -14,6 +14,17 @@
 use crate::sync::plain::Mutex;
 use crate::{Segment, Seq};
 
+/// The first segment that a compaction must leave to a consumer, if there is one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Held(pub(super) Option<Seq>);
+
+impl Held {
+    /// Whether a consumer holds this segment or an earlier one.
+    pub(crate) fn contains(self, segment: &Segment) -> bool {
+        self.0.is_some_and(|held| segment.first_seq >= held)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Backlog(Mutex<State>);
 
@@ -40,11 +51,6 @@ impl Backlog {
         let mut state = self.0.lock();
         state.bytes = bytes;
         state.last_seq = last_seq;
-    }
-
-    /// Whether a consumer holds this segment or an earlier one.
-    pub(super) fn is_held(&self, segment: &Segment) -> bool {
-        self.held_from().is_some_and(|held| segment.first_seq >= held)
     }
 
     /// The bytes that count against the limit, given the first record and the size of each segment.

@@ -7,6 +7,7 @@
 //! | `scheduler` | when the thread compacts, and its backoff after a failure |
 //! | `space` | disk usage, the space limit, and the thresholds for compaction |
 //! | `backlog` | the garbage that consumers hold, and that for which no writer is throttled |
+//! | `extent` | how far a compaction may go beside consumers and readers |
 //! | `throttle` | the writers that wait for compaction |
 //! | `copies` | copies live records, and points their keys or streams to the copies |
 //! | `group` | which records are copied in one batch |
@@ -16,6 +17,7 @@
 mod backlog;
 mod compactor;
 mod copies;
+mod extent;
 mod group;
 mod removals;
 mod retired;
@@ -23,10 +25,12 @@ mod scheduler;
 mod space;
 mod throttle;
 
+pub(crate) use backlog::Held;
 pub(crate) use compactor::{Compactor, Mode, is_disk_full};
 #[cfg(test)]
 pub(crate) use copies::COPIES_BYTES;
 pub(crate) use copies::{Candidate, Copies, Locations};
+pub(crate) use extent::Caller;
 pub(crate) use group::GROUP_BYTES;
 pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;

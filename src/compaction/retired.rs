@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 use crate::sync::plain::Mutex;
 use crate::{Log, Result, Seq, Truncated};
@@ -20,6 +21,8 @@ pub(crate) struct Retired {
 struct Segments {
     /// No live record precedes this one.
     before: Seq,
+    /// When `before` last moved.
+    retired_at: Option<Instant>,
     /// The number of pins, by the value of `before` when they were created.
     pins: BTreeMap<Seq, usize>,
 }
@@ -38,6 +41,13 @@ impl Retired {
         let mut segments = self.segments.lock();
         assert!(segments.before <= seq, "segments are retired oldest first");
         segments.before = seq;
+        segments.retired_at = Some(Instant::now());
+    }
+
+    /// When the last segment was retired, if a pin keeps it.
+    pub(super) fn pinned_since(&self) -> Option<Instant> {
+        let segments = self.segments.lock();
+        if segments.needed_from() < segments.before { segments.retired_at } else { None }
     }
 
     /// Removes the retired segments that are not pinned.

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use crate::compaction::backlog::Backlog;
+use crate::compaction::backlog::{Backlog, Held};
 use crate::compaction::group::GROUP_BYTES;
 use crate::compaction::removals::Removals;
 use crate::compaction::retired::Retired;
@@ -156,23 +156,6 @@ impl Space {
         segments
     }
 
-    /// The segments that a compaction must retire to remove record `seq`, which is sealed first.
-    /// With `spares_held`, they end before the first that a consumer holds.
-    pub(crate) fn seal_through(&self, seq: Seq, spares_held: bool) -> Result<Vec<Segment>> {
-        let last_sealed = self.sealed_segments().last().and_then(|it| it.last_seq);
-        let is_sealed = seq < last_sealed.map_or(self.retired.before(), Seq::next);
-        let is_out_of_reach = spares_held && self.has_held();
-        if !is_sealed && !is_out_of_reach {
-            self.log.rotate()?;
-            if spares_held {
-                self.find_held();
-            }
-        }
-        let mut segments = self.sealed_segments();
-        segments.retain(|it| it.first_seq <= seq && !(spares_held && self.is_held(it)));
-        Ok(segments)
-    }
-
     /// The first record and the bytes on disk of each segment that is not retired, including queued
     /// writes.
     fn sizes(&self) -> Vec<(Seq, u64)> {
@@ -192,19 +175,19 @@ impl Space {
         self.sizes().iter().map(|(_, bytes)| bytes).sum()
     }
 
-    /// Like [`log_bytes`](Self::log_bytes), without the [held](Self::is_held) segments.
+    /// Like [`log_bytes`](Self::log_bytes), without the [held](Self::held) segments.
     pub(crate) fn released_bytes(&self) -> u64 {
         let held = self.backlog.held_from().unwrap_or(Seq::new(u64::MAX));
         self.sizes().iter().filter(|(first_seq, _)| *first_seq < held).map(|it| it.1).sum()
     }
 
-    /// Whether background compaction must leave this segment alone, as of the last look at the
+    /// The segments that background compaction must leave alone, as of the last look at the
     /// consumers.
-    pub(crate) fn is_held(&self, segment: &Segment) -> bool {
-        self.backlog.is_held(segment)
+    pub(crate) fn held(&self) -> Held {
+        Held(self.backlog.held_from())
     }
 
-    /// Whether any segment [is held](Self::is_held).
+    /// Whether any segment [is held](Self::held).
     pub(super) fn has_held(&self) -> bool {
         self.backlog.held_from().is_some()
     }
@@ -212,7 +195,12 @@ impl Space {
     /// Looks at the consumers, which can take a listing of the directory. Returns whether one holds
     /// a sealed segment.
     pub(crate) fn find_held(&self) -> bool {
-        let held = self.log.first_held_segment(self.retired.before());
+        self.find_held_from(self.retired.before())
+    }
+
+    fn find_held_from(&self, seq: Seq) -> bool {
+        // If the look fails, the removal still keeps what the consumers hold.
+        let held = self.log.first_held_segment(seq, false).unwrap_or(None);
         self.backlog.set_held_from(held);
         held.is_some()
     }
@@ -221,8 +209,7 @@ impl Space {
     /// only its cursor.
     pub(super) fn update_held(&self) {
         if let Some(held) = self.backlog.held_from() {
-            self.backlog
-                .set_held_from(self.log.first_held_segment(held.max(self.retired.before())));
+            self.find_held_from(held.max(self.retired.before()));
         }
     }
 
@@ -348,11 +335,21 @@ impl Space {
         *self.refused_at.lock() = Some(self.log.appended_seq());
     }
 
+    /// Whether the log has not grown since it refused a write.
+    fn is_refusing(&self) -> bool {
+        let refused_at = *self.refused_at.lock();
+        refused_at.is_some_and(|seq| seq == self.log.appended_seq())
+    }
+
+    /// Whether writes are refused, or soon will be.
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.is_refusing() || self.log.lacks_disk_space()
+    }
+
     /// Calls [`Retired::unblock`] if the log has not grown since it refused a write. With nothing
     /// left to copy, no compaction finds the disk full, and writes would be refused forever.
     pub(super) fn unblock_writes(&self) {
-        let refused_at = *self.refused_at.lock();
-        if refused_at.is_some_and(|seq| seq == self.log.appended_seq()) {
+        if self.is_refusing() {
             self.retired.unblock();
         }
     }

@@ -9,6 +9,7 @@ use crate::engine::consumer::hold::Intent;
 use crate::engine::options::Durability;
 use crate::engine::read::tail::Span;
 use crate::error::Result;
+use crate::segment::name::is_evidence;
 use crate::seq::Seq;
 
 impl Log {
@@ -27,16 +28,31 @@ impl Log {
     }
 
     /// The first record of the oldest sealed segment from `seq` on that a consumer holds. One that
-    /// is over its limit with its whole lag holds none. `None` also if that cannot be found out.
-    pub(crate) fn first_held_segment(&self, seq: Seq) -> Option<Seq> {
+    /// is over its limit with its whole lag holds none, unless it is open and `spares_open` is set.
+    pub(crate) fn first_held_segment(&self, seq: Seq, spares_open: bool) -> Result<Option<Seq>> {
         let end = Seq::new(u64::MAX);
         let mut spans = self.sealed_before(end);
         spans.retain(|span| span.first_seq >= seq);
         let sealed = spans.len();
-        let rest = spans.last()?.last_seq.next();
-        spans.push(Span { first_seq: rest, last_seq: end, bytes: 0 });
-        let released = self.consumers().released(&spans, Intent::Estimate).ok()?.segments;
-        spans[..sealed].get(released).map(|span| span.first_seq)
+        let Some(last) = spans.last() else { return Ok(None) };
+        spans.push(Span { first_seq: last.last_seq.next(), last_seq: end, bytes: 0 });
+        let intent = if spares_open { Intent::Compact } else { Intent::Estimate };
+        let released = self.consumers().released(&spans, intent)?.segments;
+        Ok(spans[..sealed].get(released).map(|span| span.first_seq))
+    }
+
+    /// Whether the directory has a file with records that only its owner removes.
+    pub(crate) fn has_evidence(&self) -> Result<bool> {
+        let shard = self.options().shard;
+        Ok(self.inner.storage.list()?.iter().any(|name| is_evidence(shard, name)))
+    }
+
+    /// Whether the log is on a simulated disk, where no other thread can end a wait.
+    pub(crate) fn is_simulated(&self) -> bool {
+        cfg_select! {
+            any(test, feature = "sim") => self.inner.stepped.is_some(),
+            _ => false,
+        }
     }
 
     /// Removes the records of freed segments from the files that were recycled: those in the pool,

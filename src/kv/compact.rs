@@ -31,7 +31,9 @@ mod damage;
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally};
+use crate::compaction::{
+    Caller, Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally,
+};
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
 use crate::kv::index::{KeyHash, Newest};
@@ -53,12 +55,22 @@ pub struct Compacted {
     /// The size of those segments. Segments that a snapshot pins are removed when it is dropped,
     /// and are not counted.
     pub freed_bytes: u64,
+    /// Whether the store's directory may still have records that were deleted or overwritten before
+    /// the call. If a consumer or a snapshot holds them, compact again once it no longer does.
+    ///
+    /// It is also true while the directory has a file that is kept as
+    /// [evidence](crate::manual::retention#deleted-data), such as `torn-*`, whatever that contains.
+    /// `compact` never deletes those, so only their removal clears the flag.
+    pub deleted_remain: bool,
 }
 
 impl From<Truncated> for Compacted {
     fn from(freed: Truncated) -> Compacted {
-        let copied = CopyStats::default();
-        Compacted { copied, freed_segments: freed.segments, freed_bytes: freed.bytes }
+        Compacted {
+            freed_segments: freed.segments,
+            freed_bytes: freed.bytes,
+            ..Compacted::default()
+        }
     }
 }
 
@@ -69,6 +81,7 @@ impl AddAssign for Compacted {
         self.copied.bytes += other.copied.bytes;
         self.freed_segments += other.freed_segments;
         self.freed_bytes += other.freed_bytes;
+        self.deleted_remain |= other.deleted_remain;
     }
 }
 
@@ -94,37 +107,50 @@ pub(crate) struct Original {
 }
 
 impl Store {
+    /// Removes all dead records, and reports whether any remain.
+    pub(crate) fn compact_all(&self) -> Result<Compacted> {
+        let done = self.compact(Goal::ALL_GARBAGE)?;
+        Ok(Compacted { deleted_remain: done.deleted_remain || self.log.has_evidence()?, ..done })
+    }
+
     /// Compacts as far as the [`CompactionPlan`] says.
     pub(crate) fn compact(&self, goal: Goal) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        self.space.compaction(|| self.compact_as_planned(goal))
+        let done = self.space.compaction(|| self.compact_as_planned(goal))?;
+        // The plan does not look into segments that are retired and still held.
+        let is_held = self.log.first_seq() < self.retired.before();
+        Ok(Compacted { deleted_remain: done.deleted_remain || is_held, ..done })
     }
 
     fn compact_as_planned(&self, goal: Goal) -> Result<Compacted> {
         self.check_open()?;
         self.write_gate.catch_up(&self.log)?;
         let mut done = Compacted::from(self.retired.free()?);
-        let Some(plan) = CompactionPlan::of(self, goal) else {
-            if goal.is_thorough {
-                // `DataWal::compact` promises a sync even if there is nothing to compact.
-                self.log.flush()?;
+        let plan = CompactionPlan::of(self, goal)?;
+        if let Some(last_seq) = plan.last_seq {
+            let stuck_at = self.stuck.lock().at;
+            if let Some(stuck_at) = stuck_at {
+                // Get past the damage first: until then, sealing another segment frees nothing.
+                self.compact_up_to(stuck_at, &plan, &mut done)?;
             }
-            return Ok(done);
-        };
-        let stuck_at = self.stuck.lock().at;
-        if let Some(stuck_at) = stuck_at {
-            // Get past the damage first: until then, sealing another segment frees nothing.
-            self.compact_up_to(stuck_at, &plan, &mut done)?;
+            self.compact_up_to(last_seq, &plan, &mut done)?;
         }
-        self.compact_up_to(plan.last_seq, &plan, &mut done)?;
+        if goal.is_thorough {
+            // `DataWal::compact` promises a sync even if it compacts nothing.
+            self.log.flush()?;
+        }
+        done.deleted_remain = plan.last_with_dead.is_some_and(|it| it >= self.retired.before());
         Ok(done)
     }
 
-    /// Compacts the segments that begin at or before `seq`.
+    /// Compacts the segments that begin at or before `seq`, until a consumer or a reader stops it.
     fn compact_up_to(&self, seq: Seq, plan: &CompactionPlan, done: &mut Compacted) -> Result<()> {
-        let segments = self.space.seal_through(seq, plan.spares_held)?;
+        if !self.space.may_continue(plan.caller)? {
+            return Ok(());
+        }
+        let segments = self.space.seal_through(seq, plan.caller)?;
         // After listing the segments, so that no pending record is in one of them.
         self.wait_for_writers();
         let mut rest = &segments[..];
@@ -133,6 +159,9 @@ impl Store {
             let compacted = self.compact_run(&rest[..len], done);
             self.stuck.lock().at = compacted.is_err().then_some(first.first_seq);
             rest = &rest[compacted?..];
+            if !self.space.may_continue(plan.caller)? {
+                break;
+            }
         }
         Ok(())
     }
@@ -325,7 +354,7 @@ impl Compact for Store {
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
         let garbage_percent = Some(self.space.garbage_percent(pressure));
         let is_thorough = pressure >= Pressure::DiskFull;
-        self.compact(Goal { garbage_percent, is_thorough, spares_held: true }).map(drop)
+        self.compact(Goal { garbage_percent, is_thorough, caller: Caller::Compactor }).map(drop)
     }
 }
 

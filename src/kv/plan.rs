@@ -5,9 +5,9 @@
 
 use std::collections::HashMap;
 
-use crate::compaction::GROUP_BYTES;
+use crate::compaction::{Caller, GROUP_BYTES};
 use crate::kv::store::Store;
-use crate::{Segment, Seq};
+use crate::{Result, Segment, Seq};
 
 /// The least that is assumed for the overhead of a batch: its header and padding.
 const BATCH_EXTRA_BYTES_MIN: u64 = 4 << 10;
@@ -21,21 +21,22 @@ pub(crate) struct Goal {
     pub(crate) garbage_percent: Option<u8>,
     /// Those that have any dead record or are mostly padding.
     pub(crate) is_thorough: bool,
-    /// But none that a consumer holds.
-    pub(crate) spares_held: bool,
+    /// But none that this caller must leave to a consumer.
+    pub(crate) caller: Caller,
 }
 
 impl Goal {
     pub(crate) const ALL_GARBAGE: Goal =
-        Goal { garbage_percent: None, is_thorough: true, spares_held: false };
+        Goal { garbage_percent: None, is_thorough: true, caller: Caller::Program };
 }
 
 #[derive(Debug)]
 pub(crate) struct CompactionPlan {
-    /// The last record of the last segment that is worth compacting.
-    pub(crate) last_seq: Seq,
-    /// See [`Goal::spares_held`].
-    pub(crate) spares_held: bool,
+    /// The last record of the last segment that is worth compacting, if any is.
+    pub(crate) last_seq: Option<Seq>,
+    /// The first record of the last segment with a dead record, even if a consumer holds it.
+    pub(crate) last_with_dead: Option<Seq>,
+    pub(crate) caller: Caller,
     live: HashMap<Seq, Live>,
 }
 
@@ -47,8 +48,7 @@ struct Live {
 }
 
 impl CompactionPlan {
-    /// Returns `None` if no segment is worth compacting.
-    pub(crate) fn of(store: &Store, goal: Goal) -> Option<CompactionPlan> {
+    pub(crate) fn of(store: &Store, goal: Goal) -> Result<CompactionPlan> {
         let segments = store.space.segments();
         let appended = store.log.appended_seq();
         let mut live: Vec<(Seq, Live)> =
@@ -67,11 +67,20 @@ impl CompactionPlan {
         let first_seq = store.log.first_seq();
         let is_padding =
             mostly_padding(&segments, &live, store.space.padded(BATCH_EXTRA_BYTES_MIN));
+        // A segment that is being sealed has no last record yet. If all later ones counted as its
+        // own, they would look dead, and a second call would copy the copies of the first.
+        let last_seq = |segment: &Segment| {
+            let next =
+                segments.get(segments.partition_point(|it| it.first_seq <= segment.first_seq));
+            segment.last_seq.or(next.map(|it| it.first_seq.prev())).unwrap_or(appended)
+        };
+        let records = |segment: &Segment| {
+            last_seq(segment).next().get().saturating_sub(segment.first_seq.max(first_seq).get())
+        };
+        let has_dead = |segment: &Segment| live[&segment.first_seq].records < records(segment);
+        let held = store.space.held_for(goal.caller)?;
         let is_worth = |&(at, segment): &(usize, &Segment)| {
             let live = live.get(&segment.first_seq).copied().unwrap_or_default();
-            let last_seq = segment.last_seq.unwrap_or(appended);
-            let first_seq = segment.first_seq.max(first_seq);
-            let records = last_seq.next().get().saturating_sub(first_seq.get());
             let bytes = store.space.padded(segment.bytes);
             let garbage = bytes.saturating_sub(live.bytes);
             let is_above = |percent| garbage > 0 && garbage * 100 >= bytes * u64::from(percent);
@@ -81,14 +90,18 @@ impl CompactionPlan {
                 && segments[at - 1].last_seq.is_some()
                 && store.space.padded(segments[at - 1].bytes + segment.bytes)
                     == store.space.padded(1);
-            let has_garbage = live.records < records || is_padding[at] || shares_a_block;
-            records > 0
-                && !(goal.spares_held && store.space.is_held(segment))
+            let has_garbage = has_dead(segment) || is_padding[at] || shares_a_block;
+            records(segment) > 0
+                && !held.contains(segment)
                 && (goal.garbage_percent.is_some_and(is_above) || goal.is_thorough && has_garbage)
         };
-        let (_, last) = segments.iter().enumerate().rfind(is_worth)?;
-        let last_seq = last.last_seq.unwrap_or(appended);
-        Some(CompactionPlan { last_seq, spares_held: goal.spares_held, live })
+        let last = segments.iter().enumerate().rfind(is_worth);
+        Ok(CompactionPlan {
+            last_seq: last.map(|(_, segment)| last_seq(segment)),
+            last_with_dead: segments.iter().rfind(|it| has_dead(it)).map(|it| it.first_seq),
+            caller: goal.caller,
+            live,
+        })
     }
 
     pub(crate) fn live_bytes(&self, segment: &Segment) -> u64 {

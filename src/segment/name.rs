@@ -263,6 +263,16 @@ fn parse_damaged(shard: ShardId, name: &str) -> Option<(u64, u32)> {
     Some((parse_number(segment)?, count.parse().ok()?))
 }
 
+/// Whether `name` is a file or a subdirectory in which a recovery, a repair or a replacement has
+/// left records of this shard outside the log.
+pub(crate) fn is_evidence(shard: ShardId, name: &str) -> bool {
+    is_torn(shard, name)
+        || LostName::parse(shard, name).is_some()
+        || parse_damaged(shard, name).is_some()
+        || is_aside(name)
+        || is_replacement(name)
+}
+
 /// The temporary name of a new lost file or torn tail.
 pub(crate) fn lost_temp_name(shard: ShardId) -> String {
     format!("{}lost.tmp", prefix(shard))

@@ -25,7 +25,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally};
+use crate::compaction::{
+    Caller, Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally,
+};
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::record::mark_as_copy;
 use crate::streams::shared::{Shared, StreamCell};
@@ -54,8 +56,12 @@ pub struct Compacted {
     pub freed_segments: u64,
     /// The size of those segments.
     pub freed_bytes: u64,
-    /// Whether the log's files may still have records of a deleted stream, because a consumer or
-    /// [`Entries`](crate::streams::Entries) hold them. Compact again once they no longer do.
+    /// Whether the log's directory may still have records of a deleted stream. If a consumer or
+    /// [`Entries`](crate::streams::Entries) hold them, compact again once they no longer do.
+    ///
+    /// It is also true while the directory has a file that is kept as
+    /// [evidence](crate::manual::retention#deleted-data), such as `torn-*`, whatever that contains.
+    /// `compact` never deletes those, so only their removal clears the flag.
     pub deleted_remain: bool,
 }
 
@@ -76,7 +82,7 @@ pub(crate) struct Found {
 impl Shared {
     /// Compacts the segments that are worth it, and removes the records of deleted streams.
     pub(crate) fn compact(&self) -> Result<Compacted> {
-        let done = self.compact_once(Pressure::DiskFull, false)?;
+        let done = self.compact_once(Pressure::DiskFull, Caller::Program)?;
         // A freed segment lives on if its file was recycled, also by an earlier compaction.
         let first_seq = self.log.first_seq();
         let is_freed = |segment: &Seq| *segment < first_seq;
@@ -84,43 +90,59 @@ impl Shared {
             self.log.remove_recycled()?;
             self.accounts.lock().deletions.retain(|segment| !is_freed(segment));
         }
-        Ok(Compacted { deleted_remain: !self.accounts.lock().deletions.is_empty(), ..done })
+        let is_in_log = !self.accounts.lock().deletions.is_empty();
+        Ok(Compacted { deleted_remain: is_in_log || self.log.has_evidence()?, ..done })
     }
 
-    /// Only one thread compacts at a time. Background compaction copies nothing out of segments
-    /// that a consumer holds, and treats deleted streams like any garbage.
-    fn compact_once(&self, pressure: Pressure, is_background: bool) -> Result<Compacted> {
+    /// Only one thread compacts at a time. The compactor treats deleted streams like any garbage.
+    fn compact_once(&self, pressure: Pressure, caller: Caller) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        self.space.compaction(|| self.compact_for(pressure, is_background))
+        self.space.compaction(|| self.compact_for(pressure, caller))
     }
 
-    fn compact_for(&self, pressure: Pressure, is_background: bool) -> Result<Compacted> {
+    fn compact_for(&self, pressure: Pressure, caller: Caller) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
+        if !self.space.may_continue(caller)? {
+            return Ok(done);
+        }
         // An open forgets which segments were retired. Those that a consumer holds would count as
         // a gain that is worth copying all live records again, and it would then hold those too.
         let usage = self.sealed_usage();
-        let dead: Vec<Segment> = usage.iter().take_while(|it| it.1 == 0).map(|it| it.0).collect();
-        if !dead.is_empty() && self.log.consumers().exist()? {
-            self.compact_segments(&dead, &mut done)?;
+        let mut dead: Vec<_> = usage.iter().take_while(|it| it.1 == 0).map(|it| it.0).collect();
+        if caller == Caller::Program {
+            // Their removal would give up an open consumer that is over its limits.
+            let held = self.space.held_for(caller)?;
+            dead.retain(|segment| !held.contains(segment));
+        }
+        if !dead.is_empty()
+            && self.log.consumers().exist()?
+            && !self.compact_segments(&dead, caller, &mut done)?
+        {
+            return Ok(done);
         }
         // A pass that cannot be whole would not get the space of truncations back.
-        let is_whole =
-            self.needs_whole_pass(pressure) && !(is_background && self.space.find_held());
+        let is_whole = self.needs_whole_pass(pressure) && !self.space.find_held();
         let appended = self.log.appended_seq();
-        let mut segments = match is_whole {
-            true => self.space.seal_through(appended, false)?,
-            false => self.worth_compacting(pressure, is_background),
+        let mut segments = if is_whole {
+            self.log.rotate()?;
+            self.space.sealed_segments()
+        } else {
+            // Listed first, so that none is sealed after the look at the consumers.
+            let usage = self.sealed_usage();
+            self.worth_among(usage, pressure, self.space.held_for(caller)?)
         };
-        if !is_background {
+        if caller == Caller::Program {
             segments = max_by_key(segments, self.through_deletions()?, Vec::len);
         }
         while !segments.is_empty() {
             let count = self.scan_len(&segments);
             let rest = segments.split_off(count);
-            self.compact_segments(&segments, &mut done)?;
+            if !self.compact_segments(&segments, caller, &mut done)? {
+                return Ok(done);
+            }
             segments = rest;
         }
         if is_whole {
@@ -152,7 +174,13 @@ impl Shared {
         segments.iter().take_while(fits).count().max(1)
     }
 
-    fn compact_segments(&self, mut segments: &[Segment], done: &mut Compacted) -> Result<()> {
+    /// Returns false if a reader has stopped the compaction.
+    fn compact_segments(
+        &self,
+        mut segments: &[Segment],
+        caller: Caller,
+        done: &mut Compacted,
+    ) -> Result<bool> {
         let first = segments.first().expect("a scan covers at least one segment");
         let last = segments[segments.len() - 1];
         // Sealed segments get no new records, so this list cannot miss one.
@@ -168,9 +196,12 @@ impl Shared {
             let intact = run.partition_point(|it| stuck_at.is_none_or(|at| it.first_seq < at));
             self.retire(&run[..intact], pace, done)?;
             self.require_none(damaged)?;
+            if !self.space.may_continue(caller)? {
+                return Ok(false);
+            }
             segments = rest;
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Copies and relocates the live records (steps 1 and 2). Returns those that are damaged.
@@ -305,16 +336,16 @@ impl Compact for Shared {
 
     fn is_due(&self, pressure: Pressure) -> bool {
         self.needs_whole_pass(pressure)
-            || !self.worth_compacting(pressure, true).is_empty()
+            || self.is_worth_compacting(pressure)
             || pressure >= Pressure::DiskFull && self.is_worth_sealing(pressure, |_| 0)
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
-        if pressure >= Pressure::DiskFull && self.worth_compacting(pressure, true).is_empty() {
+        if pressure >= Pressure::DiskFull && !self.is_worth_compacting(pressure) {
             self.seal_if_worthwhile(pressure)?;
             self.space.find_held();
         }
-        self.compact_once(pressure, true).map(drop)
+        self.compact_once(pressure, Caller::Compactor).map(drop)
     }
 
     fn on_pause(&self) {

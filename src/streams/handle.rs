@@ -179,9 +179,13 @@ impl Streams {
     /// compaction](crate::streams#disk-space) waits for half, unless disk space is short. Live
     /// records are copied forward, into emergency segments if the disk is full.
     ///
-    /// It also removes the records of deleted streams from every file of the log, unless they are
-    /// [still held](Compacted::deleted_remain). For that it copies, once, all live records up to
-    /// the segment with the last deletion.
+    /// It also removes the records of deleted streams from every file of the log, and reports
+    /// whether [any remain](Compacted::deleted_remain). A log frees only its oldest segments, so
+    /// **each call after a deletion can copy all live records**. Call it when records must go. A
+    /// service need not call it on a timer, because background compaction bounds the log's size.
+    ///
+    /// It [stops early](crate::manual::retention#calling-compact) at a consumer, and beside
+    /// unfinished [`Entries`](crate::streams::Entries), for which it waits up to a second.
     ///
     /// A crash at any moment leaves the same streams.
     ///

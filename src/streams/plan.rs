@@ -12,7 +12,7 @@
 
 use std::sync::Arc;
 
-use crate::compaction::Pressure;
+use crate::compaction::{Caller, Held, Pressure};
 use crate::streams::live::BySegment;
 use crate::streams::shared::Shared;
 use crate::streams::write::Write;
@@ -22,12 +22,20 @@ use crate::{Result, Segment, Seq};
 type Usage = Vec<(Segment, u64)>;
 
 impl Shared {
-    /// The sealed segments that are worth compacting, oldest first. With `spares_held`, they end
-    /// before the first that a consumer holds.
-    pub(crate) fn worth_compacting(&self, pressure: Pressure, spares_held: bool) -> Vec<Segment> {
-        let mut usage = self.sealed_usage();
-        usage.retain(|(segment, _)| !(spares_held && self.space.is_held(segment)));
+    /// The segments of `usage` that are worth compacting and are not `held`, oldest first.
+    pub(crate) fn worth_among(
+        &self,
+        mut usage: Usage,
+        pressure: Pressure,
+        held: Held,
+    ) -> Vec<Segment> {
+        usage.retain(|(segment, _)| !held.contains(segment));
         usage[..self.prefix_len(&usage, pressure)].iter().map(|(segment, _)| *segment).collect()
+    }
+
+    /// Whether any sealed segment is worth a background compaction.
+    pub(crate) fn is_worth_compacting(&self, pressure: Pressure) -> bool {
+        !self.worth_among(self.sealed_usage(), pressure, self.space.held()).is_empty()
     }
 
     /// The segments up to the last deletion that no consumer holds. A deletion follows every record
@@ -35,8 +43,7 @@ impl Shared {
     pub(crate) fn through_deletions(&self) -> Result<Vec<Segment>> {
         let deletions = self.accounts.lock().deletions.clone();
         let Some(&newest) = deletions.last() else { return Ok(Vec::new()) };
-        self.space.find_held();
-        let mut segments = self.space.seal_through(newest, true)?;
+        let mut segments = self.space.seal_through(newest, Caller::Program)?;
         let last = segments.iter().rposition(|it| deletions.contains(&it.first_seq));
         segments.truncate(last.map_or(0, |at| at + 1));
         Ok(segments)
@@ -73,7 +80,7 @@ impl Shared {
         live_in: impl Fn(Seq) -> u64,
     ) -> bool {
         let mut usage = self.sealed_usage();
-        if usage.last().is_some_and(|(segment, _)| self.space.is_held(segment)) {
+        if usage.last().is_some_and(|(segment, _)| self.space.held().contains(segment)) {
             return false;
         }
         let sealed = usage.len();

@@ -10,6 +10,8 @@ use ringwal::streams::Streams;
 use ringwal::{ConsumerOptions, Consumers, Error, Log, SimDisk};
 use support::catch_up;
 
+mod explicit;
+
 const RECORDS: u8 = 24;
 /// In smaller segments, the padding of the copies would be worth another compaction.
 const SEGMENT_BYTES: u64 = 256 << 10;
@@ -169,7 +171,7 @@ fn a_consumer_outlasts_two_compactions_with_the_limit_that_the_manual_gives() {
     const RECORD: u64 = 20_000;
     let (live, written) = (60 * RECORD, 120 * RECORD);
     for is_store in [true, false] {
-        for (limit, is_lost) in [(written + 2 * live, false), (written, true)] {
+        for (limit, is_lost) in [(written + 2 * live, false), (written * 3 / 4, true)] {
             let log = Compacting::open(&disk(), is_store);
             for nth in 0..60 {
                 log.write(0, nth, RECORD);

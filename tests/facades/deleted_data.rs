@@ -1,9 +1,12 @@
 //! Where deleted data can still be read, as the manual's section "Deleted data" says.
 
+use std::assert_matches;
+use std::fs;
 use std::path::Path;
 
 use ringwal::kv::DataWal;
 use ringwal::streams::{Compacted, StreamBatch, Streams};
+use ringwal::{ConsumerOptions, Error};
 
 /// The names of the files that contain `text`.
 fn files_with(dir: &Path, text: &str) -> Vec<String> {
@@ -21,10 +24,10 @@ fn a_deleted_key_and_its_value_stay_until_compact_and_a_consumer_release_them() 
     store.put("other", "stays").unwrap();
     store.put("secret key", "secret value").unwrap();
     store.delete("secret key").unwrap();
-    store.compact().unwrap();
+    assert!(store.compact().unwrap().deleted_remain);
     assert!(!files_with(dir.path(), "secret value").is_empty());
     store.consumers().remove("audit").unwrap();
-    store.compact().unwrap();
+    assert!(!store.compact().unwrap().deleted_remain);
     assert_eq!(files_with(dir.path(), "secret"), [""; 0]);
 }
 
@@ -38,6 +41,20 @@ fn large_streams(dir: &Path) -> Streams {
         batch.append("large", vec![7; support::sixteen_units() as usize / 32]).unwrap();
     }
     streams.write(&batch).unwrap();
+    streams
+}
+
+fn small_segments(dir: &Path) -> Streams {
+    Streams::builder(dir).segment_bytes(support::sixteen_units()).open().unwrap()
+}
+
+/// Streams with one live record in each of four segments.
+fn four_segments(dir: &Path) -> Streams {
+    let streams = small_segments(dir);
+    let record = vec![7; support::sixteen_units() as usize * 29 / 32];
+    for _ in 0..4 {
+        streams.stream("large").unwrap().append(&record).unwrap();
+    }
     streams
 }
 
@@ -113,6 +130,92 @@ fn compact_reports_a_deleted_stream_that_an_iterator_holds_and_does_not_copy_aga
     drop(entries);
     assert_eq!(compact(&streams), (0, false));
     assert_eq!(files_with(dir.path(), "secret"), [""; 0]);
+}
+
+#[test]
+fn compact_finds_out_whether_a_consumer_over_its_limit_is_open() {
+    let dir = tempfile::tempdir().unwrap();
+    let streams = large_streams(dir.path());
+    // As in another process, nothing but the files connects it to the writer.
+    let consumers = ringwal::Log::builder(dir.path()).consumers();
+    let consumer = consumers.open_with("mirror", ConsumerOptions::new().lag_bytes_max(Some(1)));
+    write_and_delete(&streams, "secret");
+    assert_eq!(compact(&streams), (0, true));
+    drop(consumer.unwrap());
+    assert_eq!(compact(&streams), (LIVE_RECORDS, false));
+}
+
+/// A call waits only so long for a read, so one that this thread's pause has cut short is repeated.
+#[test]
+fn one_call_erases_beside_short_reads_that_overlap() {
+    let dir = tempfile::tempdir().unwrap();
+    let streams = four_segments(dir.path());
+    let large = streams.stream("large").unwrap();
+    support::poll_until(|| {
+        write_and_delete(&streams, "secret");
+        let mut reader = large.entries(..).unwrap();
+        std::thread::scope(|scope| {
+            let erasure = scope.spawn(|| compact(&streams));
+            support::poll_until(|| {
+                drop(std::mem::replace(&mut reader, large.entries(..).unwrap()));
+                erasure.is_finished()
+            });
+            erasure.join().unwrap() == (4, false)
+        })
+    });
+    assert_eq!(files_with(dir.path(), "secret"), [""; 0]);
+}
+
+#[test]
+fn deleting_a_stream_that_was_emptied_erases_it_also_after_a_restart() {
+    for restarts in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut streams = four_segments(dir.path());
+        let emptied = streams.stream("secret name").unwrap();
+        emptied.append("secret record").unwrap();
+        emptied.truncate_after(None).unwrap();
+        assert_matches!(emptied.delete(), Err(Error::NoStream { .. }));
+        if restarts {
+            streams.close().unwrap();
+            streams = small_segments(dir.path());
+        }
+        assert_eq!(compact(&streams), (4, false));
+        assert_eq!(files_with(dir.path(), "secret"), [""; 0]);
+    }
+}
+
+#[test]
+fn deleted_records_remain_until_the_files_that_are_kept_as_evidence_are_removed() {
+    let number = "00000000000000000001";
+    let evidence = [
+        format!("torn-{number}-{number}.bin"),
+        format!("lost-{number}-{number}-000.bin"),
+        format!("lost-{number}-{number}-000.seen"),
+        format!("damaged-{number}-000.bin"),
+        format!("replaced-1/wal-{number}.seg"),
+        format!("replacement.1.partial/wal-{number}.seg"),
+    ];
+    let parent = tempfile::tempdir().unwrap();
+    let streams = Streams::open(parent.path().join("streams")).unwrap();
+    let store = DataWal::open(parent.path().join("store")).unwrap();
+    let remain = || [compact(&streams).1, store.compact().unwrap().deleted_remain];
+    write_and_delete(&streams, "secret");
+    for name in evidence {
+        let paths = [streams.dir(), store.dir()].map(|dir| dir.join(&name));
+        for path in &paths {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "secret").unwrap();
+        }
+        // The second call knows of no deletion, as after a restart.
+        assert_eq!([remain(), remain()], [[true; 2]; 2], "{name}");
+        for path in &paths {
+            fs::remove_file(path).unwrap();
+            if name.contains('/') {
+                fs::remove_dir(path.parent().unwrap()).unwrap();
+            }
+        }
+        assert_eq!(remain(), [false; 2], "{name}");
+    }
 }
 
 /// The longer the log runs after the first compaction, the further a recycled file gets: into the

@@ -63,7 +63,6 @@ fn each_bad_request_has_an_error_of_its_own_and_changes_nothing() {
     );
     let other = streams.stream("other").unwrap();
     assert!(matches!(other.read(0), Err(Error::NoStream { .. })));
-    assert!(matches!(other.delete(), Err(Error::NoStream { .. })));
     for (stream, last) in [(&other, None), (&stream, Some(4))] {
         stream.truncate_after(last).unwrap();
         stream.truncate_before(0).unwrap();
@@ -267,7 +266,8 @@ mod on_a_simulated_disk {
             support::rounds().take_while(|&nth| stream(nth).append([7; 700]).is_ok()).count();
         let entries = stream(1).entries(..).unwrap();
         stream(0).delete().unwrap();
-        assert!(matches!(streams.compact(), Err(Error::NoSpace { .. })));
+        let stopped = streams.compact().unwrap();
+        assert!(stopped.deleted_remain && stopped.freed_segments == 0, "{stopped:?}");
         assert_eq!(entries.filter(Result::is_ok).count(), count / 2);
         stream(1).truncate_before(1).unwrap();
         streams.compact().unwrap();

@@ -11,9 +11,13 @@ use crate::seeds;
 use crate::steps::{cut_during_open, is_a_past_state, perhaps_fail};
 use support::stream_model::{Act, Change, Model, apply, batch_of, change, contents};
 
+mod erasures;
+
+const SEGMENT_BYTES: u64 = 4096;
+
 fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
     // Without a cache, reads go to the disk.
-    let builder = Streams::builder("sim").segment_bytes(4096).cache_bytes(0);
+    let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES).cache_bytes(0);
     builder.open_sim(disk)
 }
 

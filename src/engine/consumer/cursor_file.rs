@@ -28,7 +28,7 @@ use crate::format::{
     CURSOR_BYTES, CURSOR_SLOT_BYTES, CURSOR_SLOT_DISTANCE, CURSOR_VERSION, Cursor, CursorError,
     is_consumer_name,
 };
-use crate::io::{Access, LockGuard, Storage, StorageFile, Uncached, ballast};
+use crate::io::{Access, Beacon, LockGuard, Storage, StorageFile, Uncached, ballast};
 use crate::segment::name::ConsumerFile;
 use crate::shard::ShardId;
 
@@ -230,6 +230,16 @@ impl CursorDir {
     pub(super) fn is_locked(&self, name: &str) -> bool {
         let locked = self.open_to_own(name).and_then(|(file, _)| file.lock());
         matches!(locked, Err(Error::Locked { .. }))
+    }
+
+    /// Whether the consumer is open, or that cannot be found out. Only where no beacon tells, this
+    /// takes the consumer's lock for a moment, which refuses an owner that starts just then.
+    pub(super) fn may_be_open(&self, name: &str) -> bool {
+        match Beacon::of(&*self.storage, &self.kind.name(self.shard, name)) {
+            Ok(Beacon::Lit(_)) => true,
+            Ok(Beacon::Dark) => false,
+            Ok(Beacon::Unknown) | Err(_) => self.lock(name, false).is_err(),
+        }
     }
 
     /// Locks a valid name, whether or not a consumer has it.

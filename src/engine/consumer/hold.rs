@@ -23,6 +23,8 @@ const CONSUMER_TRIES_MAX: u32 = 2000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Intent {
     Estimate,
+    /// Like `Estimate`, for a call of `compact`. A consumer that is open has no limits.
+    Compact,
     /// The answer must still hold after a power loss (C3).
     Free,
     /// Like `Free`, for a store or streams that a full disk has stopped. The whole lag counts.
@@ -127,9 +129,10 @@ fn released_by(
             continue;
         };
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
+        let is_spared = || intent == Intent::Compact && consumed.dir.may_be_open(name);
         let kept = match is_unlimited {
             true => Some(view.last_released(cursor)),
-            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, counted)?,
+            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, counted, is_spared)?,
         };
         if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
@@ -139,7 +142,7 @@ fn released_by(
     let last_freed = oldest[..released.segments].last().map_or(Seq::NONE, |span| span.last_seq);
     for (name, cursor, kept) in relied_on {
         assert!(last_freed <= kept, "C2: no record that a consumer holds is released");
-        if intent != Intent::Estimate
+        if matches!(intent, Intent::Free | Intent::Unblock)
             && released.segments > 0
             && consumed.dir.sync(name, cursor).is_err()
         {
@@ -203,14 +206,20 @@ pub(super) fn known_allowance(_: &View, _: Seq, _: &[Span]) -> Option<(Seq, u64)
     None
 }
 
-/// The record after which the consumer holds all others; `None` if it is lost or over a limit.
-fn holds_after(cursor: &Cursor, view: &View, counted: Seq) -> Result<Option<Seq>> {
+/// The record after which the consumer holds all others; `None` if it is lost, or if it is over a
+/// limit and not spared.
+fn holds_after(
+    cursor: &Cursor,
+    view: &View,
+    counted: Seq,
+    is_spared: impl Fn() -> bool,
+) -> Result<Option<Seq>> {
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
     if is_lost {
         return Ok(None);
     }
     let kept = view.last_released(cursor);
-    let is_over = view.is_over_limit(cursor, kept, counted)?;
+    let is_over = view.is_over_limit(cursor, kept, counted)? && !is_spared();
     Ok((!is_over).then_some(kept))
 }
 

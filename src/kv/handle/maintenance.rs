@@ -7,7 +7,6 @@ use crate::kv::compact::Compacted;
 use crate::kv::copy::CopyStats;
 use crate::kv::damaged::DamagedRecord;
 use crate::kv::handle::DataWal;
-use crate::kv::plan::Goal;
 use crate::kv::stats::Stats;
 use crate::{Backend, BackupReport, Error, Metrics, Recovery, Result, Segment};
 #[cfg(doc)]
@@ -65,6 +64,13 @@ impl DataWal {
     /// space for the live records of one segment, which is
     /// [set aside](DataWalBuilder::reserve_segments).
     ///
+    /// A log frees only its oldest segments, so **each call after a delete or an overwrite can copy
+    /// all live records**. With background compaction, a service need not call it on a timer.
+    ///
+    /// It [stops early](crate::manual::retention#calling-compact) at a consumer, and beside a
+    /// snapshot or an iterator, for which it waits up to a second. The result says whether
+    /// [dead records remain](Compacted::deleted_remain).
+    ///
     /// A crash at any moment leaves the same keys and values. When this returns, everything written
     /// so far is durable.
     ///
@@ -76,7 +82,7 @@ impl DataWal {
     /// or deleted. Damage to dead records is not an error. [`Error::Closed`] or
     /// [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
-        self.store.compact(Goal::ALL_GARBAGE)
+        self.store.compact_all()
     }
 
     /// The damaged live records that stopped the last compaction, in log order. The other live

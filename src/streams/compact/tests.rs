@@ -30,7 +30,7 @@ fn on_a_full_disk_compaction_is_due_as_soon_as_it_frees_something_and_no_sooner(
     let append = |nth: u64| streams.stream(nth % 4).unwrap().append([7; 8000]);
     assert!(rounds!().take_while(|&nth| append(nth).is_ok()).count() > 50);
     assert!(!streams.open.is_due(Pressure::LowSpace));
-    assert!(streams.open.worth_compacting(Pressure::DiskFull, false).is_empty());
+    assert!(!streams.open.is_worth_compacting(Pressure::DiskFull));
     // A quarter of garbage is enough only if disk space is short.
     streams.stream(0).unwrap().delete().unwrap();
     assert!(streams.open.is_due(Pressure::LowSpace) && !streams.open.is_due(Pressure::Normal));
@@ -56,7 +56,7 @@ fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
     assert!(!streams.open.is_due(Pressure::Normal));
     (1..3).for_each(|id| streams.stream(id).unwrap().delete().unwrap());
     assert!(streams.open.is_due(Pressure::Normal));
-    let done = streams.open.compact_once(Pressure::Normal, true).unwrap();
+    let done = streams.open.compact_once(Pressure::Normal, Caller::Compactor).unwrap();
     assert!((1..=done.freed_bytes / 2).contains(&done.copied_bytes), "{done:?}");
 }
 

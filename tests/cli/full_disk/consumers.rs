@@ -17,7 +17,7 @@ fn lacks_space(outcome: Result<()>) -> bool {
     }
 }
 
-/// Checks that more space does not help while `audit` holds the log, and that `release` does.
+/// Checks that compaction takes no space while `audit` holds the log, and that `release` helps.
 fn assert_writes_resume_after(root: &Path, release: impl Fn(&Disk)) {
     for kind in [Kind::Kv, Kind::Streams] {
         eprintln!("with {kind}");
@@ -33,8 +33,11 @@ fn assert_writes_resume_after(root: &Path, release: impl Fn(&Disk)) {
 
         // This is space for 32 values, but for only a part of the copies.
         disk.resize(full_bytes + 8 * SEGMENT_BYTES);
-        assert!(lacks_space(service.free()));
-        assert!((0..16).any(|_| lacks_space(service.put(KEYS, 1))));
+        service.free().unwrap();
+        for _ in 0..16 {
+            support::poll_until(|| !lacks_space(service.put(KEYS, 1)));
+        }
+        support::repeat_while(|| !lacks_space(service.put(KEYS, 1)));
 
         release(&disk);
         for _ in 0..16 {

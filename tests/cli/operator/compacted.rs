@@ -1,7 +1,7 @@
 //! The copies that compaction writes are told from writes, by every command and in every copy.
 
+use ringwal::ConsumerOptions;
 use ringwal::streams::Streams;
-use ringwal::{ConsumerOptions, TailFrom};
 
 use super::*;
 use crate::command::ringwal;
@@ -23,10 +23,13 @@ const STORE: Subject = Subject {
         let store = DataWal::builder(dir).compact_above_percent(None).open().unwrap();
         // Garbage, which the consumer does not get.
         store.put("key1", "old").unwrap();
-        let at_end = ConsumerOptions::new().start(TailFrom::END);
-        drop(consumer.map(|name| store.consumers().open_with(name, at_end).unwrap()));
         (1..=3).for_each(|n| store.put(format!("key{n}"), format!("value{n}")).unwrap());
+        // A consumer would stop the compaction, so a view keeps the originals until it exists.
+        let view = consumer.map(|_| store.snapshot().unwrap());
         store.compact().unwrap();
+        let after_garbage = ConsumerOptions::new().start(ringwal::Seq::new(2));
+        drop(consumer.map(|name| store.consumers().open_with(name, after_garbage).unwrap()));
+        drop(view);
         store.close().unwrap();
     },
     field: "op",
@@ -38,13 +41,15 @@ const STORE: Subject = Subject {
 const STREAMS: Subject = Subject {
     make: |dir, consumer| {
         let streams = Streams::open(dir).unwrap();
-        drop(consumer.map(|name| streams.consumer(name).unwrap()));
         let jobs = streams.stream(7).unwrap();
         jobs.append("job0").and_then(|_| jobs.append("job1")).unwrap();
         jobs.set_meta("meta").unwrap().wait().unwrap();
         streams.close().unwrap();
         let streams = Streams::open(dir).unwrap();
+        let entries = consumer.map(|_| streams.find(7).unwrap().entries(..).unwrap());
         streams.compact().unwrap();
+        drop(consumer.map(|name| streams.consumer(name).unwrap()));
+        drop(entries);
         streams.close().unwrap();
     },
     field: "step",

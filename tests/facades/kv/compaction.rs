@@ -221,16 +221,17 @@ fn a_snapshot_shows_its_moment_while_writers_go_on_and_the_log_is_compacted() {
             store.put(key(n), "new").unwrap();
         }
         store.delete(key(7)).unwrap();
-        let before = store.stats().segments;
         let done = store.compact().unwrap();
         assert_eq!(done.freed_segments, 0, "the snapshot needs them");
-        assert!(store.stats().segments > before);
+        assert!(done.deleted_remain && store.stats().held_segments > 0);
         let of_snapshot: Map = snapshot.iter().map(Result::unwrap).collect();
         assert_eq!(of_snapshot, expected);
         assert!(expected.clone().into_iter().eq(snapshot.items().unwrap()));
         drop(snapshot);
         assert_eq!(half.map(Result::unwrap).collect::<Map>(), expected);
-        assert!(store.stats().segments <= 2, "they went with the last one that needed them");
+        assert_eq!(store.stats().held_segments, 0, "they went with the last one that needed them");
+        store.compact().unwrap();
+        assert!(store.stats().segments <= 2);
         assert_eq!(contents(&store).len(), 59);
         store.close().unwrap();
         assert_eq!(contents(&builder().open().unwrap()).len(), 59);
