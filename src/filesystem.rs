@@ -112,6 +112,14 @@ pub(crate) fn is_local(_file: &File) -> bool {
     false
 }
 
+/// Whether `file` is on a tmpfs or a ramfs.
+#[cfg(target_os = "linux")]
+pub(crate) fn is_in_memory(file: &File) -> bool {
+    platform::magic_and_block_bytes(file).is_some_and(|(magic, _)| {
+        matches!(&*platform::describe(magic, 0, "", "").name, "tmpfs" | "ramfs")
+    })
+}
+
 /// Whether the file system of `dir` is copy-on-write. This is much cheaper than [`Filesystem::of`].
 pub(crate) fn copies_on_write(dir: &File) -> bool {
     platform::copies_on_write(dir)

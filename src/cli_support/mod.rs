@@ -39,6 +39,7 @@ pub use crate::error::warnings::on_warning;
 pub use crate::filesystem::encryption::{encryption_note, no_log_in};
 pub use crate::filesystem::mount_warnings;
 pub use crate::format::history::lineage::Lineage;
+pub use crate::io::Disk;
 pub use crate::segment::name::is_harmless;
 pub use crate::shell::{absolute_word, argument_word, shell_word};
 #[cfg(unix)]

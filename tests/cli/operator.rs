@@ -4,6 +4,8 @@
 #[cfg(target_os = "linux")]
 mod access_lists;
 mod by_stream;
+#[cfg(target_os = "linux")]
+mod cached;
 #[cfg(feature = "sim")]
 mod clocks;
 mod compacted;

@@ -55,7 +55,7 @@ fn damage_is_found(dir: &Path, options: &str, is_mapped: bool) {
             overwrite(&image, &offsets, b"????");
             let outcome = match check {
                 "verify" => builder().verify().map(|found| found.corruption.is_some()),
-                "repair" => builder().begin_repair(true, &|_, _| ()).map(|it| it.lost().is_some()),
+                "repair" => builder().begin_repair(false, &|_, _| ()).map(|it| it.lost().is_some()),
                 "scrub" => {
                     builder().scrub(u64::MAX, |_| ()).map(|found| found.corruption.is_some())
                 }

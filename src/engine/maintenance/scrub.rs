@@ -11,7 +11,7 @@ use crate::engine::options::{Builder, between};
 use crate::engine::recovery::Recovery;
 use crate::engine::recovery::same_log::SameLog;
 use crate::error::Result;
-use crate::io::{FileView, StdStorage, Storage, StorageFile, StorageView, UncachedStorage};
+use crate::io::{Disk, FileView, Storage, StorageFile, StorageView, UncachedStorage};
 use crate::sync::plain::Mutex;
 
 /// The lowest rate, in bytes per second.
@@ -43,9 +43,16 @@ impl Builder {
     ///
     /// As [`verify`](Self::verify).
     #[doc(alias = "verify_with_progress")]
-    pub fn verify_telling(self, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
-        let disk = self.disk()?;
-        self.verify_on(&disk, &mut on_bytes)
+    pub fn verify_telling(self, on_bytes: impl FnMut(u64)) -> Result<Recovery> {
+        let disk = Disk::evicting(&self.options.dir);
+        self.verify_disk(&disk, on_bytes)
+    }
+
+    /// [`verify_telling`](Self::verify_telling) through this reader. Only for the commands.
+    #[doc(hidden)]
+    pub fn verify_disk(self, disk: &Disk, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
+        let storage = SameLog::on_disk(disk, self.options.shard)?;
+        self.verify_on(&storage, &mut on_bytes)
     }
 
     /// Like [`verify_telling`](Self::verify_telling), but reads at most `bytes_per_second`. Use it
@@ -71,13 +78,9 @@ impl Builder {
     pub fn scrub(self, bytes_per_second: u64, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
         between("rate", bytes_per_second, RATE_MIN..=u64::MAX)?;
         let pace = Arc::new(Mutex::new(Pace { bytes_per_second, due: Instant::now() }));
-        let storage = PacedStorage { storage: self.disk()?, pace };
+        let disk = Disk::evicting(&self.options.dir);
+        let storage = PacedStorage { storage: SameLog::on_disk(&disk, self.options.shard)?, pace };
         self.verify_on(&storage, &mut on_bytes)
-    }
-
-    fn disk(&self) -> Result<UncachedStorage> {
-        let storage = Arc::new(StdStorage::new(&self.options.dir).for_one_pass());
-        Ok(UncachedStorage(SameLog::of(storage, self.options.shard)?))
     }
 }
 

@@ -15,7 +15,7 @@ use crate::engine::manifest::state_file::{read, refusal};
 use crate::engine::recovery::live::{is_successor, replaced};
 use crate::error::{Error, Result};
 use crate::format::{EpochReason, State, StateError, newest};
-use crate::io::{Access, Storage, StorageFile, StorageView};
+use crate::io::{Access, Disk, Storage, StorageFile, StorageView, UncachedStorage};
 use crate::segment::name::{parse_segment, state_name};
 use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
@@ -45,6 +45,12 @@ impl SameLog {
         let state = newest(&bytes).ok().map(|(state, _)| state);
         let seen = Mutex::new(Seen { file, state, has_opened_segment: false });
         Ok(Arc::new(SameLog { storage, shard, seen }))
+    }
+
+    /// The log as it is on the disk.
+    pub(crate) fn on_disk(disk: &Disk, shard: ShardId) -> Result<UncachedStorage> {
+        // In this order, because the file of a view cannot tell that it was replaced.
+        Ok(UncachedStorage(SameLog::of(disk.storage(), shard)?))
     }
 
     fn check(&self) -> Result<()> {

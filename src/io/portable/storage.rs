@@ -41,7 +41,7 @@ use crate::io::dir::writable::{WritableDir, replace_lock_file};
 use crate::io::portable::file::StdFile;
 #[cfg(unix)]
 use crate::io::writable::WritableFile;
-use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
+use crate::io::{Access, BallastLock, Eviction, LockGuard, Storage, StorageFile};
 #[cfg(unix)]
 use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
@@ -66,8 +66,7 @@ pub struct StdStorage {
     ballast_lock: Option<BallastLock>,
     /// See [`with_names`](Self::with_names).
     names: Option<Mutex<BTreeSet<String>>>,
-    /// See [`for_one_pass`](Self::for_one_pass).
-    is_for_one_pass: bool,
+    eviction: Eviction,
 }
 
 impl StdStorage {
@@ -89,7 +88,7 @@ impl StdStorage {
             listing: OnceLock::new(),
             first_lock: Mutex::default(),
             names: None,
-            is_for_one_pass: false,
+            eviction: Eviction::Range,
         }
     }
 
@@ -137,11 +136,9 @@ impl StdStorage {
         self.dir.entry(name).is_ok_and(|entry| !entry.is_file)
     }
 
-    /// Opens each file for one pass of [uncached reads](StorageFile::read_uncached_at), which share
-    /// at most one eviction. Bytes that are written during the pass may come from the cache.
-    pub(crate) fn for_one_pass(mut self) -> StdStorage {
-        self.is_for_one_pass = true;
-        self
+    /// Chooses what the [uncached reads](StorageFile::read_uncached_at) of its files evict.
+    pub(crate) fn with_eviction(self, eviction: Eviction) -> StdStorage {
+        StdStorage { eviction, ..self }
     }
 
     /// Opens a file in a mode that may create it. Returns it with its length.
@@ -163,7 +160,7 @@ impl StdStorage {
             self.note_created(name);
         }
         let mut file = StdFile::new(file, self.dir.clone(), name, bytes, is_new);
-        file.one_eviction = self.is_for_one_pass.then(std::sync::Once::new);
+        file.eviction = self.eviction.clone();
         Ok(file)
     }
 

@@ -9,7 +9,9 @@
 //!    [where neither is sure](crate::manual::file_systems#caches).
 //! 3. A pass over a whole log would empty the cache of a running service in that way, because btrfs
 //!    confirms nothing. So it evicts only once the device has delivered less than a read returned.
-//!    The reads then go through the cache, and fill it again.
+//!    The reads then go through the cache, and fill it again. Zeros that come from the device can
+//!    make up for data that does not, so a file that is known to lack direct I/O is evicted at
+//!    once.
 //! 4. A read of any size needs memory for one piece.
 //!
 //! Threading: any thread. Nothing is kept between two calls, so the file may be a live segment.
@@ -39,12 +41,12 @@ pub(super) fn read_uncached(
     offset: u64,
 ) -> io::Result<usize> {
     if let Some(direct) = direct {
-        let DirectReads { unit, is_confirmed } = DirectReads::of(direct)?;
-        if !is_confirmed {
+        let DirectReads { unit, is_direct } = DirectReads::of(direct)?;
+        if is_direct != Some(true) {
             // The file system may serve the read through the cache, as btrfs does for compressed
             // data. A bad block that it reads ahead would then fail this read too.
             sys::stop_read_ahead(direct);
-            if keeps_cache {
+            if keeps_cache && is_direct.is_none() {
                 match read_from_device(direct, unit, buf, offset) {
                     Ok(Some(len)) => return Ok(len),
                     Err(error) if error.raw_os_error() != Some(libc::EINVAL) => return Err(error),
@@ -83,18 +85,20 @@ pub(super) struct DirectReads {
     /// shares a page with a buffer. After a `fork`, a write to such data would move the process to
     /// a copy of the page, while the device fills the original.
     pub(super) unit: usize,
-    is_confirmed: bool,
+    /// Whether they bypass the cache, if it says so.
+    is_direct: Option<bool>,
 }
 
 impl DirectReads {
     pub(super) fn of(direct: &File) -> io::Result<DirectReads> {
-        let confirmed = sys::direct_alignment(direct).filter(|it| it.offset > 0 && it.mem > 0);
+        let stated = sys::direct_alignment(direct);
+        let confirmed = stated.filter(|it| it.offset > 0 && it.mem > 0);
         let needed = match confirmed {
             Some(known) => u64::from(known.offset.max(known.mem)),
             None => direct.metadata()?.blksize().min(BLOCK_BYTES_MAX),
         };
         let unit = BUF_ALIGN.max(needed.max(sys::page_bytes()) as usize).next_power_of_two();
-        Ok(DirectReads { unit, is_confirmed: confirmed.is_some() })
+        Ok(DirectReads { unit, is_direct: stated.is_some().then_some(confirmed.is_some()) })
     }
 }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 use indicatif::{BinaryBytes, HumanDuration};
+use ringwal::cli_support::Disk;
 use ringwal::format::dense::BLOCK_BYTES_MAX;
 use ringwal::replication::{History, ShardId};
 use ringwal::{Error, Log, LogStats, SegmentStats, Seq, Truncated};
@@ -16,7 +17,7 @@ use crate::options::log_dir::{
 use crate::options::old_kind::unstated_kind;
 use crate::options::retention::RetentionArgs;
 use crate::output::advice::refusal_of_kind;
-use crate::output::damage::hint_if_covered;
+use crate::output::damage::{hint_if_covered, warn_if_cached};
 use crate::output::exit::Failure;
 use crate::output::json::exact;
 use crate::output::reading::verified;
@@ -104,10 +105,14 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
              another mount; make sure that it has stopped before you use --execute, which can \
              otherwise destroy its acknowledged records")?;
     }
-    // Opening verifies the log as well, but the check of `before` needs complete statistics.
-    let verifies = writer.is_none() && !(args.execute && stats.missing().is_empty());
-    if verifies && verified(&dir, shard)?.corruption.is_some() {
-        return truncate_damaged(args, &dir, before);
+    // Opening verifies the log as well, but takes its sealed segments from the page cache.
+    let disk = Disk::for_run(&dir, !args.execute);
+    if writer.is_none() {
+        let is_damaged = verified(&disk, &dir, shard)?.corruption.is_some();
+        warn_if_cached(disk.has_read_cache());
+        if is_damaged {
+            return truncate_damaged(args, &disk, &dir, before);
+        }
     }
     if before > stats.last_seq.next() {
         let last = stats.last_seq;
@@ -118,7 +123,7 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
         return report(args, &stats.freed_before(before), writer);
     }
     let log = match Log::builder(&dir).shard(shard).kind(None).open() {
-        Err(Error::Corrupt(_)) => return truncate_damaged(args, &dir, before),
+        Err(Error::Corrupt(_)) => return truncate_damaged(args, &disk, &dir, before),
         opened => opened?,
     };
     let freed = log.truncate_before(before)?;
@@ -187,14 +192,19 @@ fn disk_bytes(segment: &SegmentStats) -> u64 {
 }
 
 /// Truncates a log that does not open, if the damage is in records that nobody needs.
-fn truncate_damaged(args: &TruncateArgs, dir: &Path, before: Seq) -> Result<ExitCode, Failure> {
+fn truncate_damaged(
+    args: &TruncateArgs,
+    disk: &Disk,
+    dir: &Path,
+    before: Seq,
+) -> Result<ExitCode, Failure> {
     let shard = ShardId::new(args.shard);
     let log = Log::builder(dir).shard(shard);
     if !args.execute {
-        return report(args, &log.salvage()?.freed_before(before)?, None);
+        return report(args, &log.search_disk(disk)?.freed_before(before)?, None);
     }
     let code = report(args, &log.truncate_damaged(before)?, None)?;
-    if let Some(damage) = verified(dir, shard)?.corruption {
+    if let Some(damage) = verified(disk, dir, shard)?.corruption {
         say(format_args!("damage:   remains, so the log does not open: {damage}"))?;
         hint_if_covered(&damage, &args.dir, shard);
     }

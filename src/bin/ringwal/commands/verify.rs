@@ -8,6 +8,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ringwal::cli_support::Disk;
 use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 use ringwal::streams::{CutStream, StreamsStats};
@@ -296,8 +297,9 @@ fn unreadable_range(
 
 fn lost_range(dir: &Path, shard: ShardId) -> Option<ExportRange> {
     // The verdict stands without this advice.
-    let (first, last) =
-        Log::builder(dir).shard(shard).begin_repair(true, &|_, _| ()).ok()?.lost()?;
+    let repair =
+        Log::builder(dir).shard(shard).begin_repair_on(&Disk::evicting(dir), true, &|_, _| ());
+    let (first, last) = repair.ok()?.lost()?;
     Some(ExportRange::around(dir, shard, first, last))
 }
 
@@ -307,7 +309,8 @@ fn streams_with_gaps(dir: &Path, shard: ShardId, report: &Recovery) -> Option<Ve
     if report.kind != Some(Kind::Streams) || report.verdict != Verdict::Corrupt {
         return None;
     }
-    let found = Log::builder(dir).shard(shard).salvage().and_then(|found| found.cut_streams());
+    let found = Log::builder(dir).shard(shard).search_disk(&Disk::evicting(dir));
+    let found = found.and_then(|found| found.cut_streams());
     if let Err(error) = &found {
         say_also(format_args!("ringwal: cannot determine which streams are damaged: {error}"));
     }

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use ringwal::cli_support::Disk;
 use ringwal::replication::ShardId;
 use ringwal::{Checkpoint, Corruption, CorruptionKind, Error, Log, LostRecords, Recovery, Seq};
 use serde_json::{Value, json};
@@ -35,6 +36,17 @@ pub(crate) fn is_beyond_repair(recovery: &Recovery) -> bool {
         matches!(damage.kind, CorruptionKind::StateUnreadable | CorruptionKind::OlderState)
     });
     is_of_state || has_two_writers(recovery)
+}
+
+/// Says so if a command that evicts nothing could not read the disk.
+pub(crate) fn warn_if_cached(has_read_cache: bool) {
+    if has_read_cache {
+        say_also(
+            "ringwal: this has read the page cache, which may hide damage on the disk; on this file \
+             system only `ringwal verify` reads the disk, and evicts what may be the only good \
+             copy, so make a `ringwal backup` first",
+        );
+    }
 }
 
 /// A range of missing records.
@@ -102,7 +114,9 @@ pub(crate) fn hint_if_covered(first: &Corruption, dir: &Path, shard: ShardId) {
     if kind.or_else(|| unstated_kind(&log, shard)).is_some_and(knows_what_it_needs) {
         return;
     }
-    let Ok(found) = Log::builder(&log).shard(shard).salvage() else { return };
+    let Ok(found) = Log::builder(&log).shard(shard).search_disk(&Disk::keeping_cache(&log)) else {
+        return;
+    };
     let missing = found.covered.iter().chain(&found.lost).map(|it| it.last_seq);
     let last_damaged = missing.fold(first.first_seq, Seq::max);
     let repairs = |last: &Seq| last_damaged <= *last && found.freed_before(last.next()).is_ok();

@@ -8,8 +8,9 @@ use std::iter::from_fn;
 use std::path::Path;
 use std::process::ExitCode;
 
+use ringwal::cli_support::Disk;
 use ringwal::replication::ShardId;
-use ringwal::{Error, Log, Record, Recovery, Seq};
+use ringwal::{Builder, Error, Log, Record, Recovery, Seq};
 
 use crate::options::log_dir::segment_bytes;
 use crate::options::range::RangeArgs;
@@ -142,24 +143,31 @@ fn read(
     from_fn(|| selection.read(&mut view.reader)).find(|read| read.as_ref().map_or(true, is_chosen))
 }
 
-/// Verifies the log, with a progress bar on a terminal.
-pub(crate) fn verified(dir: &Path, shard: ShardId) -> ringwal::Result<Recovery> {
-    verified_at(dir, shard, None)
+/// Verifies the log on `disk`, with a progress bar on a terminal.
+pub(crate) fn verified(disk: &Disk, dir: &Path, shard: ShardId) -> ringwal::Result<Recovery> {
+    with_progress(dir, shard, |log, on_bytes| log.verify_disk(disk, on_bytes))
 }
 
-/// Like [`verified`]. With a rate in bytes per second, it scrubs the log.
+/// Verifies the log, or scrubs it at a rate in bytes per second.
 pub(crate) fn verified_at(
     dir: &Path,
     shard: ShardId,
     rate: Option<u64>,
 ) -> ringwal::Result<Recovery> {
-    warn_of_lost_history(dir, shard);
-    let progress = Progress::of_bytes(segment_bytes(dir, shard));
-    let (log, on_bytes) = (Log::builder(dir).shard(shard), |bytes| progress.add(bytes));
-    let report = match rate {
+    with_progress(dir, shard, |log, on_bytes| match rate {
         Some(rate) => log.scrub(rate, on_bytes),
         None => log.verify_telling(on_bytes),
-    };
+    })
+}
+
+fn with_progress(
+    dir: &Path,
+    shard: ShardId,
+    verify: impl FnOnce(Builder, &dyn Fn(u64)) -> ringwal::Result<Recovery>,
+) -> ringwal::Result<Recovery> {
+    warn_of_lost_history(dir, shard);
+    let progress = Progress::of_bytes(segment_bytes(dir, shard));
+    let report = verify(Log::builder(dir).shard(shard), &|bytes| progress.add(bytes));
     progress.clear();
     report
 }

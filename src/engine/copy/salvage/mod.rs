@@ -14,6 +14,7 @@
 //!    reused. A consumer that resumes from a saved number may see records twice, but misses none.
 //! 6. The new log's id has the mark, unless that log is provably a prefix of the old one
 //!    ([`Lineage`](crate::format::Lineage)).
+//! 7. The records come through the page cache, and the verdict from the disk ([`verdict`]).
 //!
 //! Threading: one thread. It reads a snapshot, so a writer may be active.
 
@@ -27,6 +28,7 @@ mod report;
 mod rescue;
 mod survey;
 mod truncate;
+mod verdict;
 mod write;
 
 use std::ops::RangeInclusive;
@@ -129,6 +131,11 @@ pub struct Salvage {
     displaced: Vec<RangeInclusive<u64>>,
     /// The consumers at the time of the snapshot, with the old numbers.
     consumers: ConsumerTable,
+    /// The search of the disk, if that is damaged and the records come from the page cache.
+    on_disk: Option<Box<Salvage>>,
+    records_only_cached: u64,
+    /// Whether the verdict may come from the page cache too.
+    has_read_cache: bool,
 }
 
 impl Builder {
@@ -145,6 +152,11 @@ impl Builder {
     /// than 256 MiB, or if its header and record heads have more damage than one bit of the header,
     /// one CRC, or one byte of a length.
     ///
+    /// The page cache may have the only good copy of a record, so a salvage takes its records from
+    /// there, and reports the damage that is on the disk. It evicts nothing to find that, so [on
+    /// some file systems](crate::manual::file_systems#caches) only [`verify`](Self::verify) does.
+    /// Call that after the records are written.
+    ///
     /// An undamaged log can be salvaged too, without loss. But if a writer calls
     /// [`truncate_after`](crate::Log::truncate_after) meanwhile, that is reported as damage.
     ///
@@ -159,8 +171,7 @@ impl Builder {
 
     /// Like [`salvage`](Self::salvage), but with `inner` the new log goes into that subdirectory.
     pub(crate) fn salvage_below(self, inner: Option<&'static str>) -> Result<Salvage> {
-        let storage = self.same_log()?;
-        Ok(Salvage { inner, ..self.salvage_on(storage)? })
+        Ok(Salvage { inner, ..self.salvage_cache_and_disk()? })
     }
 
     pub(crate) fn salvage_on(self, storage: Arc<dyn Storage>) -> Result<Salvage> {
@@ -224,6 +235,9 @@ impl Salvage {
             damaged: Vec::new(),
             displaced: Vec::new(),
             consumers: ConsumerTable::default(),
+            on_disk: None,
+            records_only_cached: 0,
+            has_read_cache: false,
             next_seq: Seq::NONE,
             is_state_lost: false,
             bad_blocks: Vec::new(),

@@ -21,7 +21,7 @@ use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
 use crate::error::{Corruption, Error, Result};
 use crate::format::{BatchHeader, Place, State};
-use crate::io::{Access, StdStorage, Storage, ballast};
+use crate::io::{Access, Disk, Storage, UncachedStorage, ballast};
 use crate::kind::Kind;
 use crate::segment::name::{lock_name, segment_filename, segments_among, spare_name};
 use crate::seq::Seq;
@@ -45,21 +45,21 @@ impl Builder {
     /// [`Error::OutOfRange`], [`Error::Locked`], [`Error::NoSpace`], and [`Error::Consumer`] if a
     /// consumer needs the records, delete nothing. After [`Error::Io`], call it again.
     pub fn truncate_damaged(self, seq: Seq) -> Result<Truncated> {
-        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        let storage = Disk::evicting(&self.options.dir).storage();
         let shard = self.options.shard;
         let lock = storage.lock(&lock_name(shard))?;
         let names = storage.list()?;
         self.options.identity.check_replica(&*storage, shard, &names, Mode::Repair)?;
         let state = StateFile::open(&*storage, shard, &names, true)?;
         lock.sign()?;
-        let found = self.salvage_on(Arc::clone(&storage) as _)?;
+        let found = self.salvage_on(Arc::new(UncachedStorage(Arc::clone(&storage))))?;
         let _announced = DirLock::for_truncation(&*storage);
         let freed = found.freed_before(seq)?;
         let StateOnDisk::Valid(mut file) = state else { return Err(found.damage()) };
         file.require_generations()?;
         let first_seq = freed.first_seq.get();
         if first_seq > file.current().first_seq {
-            let consumers = Consumers::of_files(Arc::clone(&storage) as _, shard);
+            let consumers = Consumers::of_files(Arc::clone(&storage), shard);
             consumers.require_released(freed.first_seq, Intent::Free)?;
         }
         ballast::lend(&*storage, || found.rewrite_from(first_seq, &*storage))?;
@@ -84,6 +84,10 @@ impl Salvage {
     ///
     /// As [`Builder::truncate_damaged`].
     pub fn freed_before(&self, seq: Seq) -> Result<Truncated> {
+        if let Some(on_disk) = &self.on_disk {
+            // The segments that stay must be sound without the page cache.
+            return on_disk.freed_before(seq);
+        }
         let shard = self.options.shard;
         let Some(state) = &self.state else { return Err(self.damage()) };
         let kind = state.kind.or(self.options.identity.kind);

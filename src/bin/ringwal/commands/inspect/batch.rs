@@ -1,9 +1,10 @@
 //! Reads one batch, which may be damaged, and determines whether it is part of the log.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufReader, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
+use ringwal::cli_support::Disk;
 use ringwal::format::v1::{decode_either, is_v1, parse_either};
 use ringwal::format::{
     BatchHeader, HEADER_SIZE, Place, RECORD_HEAD_SIZE, RecordHead, State, dense,
@@ -30,6 +31,8 @@ pub(super) struct Batch {
     segment: Option<u64>,
     /// Whether damage precedes the batch, so that only a scan for valid batches finds it.
     is_after_damage: bool,
+    /// Whether the bytes may be those of the page cache, and not of the disk.
+    pub(super) has_read_cache: bool,
 }
 
 /// A record in a batch, which may be damaged.
@@ -80,7 +83,7 @@ impl Batch {
 
     /// Scans the whole log for record `seq`, when the chain of batch headers does not reach it.
     fn after_damage(dir: &Path, shard: ShardId, seq: u64) -> Result<Batch, Failure> {
-        let found = Log::builder(dir).shard(shard).salvage()?;
+        let found = Log::builder(dir).shard(shard).search_disk(&Disk::keeping_cache(dir))?;
         let has_it = |island: &&Island| (island.first_seq..=island.last_seq).contains(&seq.into());
         let Some(island) = found.islands.iter().find(has_it) else {
             return Err(Failure::Request(why_absent(&found, dir, seq)));
@@ -104,25 +107,26 @@ impl Batch {
         offset: u64,
     ) -> Result<Batch, Failure> {
         let failed = |error: io::Error| Failure::Raw(path.clone(), error);
-        let mut file = File::open(&path).map_err(failed)?;
-        let bytes = file.metadata().map_err(failed)?.len();
+        let bytes = fs::metadata(&path).map_err(failed)?.len();
         if offset >= bytes {
             return Err(Failure::Request(format!(
                 "{} has {bytes} bytes, so offset {offset} is past its end",
                 path.display()
             )));
         }
-        file.seek(SeekFrom::Start(offset)).map_err(failed)?;
-        let mut bytes = Vec::new();
-        file.by_ref().take(HEADER_SIZE as u64).read_to_end(&mut bytes).map_err(failed)?;
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return Err(failed(io::ErrorKind::IsADirectory.into()));
+        };
+        let name = name.to_string_lossy();
+        let disk = Disk::keeping_cache(parent);
+        let mut bytes = disk.read(&name, offset, HEADER_SIZE as u64)?;
         if let Ok((header, _)) = parse_either(&bytes) {
-            let left = (header.end_bytes() - HEADER_SIZE as u64).min(FRAME_BYTES_MAX);
-            file.take(left).read_to_end(&mut bytes).map_err(failed)?;
+            bytes = disk.read(&name, offset, header.end_bytes().min(FRAME_BYTES_MAX))?;
         }
         let state = read_state(dir, shard);
-        let name = path.file_name().map(|name| name.to_string_lossy().into_owned());
-        let segment = name.and_then(|name| segment_number(shard, &name));
-        Ok(Batch { path, offset, bytes, state, segment, is_after_damage: false })
+        let segment = segment_number(shard, &name);
+        let has_read_cache = disk.has_read_cache();
+        Ok(Batch { path, offset, bytes, state, segment, is_after_damage: false, has_read_cache })
     }
 
     /// Returns the records, up to and including the first one with an invalid length.

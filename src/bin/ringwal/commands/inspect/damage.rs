@@ -3,14 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::fs::File;
-use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringwal::cli_support::time;
+use ringwal::cli_support::{Disk, time};
 use ringwal::format::{self, State, dense};
 use ringwal::replication::ShardId;
 use ringwal::{Island, Log, Salvage};
@@ -21,7 +19,9 @@ use super::hex::Hex;
 use crate::options::log_dir::{segment_files, segment_number};
 use crate::options::old_kind::read_state;
 use crate::output::advice::log_arguments;
-use crate::output::damage::{damage_to_json, has_two_writers, is_beyond_repair, lost_to_json};
+use crate::output::damage::{
+    damage_to_json, has_two_writers, is_beyond_repair, lost_to_json, warn_if_cached,
+};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::json::exact;
 use crate::output::stdio::print;
@@ -33,10 +33,12 @@ const SHOWN_BYTES: usize = 128;
 const PLACES_SHOWN: usize = 20;
 
 pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode, Failure> {
-    let found = Log::builder(dir).shard(shard).salvage()?;
+    let disk = Disk::keeping_cache(dir);
+    let found = Log::builder(dir).shard(shard).search_disk(&disk)?;
     let state = read_state(dir, shard);
     let files = segment_files(dir, shard);
-    let finder = SiteFinder { found: &found, files: &files, shard, state: state.as_ref() };
+    let finder =
+        SiteFinder { disk: &disk, found: &found, files: &files, shard, state: state.as_ref() };
     let all = finder.places();
     let places: Vec<Place> = all.iter().take(PLACES_SHOWN).map(|it| finder.examine(*it)).collect();
     match is_json {
@@ -46,6 +48,7 @@ pub(super) fn show(dir: &Path, shard: ShardId, is_json: bool) -> Result<ExitCode
             print(Page { found: &found, dir, places: &places, hidden })?;
         }
     }
+    warn_if_cached(disk.has_read_cache());
     Ok(if is_damaged(&found) { ExitCode::from(FAILED) } else { ExitCode::SUCCESS })
 }
 
@@ -62,10 +65,11 @@ struct Place {
     /// At most [`SHOWN_BYTES`].
     bytes: Vec<u8>,
     /// The likely cause, unless the file cannot be read.
-    likely: io::Result<String>,
+    likely: ringwal::Result<String>,
 }
 
 struct SiteFinder<'a> {
+    disk: &'a Disk,
     found: &'a Salvage,
     files: &'a BTreeMap<u64, PathBuf>,
     shard: ShardId,
@@ -106,11 +110,9 @@ impl<'a> SiteFinder<'a> {
     }
 
     fn examine(&self, (path, offset, expected_seq): (&Path, u64, u64)) -> Place {
-        let mut bytes = Vec::new();
-        let read = File::open(path).and_then(|mut file| {
-            file.seek(SeekFrom::Start(offset))?;
-            file.take((dense::BLOCK_BYTES_MAX + WINDOW_BYTES) as u64).read_to_end(&mut bytes)
-        });
+        let len = (dense::BLOCK_BYTES_MAX + WINDOW_BYTES) as u64;
+        let mut read = self.disk.read(&name_of(path), offset, len);
+        let mut bytes = read.as_mut().map(std::mem::take).unwrap_or_default();
         let filler = dense::filler_bytes(&bytes);
         bytes.drain(..filler);
         bytes.truncate(WINDOW_BYTES);

@@ -16,6 +16,7 @@ use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 
 use crate::options::log_dir::{log_dir, require_log};
+use crate::output::damage::warn_if_cached;
 use crate::output::exit::Failure;
 use crate::output::stdio::print;
 use batch::Batch;
@@ -90,6 +91,7 @@ pub(crate) fn run(args: &InspectArgs) -> Result<ExitCode, Failure> {
         (None, None) if args.damage => return damage::show(&dir, shard, args.json),
         (None, None) => return workload::show(&dir, shard, args.json),
     };
+    warn_if_cached(batch.has_read_cache);
     match args.json {
         true => print(fields::to_json(&batch))?,
         false => print(fields::Page(&batch))?,

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use ringwal::cli_support::Disk;
 use ringwal::cli_support::parse::parse_bytes;
 use ringwal::replication::ShardId;
 use ringwal::{Log, Repair, Seq};
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::advice::log_arguments;
-use crate::output::damage::{ExportRange, damage_to_json};
+use crate::output::damage::{ExportRange, damage_to_json, warn_if_cached};
 use crate::output::exit::{FAILED, Failure};
 use crate::output::export_file::ExportFile;
 use crate::output::json::{Json, exact};
@@ -80,7 +81,9 @@ pub(crate) fn run(args: &RepairArgs) -> Result<ExitCode, Failure> {
     warn_of_lost_history(&log_dir(&args.dir), shard);
     let progress = Progress::of_segments();
     let on_search = |searched, total| progress.set(searched as u64, total as u64);
-    let mut repair = Log::builder(&args.dir).shard(shard).begin_repair(args.dry_run, &on_search)?;
+    let disk = Disk::for_run(&log_dir(&args.dir), args.dry_run);
+    let log = Log::builder(&args.dir).shard(shard);
+    let mut repair = log.begin_repair_on(&disk, args.dry_run, &on_search)?;
     let done = match input {
         Some(mut input) => {
             if repair.lost().is_some() {
@@ -91,6 +94,7 @@ pub(crate) fn run(args: &RepairArgs) -> Result<ExitCode, Failure> {
         None => repair.finish_from_dir(&args.from)?,
     };
     progress.clear();
+    warn_if_cached(disk.has_read_cache());
     if args.json {
         print(format_args!("{}\n", to_json(&done, args)))?;
     } else {

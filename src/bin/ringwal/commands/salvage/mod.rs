@@ -11,7 +11,7 @@ use std::process::ExitCode;
 
 use ringwal::replication::ShardId;
 
-use crate::commands::salvage::steps::{conclude, print_report, refusal, search, write};
+use crate::commands::salvage::steps::{conclude, print_report, refusal, report_and_write, search};
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::exit::Failure;
 use crate::output::new_dir;
@@ -31,11 +31,11 @@ pub(crate) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
         Some(target) => new_dir::begin(target)?,
         None => {}
     }
-    let outcome = search(args, &args.dir)?;
+    let mut outcome = search(args, &args.dir)?;
     let target = args.to.as_deref().filter(|_| !args.dry_run && refusal(args, &outcome).is_none());
-    print_report(args, &outcome)?;
-    if let Some(target) = target {
-        write(&outcome, target)?;
+    match target {
+        Some(target) => report_and_write(args, &mut outcome, target)?,
+        None => print_report(args, &outcome)?,
     }
     conclude(args, &outcome, target, None)
 }

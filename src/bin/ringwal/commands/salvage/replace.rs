@@ -11,7 +11,7 @@ use ringwal::{Builder, Error, Log};
 use crate::commands::salvage::args::SalvageArgs;
 use crate::commands::salvage::report::Outcome;
 use crate::commands::salvage::steps::{
-    conclude, is_replica, options, print_report, refusal, search, write,
+    conclude, is_replica, options, print_report, refusal, report_and_write, search,
 };
 use crate::options::log_dir::{log_dir, require_log};
 use crate::output::advice::{log_arguments, shard_option};
@@ -41,12 +41,11 @@ pub(super) fn run(args: &SalvageArgs) -> Result<ExitCode, Failure> {
     let replaced = replacement.run_blocking(&new, |target| {
         refuse_replica(args)?;
         let outcome = searched.insert(search(args, &args.dir)?);
-        print_report(args, outcome)?;
         // An undamaged log stays, so that the command is safe to repeat.
-        if refusal(args, outcome).is_some() || !outcome.has_repair() {
-            return Ok(false);
+        if refusal(args, outcome).is_some() || !outcome.has_repair() && !outcome.is_in_doubt() {
+            return print_report(args, outcome).map(|()| false);
         }
-        write(outcome, target).map(|()| true)
+        report_and_write(args, outcome, target).map(|()| outcome.has_repair())
     })?;
     let outcome = searched.expect("the log was searched");
     let target = replaced.is_some().then_some(&*args.dir);

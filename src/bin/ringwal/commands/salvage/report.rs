@@ -40,6 +40,11 @@ impl Outcome {
         self.found.recovery.corruption.is_some() || self.found.is_unreadable || is_mended
     }
 
+    /// Whether the log looks sound, but perhaps only in the page cache.
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.found.has_read_cache() && !self.has_repair()
+    }
+
     /// The number of intact records that streams lose because they follow a gap.
     fn after_gaps(&self) -> u64 {
         self.cut.iter().map(|stream| stream.records_lost).sum()
@@ -97,6 +102,14 @@ impl fmt::Display for Report<'_> {
                 bad.path.display()
             )?;
         }
+        if found.records_only_cached() > 0 {
+            writeln!(
+                f,
+                "cache:   the page cache has supplied {} that the disk has lost.\n         \
+                 After a reboot or an eviction, no salvage finds them.",
+                count(found.records_only_cached(), "record")
+            )?;
+        }
         if found.is_state_lost {
             writeln!(
                 f,
@@ -147,6 +160,7 @@ fn fmt_damage(outcome: &Outcome, dir: &Path, f: &mut fmt::Formatter<'_>) -> fmt:
             Verdict::TornTail => {
                 writeln!(f, "none; an unfinished write at the end is left out")
             }
+            _ if found.has_read_cache() => writeln!(f, "none in the page cache"),
             _ if shard.is_some() => writeln!(f, "none; the other shards are not checked"),
             _ => writeln!(f, "none: {} opens as it is", dir.display()),
         };

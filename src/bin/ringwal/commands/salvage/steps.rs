@@ -15,6 +15,7 @@ use crate::commands::salvage::report::{NextStep, Outcome, Report, to_json};
 use crate::options::log_dir::{knows_what_it_needs, log_dir};
 use crate::options::old_kind::old_kind;
 use crate::output::advice::log_arguments;
+use crate::output::damage::warn_if_cached;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::losses::{
     CopyKind, report_consumers, report_encryption, report_left_out, report_losses,
@@ -62,12 +63,29 @@ pub(super) fn search(args: &SalvageArgs, given: &Path) -> Result<Outcome, Failur
     Ok(Outcome { found, shard, kind, filled, cut, effects, machine })
 }
 
-/// Prints the text report. It comes before the new log is written, which can take long.
+/// Prints the text report, and writes the new log to `target`.
+pub(super) fn report_and_write(
+    args: &SalvageArgs,
+    outcome: &mut Outcome,
+    target: &Path,
+) -> Result<(), Failure> {
+    if !outcome.is_in_doubt() {
+        // The report comes first, because writing can take long.
+        print_report(args, outcome)?;
+        return write(outcome, target);
+    }
+    // Here the disk can only be judged by evicting the log, and with it any good copy of what the
+    // disk has lost. So the records are copied first.
+    write(outcome, target)?;
+    outcome.found.judge_disk()?;
+    print_report(args, outcome)
+}
+
 pub(super) fn print_report(args: &SalvageArgs, outcome: &Outcome) -> Result<(), Failure> {
     if args.json { Ok(()) } else { print(Report { outcome, dir: &args.dir }) }
 }
 
-pub(super) fn write(outcome: &Outcome, target: &Path) -> Result<(), Failure> {
+fn write(outcome: &Outcome, target: &Path) -> Result<(), Failure> {
     let Outcome { found, kind, filled, machine, .. } = outcome;
     match (kind, machine) {
         (Some(Kind::Streams), _) => found.write_mended_to(target, filled)?,
@@ -100,6 +118,7 @@ pub(super) fn conclude(
     {
         say(format_args!("lost:     {note}"))?;
     }
+    warn_if_cached(target.is_none() && found.has_read_cache());
     report_losses(&found.recovery)?;
     if !args.replace {
         report_left_out(&args.dir, ShardId::new(args.shard), CopyKind::Salvage)?;

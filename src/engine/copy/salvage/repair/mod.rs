@@ -53,7 +53,7 @@ use crate::engine::recovery::{self, RecoveryOptions, RecoveryPolicy, Skip, list,
 use crate::error::{Corruption, CorruptionKind, Error, Result};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::{History, Lineage, State};
-use crate::io::{StdStorage, Storage, UNSHARE_SUFFIX, UncachedStorage};
+use crate::io::{Disk, StdStorage, Storage, UNSHARE_SUFFIX, UncachedStorage};
 use crate::segment::name::{has_log, incomplete_name, parse_segment, replica_name};
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -119,7 +119,9 @@ impl Builder {
         self.begin_repair(false, &|_, _| ())?.finish_from_dir(copy.as_ref())
     }
 
-    /// What [`repair_from`](Self::repair_from) would do. Changes nothing and takes no lock.
+    /// What [`repair_from`](Self::repair_from) would do. Changes nothing and takes no lock. It
+    /// evicts nothing either, so [on some file systems](crate::manual::file_systems#caches) it
+    /// misses damage that the page cache hides.
     ///
     /// # Errors
     ///
@@ -165,8 +167,19 @@ impl Builder {
     /// the commands.
     #[doc(hidden)]
     pub fn begin_repair(self, is_dry_run: bool, on_search: OnSearch<'_>) -> Result<Repairing> {
-        let storage = Arc::new(StdStorage::new(log_dir(&self.options.dir)).for_one_pass());
-        Repairing::begin(storage, self.options, is_dry_run, on_search)
+        let disk = Disk::for_run(&log_dir(&self.options.dir), is_dry_run);
+        self.begin_repair_on(&disk, is_dry_run, on_search)
+    }
+
+    /// [`begin_repair`](Self::begin_repair) through this reader. Only for the commands.
+    #[doc(hidden)]
+    pub fn begin_repair_on(
+        self,
+        disk: &Disk,
+        is_dry_run: bool,
+        on_search: OnSearch<'_>,
+    ) -> Result<Repairing> {
+        Repairing::begin(disk.storage(), self.options, is_dry_run, on_search)
     }
 }
 
