@@ -91,10 +91,10 @@ impl<S: StateMachine> DurableBuilder<S> {
     }
 
     /// Refuses a command or a snapshot that would come back in another shape, and a log with a
-    /// field that this program would drop; on by default. Turn it off if a refusal is harmless.
-    /// **Whatever does not come back is then lost without an error**; see the
-    /// [manual](crate::manual::machine#choosing-types). Even with the check, a dropped field can
-    /// go undetected in [some types](crate::machine#rare-cases).
+    /// field or a variant that this program would drop; on by default. Turn it off if a refusal is
+    /// harmless. **Whatever does not come back is then lost without an error**; see the
+    /// [manual](crate::manual::machine#choosing-types). Even with the check,
+    /// [some losses](crate::manual::machine#changing-the-code) go undetected.
     pub fn check_shapes(self, is_on: bool) -> Self {
         DurableBuilder { checks_shapes: is_on, ..self }
     }

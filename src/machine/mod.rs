@@ -46,26 +46,16 @@
 //! `skip_deserializing` and `skip_serializing_if` is mistaken for data that decoding has lost. Mark
 //! it with `skip` instead.
 //!
-//! **Losses that go undetected.** A program refuses a log of its own `VERSION` that has a field
-//! that it would drop. These losses look like a sound change, so raise `VERSION` for them:
-//!
-//! - A variant without fields is removed from an enum with `other`. That looks like a new name
-//!   for the variant that has `other`.
-//! - A field is dropped, and another variant of its untagged enum still has that name, or the
-//!   value also holds a variant that is a map.
-//! - A field is dropped inside an alias, and its name is also in use in something else that is new
-//!   or renamed. Inside the alias of a field, any other use of the name counts.
-//! - A field is dropped in a type that recovers from decoding errors, or in an enum of which some
-//!   values expire when they are loaded.
-//! - A field is dropped under `untagged`, or removed under `flatten`, in a value that was stored
-//!   without the checks or by an [earlier release](crate::manual::upgrading).
+//! **Harmless changes that are refused.** Raise `VERSION` to rename the variant that has `other`,
+//! or to move a struct that has a field with `skip_deserializing`. The
+//! [manual](crate::manual::machine#changing-the-code) lists the losses that go undetected.
 //!
 //! **Recursion inside serde.** Serde decodes the content of a type with `tag`, `untagged` or
 //! `flatten` from its own buffer, where no limit on nesting applies. An untagged variant that
 //! contains just its own enum, as in `Nested(Box<Self>)`, overflows the stack there on any value
 //! that no earlier variant accepts, in every format. Give such an enum a tag.
 //!
-//! **Aliases** make the first open decode the state three more times. Each alias within a type that
+//! **Aliases** make the first open decode the state up to four more times. Each alias within a type that
 //! uses `tag`, `untagged` or `flatten` adds a pass as far as its first use.
 //!
 //! **Futures that are not polled** can delay other calls, but not block them. When a slow `read`
@@ -157,7 +147,8 @@ pub use ticket::CommandCommit;
 ///   is writing, and only `check_replay` detects that.
 /// - **`Vec<u8>`.** Several times as slow as a `String`, and up to twice as large. Use the crate
 ///   `serde_bytes`.
-/// - **Integers.** A type may be widened. A stored number that does not fit is an error.
+/// - **Numbers.** A type may be widened. An integer that does not fit a narrower one is a decoding
+///   error, but a float rounds the stored number silently.
 pub trait StateMachine:
     Clone + Default + Serialize + DeserializeOwned + Send + Sync + 'static
 {

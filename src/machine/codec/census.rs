@@ -7,13 +7,18 @@
 //! that must be a sibling of which the decoded value has *gained* more than is stored. So a second
 //! census continues inside the name, with all those siblings as its *guides*. A field that any of
 //! them declares does not count as lost.
+//!
+//! An untagged variant may also receive a tag that the outline lacks. If the decoded value has such
+//! a variant in that place, the tag and the fields after it count as fields of that variant.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use crate::machine::codec::fault::Fault;
 use crate::machine::codec::outline::{Digest, Fields, Node, Outline, ROOT, Step};
 use crate::machine::codec::tokens::{Stored, Token, Tokens};
+
+/// The most unknown texts that get a node in one place. Beside variants, texts can be data.
+const UNKNOWN_TEXTS_MAX: usize = 64;
 
 /// What is stored at one node.
 #[derive(Clone, Default)]
@@ -21,10 +26,13 @@ pub(super) struct Found {
     pub(super) count: u64,
     /// As [`Tally::maps`](super::outline::Tally::maps).
     maps: u64,
-    /// Where its first value begins, if the node is a field.
+    /// Where its first value begins, if the node is a field, or a tag in an untagged variant.
     pub(super) first_offset: Option<u64>,
+    /// Where its name first ends, if the node may be a variant.
+    pub(super) name_end: Option<u64>,
+    unknown_texts: usize,
     /// The nodes that it may have become, if the outline lacked it.
-    guides: Vec<Node>,
+    pub(super) guides: Vec<Node>,
     /// The struct that its parent has become may declare a field of this name.
     pub(super) is_declared: bool,
     /// Some of its maps are not in the decoded value, as when entries expire.
@@ -67,7 +75,7 @@ impl<'o> Census<'o> {
                 self.gained.push(node);
             }
         }
-        let renamed = self.known_nodes..self.found.len();
+        let mut renamed = self.known_nodes..self.found.len();
         for node in renamed.clone() {
             let parent = self.outline.entries[node].parent;
             // The name may be that of a variant whose values have all expired.
@@ -75,33 +83,37 @@ impl<'o> Census<'o> {
                 self.guide(node, self.gained_parts(&[parent]));
             }
         }
-        if !renamed.clone().any(|node| self.has_parts(node)) {
+        if !renamed.any(|node| self.has_parts(node)) {
             return Ok(());
         }
         for found in &mut self.found {
             found.count = 0;
         }
         self.next_value(&mut stored()?, Some(ROOT))?;
-        self.allow_for_moves(renamed);
         Ok(())
     }
 
-    /// A conversion may have moved a struct away from its guides, with a field that it declares but
-    /// never reads. The content of a variant is then among the gains. That of a field may be in no
-    /// place at all, as with `skip_serializing`, so a name that is declared anywhere will do.
-    fn allow_for_moves(&mut self, renamed: Range<Node>) {
-        let outline = &*self.outline;
-        let gained: BTreeSet<_> = self.gained.iter().map(|&it| outline.field(it)).collect();
-        let all: BTreeSet<_> = (ROOT..renamed.start).map(|it| outline.field(it)).collect();
-        let is_renamed_field = |node| {
-            renamed.contains(&node)
-                && outline.field(node).is_some()
-                && outline.parent(node).fields.is_some()
+    /// The stored names that the decoded value lacks, in places where it has gained a variant
+    /// without content. `other` may have received them. A variant with a field that no guide
+    /// declares is left out, because that field shows whether the type knows the variant.
+    pub(super) fn unknown_variants(&self) -> Vec<Node> {
+        let parent = |node: Node| self.outline.entries[node].parent;
+        let unknown = || self.outline.nodes().filter(|&node| !self.is_known(node));
+        let with_fields: BTreeSet<Node> = unknown().map(parent).collect();
+        let gained = self.gained.iter().filter(|&&node| self.outline.variant(node).is_some());
+        let gainers: BTreeSet<Node> = gained.map(|&node| parent(node)).collect();
+        let has_gained = |node: Node| {
+            gainers.contains(&node) || self.found[node].guides.iter().any(|it| gainers.contains(it))
         };
-        for (node, found) in self.found.iter_mut().enumerate().skip(renamed.end) {
-            let names = if outline.upwards(node).any(is_renamed_field) { &all } else { &gained };
-            found.is_declared |= names.contains(&outline.field(node));
-        }
+        unknown()
+            .filter(|node| self.found[*node].name_end.is_some() && !with_fields.contains(node))
+            .filter(|&node| has_gained(parent(node)))
+            .collect()
+    }
+
+    /// Whether the decoded value has this name, here or in a guide.
+    fn is_known(&self, node: Node) -> bool {
+        node < self.known_nodes || self.found[node].is_declared
     }
 
     fn has_parts(&self, node: Node) -> bool {
@@ -120,6 +132,8 @@ impl<'o> Census<'o> {
         let has = |fields| guides.iter().any(|&it| entries[it].fields == Some(fields));
         entries[node].fields = [Fields::Written, Fields::All].into_iter().find(|&it| has(it));
         entries[node].holds_tag = guides.iter().any(|&it| entries[it].holds_tag);
+        entries[node].holds_variant = guides.iter().any(|&it| entries[it].holds_variant);
+        entries[node].holds_untagged = guides.iter().any(|&it| entries[it].holds_untagged);
         self.found[node].guides = guides;
     }
 
@@ -166,8 +180,30 @@ impl<'o> Census<'o> {
         match token {
             Token::Array(length) if self.has_parts(node) => self.array(tokens, node, length),
             Token::Map(length) if self.has_parts(node) => self.map(tokens, node, length),
+            Token::Text(bytes) => {
+                tokens.take(bytes)?;
+                self.text(node, tokens.last(bytes), tokens.offset());
+                Ok(())
+            }
             _ => tokens.skip(token),
         }
+    }
+
+    /// Counts a text as the name of a variant, if the type writes variants at `node`.
+    fn text(&mut self, node: Node, text: &[u8], end: u64) {
+        if !self.outline.entries[node].holds_variant {
+            return;
+        }
+        let name = String::from_utf8_lossy(text);
+        if self.find(node, Step::Tag(&name)).is_none() {
+            if self.found[node].unknown_texts == UNKNOWN_TEXTS_MAX {
+                return;
+            }
+            self.found[node].unknown_texts += 1;
+        }
+        let variant = self.find_or_add(node, Step::Tag(&name));
+        self.found[variant].maps += 1;
+        self.found[variant].name_end.get_or_insert(end);
     }
 
     fn array(&mut self, tokens: &mut Tokens<'_>, node: Node, length: u32) -> Result<(), Fault> {
@@ -187,13 +223,27 @@ impl<'o> Census<'o> {
                 self.next_value(tokens, element)?;
                 continue;
             };
-            self.found[field].first_offset.get_or_insert(tokens.offset());
+            let offset = tokens.offset();
+            self.found[field].first_offset.get_or_insert(offset);
+            // This is how a variant with content is stored.
+            if length == 1 {
+                self.found[field].name_end.get_or_insert(offset);
+            }
             if let Token::Text(bytes) = self.next_value(tokens, Some(field))?
                 && self.outline.entries[field].holds_tag
             {
-                let tag = String::from_utf8_lossy(tokens.last(bytes));
-                node = self.find_or_add(node, Step::Tag(&tag));
-                self.outline.entries[node].tag = Some(field);
+                let name = String::from_utf8_lossy(tokens.last(bytes));
+                let tag = self.find_or_add(node, Step::Tag(&name));
+                self.outline.entries[tag].tag = Some(field);
+                self.found[tag].name_end.get_or_insert(tokens.offset());
+                if !self.is_known(tag) && self.outline.entries[node].holds_untagged {
+                    // A map keeps every field, and so the tag too.
+                    if self.find(node, Step::Key).is_none() {
+                        self.found[tag].first_offset.get_or_insert(offset);
+                    }
+                    continue;
+                }
+                node = tag;
                 self.found[node].maps += 1;
                 if !self.has_parts(node) {
                     return tokens.skip(Token::Map(left));
@@ -210,11 +260,13 @@ impl<'o> Census<'o> {
         let Token::Text(bytes) = token else {
             return self.value(tokens, keys, token).map(|()| None);
         };
-        let name = String::from_utf8_lossy(tokens.take(bytes)?);
+        tokens.take(bytes)?;
+        let name = String::from_utf8_lossy(tokens.last(bytes));
         if let Some(keys) = keys
             && self.find(node, Step::Field(&name)).is_none()
         {
             self.found[keys].count += 1;
+            self.text(keys, name.as_bytes(), tokens.offset());
             return Ok(None);
         }
         Ok(Some(self.find_or_add(node, Step::Field(&name))))

@@ -11,6 +11,9 @@
 //! | yes | no | an alias, or `skip_serializing` |
 //! | no | yes | `skip_deserializing` |
 //! | no | no | its data would be lost |
+//!
+//! Another probe replaces the name of a variant. An alias then fails, or gives another variant.
+//! If nothing changes, `other` has received the stored name, which would be lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::marker::PhantomData;
@@ -28,8 +31,21 @@ use crate::machine::codec::outline::{Digest, Fields, Node, Outline, ROOT};
 use crate::machine::codec::output::{Output, Sink};
 use crate::machine::codec::tokens::Stored;
 
-/// The most fields of one value that are probed one by one. Each probe may decode all of it.
-const PROBED_FIELDS_MAX: usize = 64;
+/// The most fields, and the most variants, of one value that are probed one by one. Each probe may
+/// decode all of it.
+const PROBED_NAMES_MAX: usize = 64;
+
+/// The name of no variant. It has no letters, so a type that changes their case still keeps it.
+const SPOILED_NAME: &str = "\u{1}730419\u{1}";
+
+/// What follows if a stored name is replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Effect {
+    None,
+    OtherValue,
+    /// An untagged enum may have swallowed it.
+    Error,
+}
 
 /// A decoded value.
 pub(crate) struct Loaded<T> {
@@ -232,6 +248,38 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         }
     }
 
+    /// The probe that decodes with `name` in place of the name that ends at `end`.
+    fn replace(
+        &mut self,
+        stored: Stored<'_, '_>,
+        end: u64,
+        name: &impl Serialize,
+    ) -> Result<Effect, Fault> {
+        let mut decoder = Decoder::new(stored()?, self.depth);
+        decoder.replacement = Some((end, rmp_serde::to_vec(name).map_err(Fault::new)?));
+        let value = match decoder.run() {
+            Ok(value) if Some(decoder.errors) == self.swallowed => value,
+            Err(fault) if fault.is_of_log() => return Err(fault),
+            _ => return Ok(Effect::Error),
+        };
+        // A catch-all that keeps the name as a string has the same shape with any name. The sink
+        // gets a short text in one piece.
+        let mut is_kept = false;
+        let written = self.write(&value, &mut |bytes| {
+            is_kept |= bytes.windows(SPOILED_NAME.len()).any(|it| it == SPOILED_NAME.as_bytes());
+            Ok(())
+        });
+        let Ok(probed) = written else { return Ok(Effect::OtherValue) };
+        let is_same = |node| {
+            let (probed, decoded) = (probed.at(node), self.decoded.at(node));
+            (probed.declared, probed.maps) == (decoded.declared, decoded.maps)
+        };
+        if !is_kept && self.outline.nodes().all(is_same) {
+            return Ok(Effect::None);
+        }
+        Ok(Effect::OtherValue)
+    }
+
     /// Decodes a value that another program may have stored.
     pub(crate) fn load(
         stored: Stored<'_, '_>,
@@ -252,10 +300,16 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         let is_made_up = nodes.any(|(node, found)| codec.decoded.at(node).written > found.count);
         if refuses_loss {
             census.follow_renames(&codec.decoded, stored)?;
+            let unknown_variants = census.unknown_variants();
             let Census { found, is_checked, .. } = census;
             if let Some(field) = codec.lost_field(stored, &found, is_checked, &ignored)? {
                 return Err(Fault::reshaped(format!(
                     "this program would lose the stored field {field}"
+                )));
+            }
+            if let Some(variant) = codec.lost_variant(stored, &found, &unknown_variants)? {
+                return Err(Fault::reshaped(format!(
+                    "this program would lose the stored variant {variant}"
                 )));
             }
         }
@@ -274,6 +328,38 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
             Some(Fields::Written) => is_checked || self.outline.siblings(field).any(is_new),
             None => false,
         }
+    }
+
+    /// Whether `field` is in a variant that the type turns into another, as when a lease ends. The
+    /// guides then say nothing about its fields, and an unchanged program may do that. An alias, or
+    /// a name that `other` receives, can be replaced with the name of a guide to no effect.
+    fn is_converted(
+        &mut self,
+        stored: Stored<'_, '_>,
+        found: &[Found],
+        field: Node,
+    ) -> Result<bool, Fault> {
+        let ancestors: Vec<Node> = self.outline.upwards(field).skip(1).collect();
+        'ancestors: for node in ancestors {
+            let Found { name_end: Some(end), is_declared: false, guides, .. } = &found[node] else {
+                continue;
+            };
+            let is_field =
+                self.outline.field(node).is_some() && self.outline.parent(node).fields.is_some();
+            if is_field || guides.is_empty() {
+                continue;
+            }
+            for &guide in guides {
+                let name = self.outline.variant(guide).or(self.outline.field(guide));
+                if let Some(name) = name.map(str::to_owned)
+                    && self.replace(stored, *end, &name)? == Effect::None
+                {
+                    continue 'ancestors;
+                }
+            }
+            return Ok(true);
+        }
+        Ok(false)
     }
 
     /// A stored field that the type surely neither reads nor writes.
@@ -296,6 +382,11 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
                 let is_unknown = found[node].first_offset.is_some() && !found[node].is_declared;
                 is_unknown && self.is_gone(node, found, is_checked)
             })
+            .filter(|&node| match self.outline.entries[node].tag {
+                // An untagged variant may keep the tag in a field of that name.
+                Some(field) => self.decoded.at(field).declared < found[field].count,
+                None => true,
+            })
             .filter_map(|node| Some((found[node].first_offset?, node)))
             .collect();
         if missing.is_empty() {
@@ -305,7 +396,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         let mut decoder = Decoder::new(stored()?, self.depth);
         decoder.unread = missing.keys().copied().collect();
         decoder.run::<T>()?;
-        for &offset in decoder.unread.iter().take(PROBED_FIELDS_MAX) {
+        for &offset in decoder.unread.iter().take(PROBED_NAMES_MAX) {
             let field = missing[&offset];
             // A unit variant accepts any key, so its tag must be spoiled too.
             let mut offsets = vec![offset];
@@ -316,6 +407,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
             if self.ignores(stored, &[offset], Spoil::Repetition)?
                 && self.reads_struct(stored, &offsets, counts_untagged)?
                 && self.ignores(stored, &[offset], Spoil::Value)?
+                && !self.is_converted(stored, found, field)?
             {
                 return Ok(Some(self.outline.path(field)));
             }
@@ -328,5 +420,43 @@ impl<T: Serialize + DeserializeOwned> Codec<T> {
         let names: BTreeSet<&str> =
             declared.into_iter().filter_map(|node| self.outline.field(node)).collect();
         Ok(ignored.iter().find(|name| !names.contains(name.as_str())).cloned())
+    }
+
+    /// One of the `unknown` variants that `other` has received.
+    fn lost_variant(
+        &mut self,
+        stored: Stored<'_, '_>,
+        found: &[Found],
+        unknown: &[Node],
+    ) -> Result<Option<String>, Fault> {
+        let unknown: BTreeMap<u64, Node> =
+            unknown.iter().filter_map(|&node| Some((found[node].name_end?, node))).collect();
+        if unknown.is_empty() {
+            return Ok(None);
+        }
+        // One pass finds all aliases, except those in serde's buffer.
+        let mut decoder = Decoder::new(stored()?, self.depth);
+        decoder.listed = unknown.keys().map(|&end| (end, None)).collect();
+        decoder.run::<T>()?;
+        let suspects = decoder.listed.into_iter().filter(|&(_, is_listed)| is_listed != Some(true));
+        for (end, is_listed) in suspects.take(PROBED_NAMES_MAX) {
+            if self.replace(stored, end, &SPOILED_NAME)? == Effect::None
+                && (is_listed == Some(false) || self.depends_on_variant(stored, end)?)
+            {
+                return Ok(Some(self.outline.path(unknown[&end])));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether the type reads the variant whose name ends at `end`, and does not then discard it.
+    /// If it does, its first variant gives another result than `other`, which is the last.
+    fn depends_on_variant(&mut self, stored: Stored<'_, '_>, end: u64) -> Result<bool, Fault> {
+        // A tag takes a bare index, and an enum takes one with content. Each refuses the other.
+        let effects = [
+            self.replace(stored, end, &0_u8)?,
+            self.replace(stored, end, &BTreeMap::from([(0_u8, ())]))?,
+        ];
+        Ok(effects.contains(&Effect::Error) && !effects.contains(&Effect::None))
     }
 }

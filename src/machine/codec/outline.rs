@@ -24,7 +24,7 @@ pub(super) const ROOT: Node = 0;
 pub(super) enum Step<'a> {
     /// A field, or the content of a variant.
     Field(&'a str),
-    /// The fields that follow the tag of an enum.
+    /// A variant without content, or the fields that follow the tag of an enum.
     Tag(&'a str),
     /// A position in a tuple.
     Index(usize),
@@ -56,6 +56,10 @@ pub(super) struct Entry {
     children: usize,
     /// The text in this field selects a [`Step::Tag`].
     pub(super) holds_tag: bool,
+    /// A variant without content is written here.
+    pub(super) holds_variant: bool,
+    /// A struct or a map ends here, so one that has no further tag is written here.
+    pub(super) holds_untagged: bool,
     /// The field that has selected this node, if it is a [`Step::Tag`].
     pub(super) tag: Option<Node>,
     /// The struct that is written here, if there is one.
@@ -133,6 +137,11 @@ impl Outline {
     /// The node's name, if it is a field.
     pub(super) fn field(&self, node: Node) -> Option<&str> {
         self.entries[node].label.strip_prefix('.')
+    }
+
+    /// The variant's name, if the node is a [`Step::Tag`].
+    pub(super) fn variant(&self, node: Node) -> Option<&str> {
+        self.entries[node].label.strip_prefix('(')?.strip_suffix(')')
     }
 
     /// The node and its ancestors, up to the root.

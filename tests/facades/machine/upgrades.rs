@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use super::healthy::{killed_and_closed, open};
 use super::*;
 
+mod catch_all;
+
 /// The new program. One type has all cases, because each state machine takes long to compile.
 #[derive(Clone, Default, Serialize, Deserialize)]
 enum New {
@@ -23,6 +25,11 @@ enum New {
         leader: User,
         #[serde(alias = "sizes")]
         counts: BTreeMap<String, u8>,
+    },
+    Shop {
+        id: u8,
+        #[serde(alias = "boss")]
+        owner: Owner,
     },
     Migrated(Migrated),
     Retired {
@@ -46,6 +53,12 @@ struct User {
     mail: Option<String>,
     #[serde(skip_deserializing)]
     visits: u8,
+}
+
+/// It had an `id`, which `Shop` still has.
+#[derive(Clone, Serialize, Deserialize)]
+struct Owner {
+    mail: Option<String>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -178,6 +191,7 @@ fn a_program_that_drops_a_field_under_an_alias_is_refused() {
         (json!({"External": [{"Many": {"key": tagged}}]}), ".Many[*](Add).email"),
         (json!({"Flat": {"Put": user}}), ".Put.email"),
         (json!({"Team": {"boss": user, "sizes": {"key": 1}}}), " email"),
+        (json!({"Shop": {"id": 1, "boss": {"id": 2, "mail": "ada"}}}), ".boss.id"),
         (json!({"Internal": [tagged]}), "(Add).email"),
         (json!({"Internal": [{"@t": "Owned", "user": user}]}), "(Owned).user.email"),
         (json!({"Adjacent": [{"@t": "Add", "c": user}]}), "(Add).c.email"),
@@ -217,12 +231,12 @@ fn a_program_that_loses_nothing_opens_whatever_it_has_renamed() {
     let tagged = json!({"@t": "Add", "id": 1, "mail": "ada", "visits": 1});
     for stored in [
         json!({"External": [{"Add": {"id": 1}}, {"Put": user}, {"Many": {"key": tagged}}]}),
-        json!({"Internal": [tagged, {"@t": "Owned", "user": user}, {"@t": "Other"}]}),
+        json!({"Internal": [tagged, {"@t": "Owned", "user": user}, {"@t": "Unknown"}]}),
         json!({"Adjacent": [{"@t": "Add", "c": user}]}),
         json!({"Untagged": [user, {"serial": 1, "title": null}, {}]}),
         json!({"Flat": {"Put": user}}),
         json!({"Team": {"boss": user, "sizes": {"key": 1}}}),
-        json!({"Retired": {"user": user, "users": [user]}}),
+        json!({"Retired": {"user": {"id": 1, "mail": "ada"}, "users": [user]}}),
         json!({"Migrated": {"cents": 0}}),
         json!({"Cached": {"cache": user}}),
         json!({"Expiring": [user, {"token": 1, "hits": 1}]}),
