@@ -1,11 +1,11 @@
-//! `inspect --stats`: record sizes, batch sizes and throughput over time.
+//! `inspect --stats`: record sizes, batch sizes, padding and throughput over time.
 
 use std::fmt;
 use std::path::Path;
 use std::process::ExitCode;
 
 use hdrhistogram::Histogram;
-use indicatif::HumanCount;
+use indicatif::{BinaryBytes, HumanCount};
 use ringwal::cli_support::time;
 use ringwal::format::{HEADER_SIZE, RECORD_HEAD_SIZE};
 use ringwal::replication::ShardId;
@@ -74,6 +74,7 @@ struct Workload {
     record_bytes: Sizes,
     batch_bytes: Sizes,
     batch_records: Sizes,
+    segments: Vec<Segment>,
     /// The batch of the last record, which is not counted yet.
     batch: Option<OpenBatch>,
 }
@@ -81,40 +82,66 @@ struct Workload {
 struct OpenBatch {
     time_nanos: u64,
     totals: Totals,
-    /// The segment and the offset at which its next record would be.
-    next_at: (Seq, u64),
+}
+
+/// What the bytes of a segment are used for.
+#[derive(Default)]
+struct Segment {
+    first_seq: Seq,
+    records: u64,
+    batches: u64,
+    record_bytes: u64,
+    /// Between its batches.
+    padding_bytes: u64,
+    /// The offset after its last record.
+    end: u64,
 }
 
 impl Workload {
     fn add(&mut self, record: Replayed<'_>) {
         let place = record.record_ref();
-        let at = (place.segment(), place.offset());
         // The records of a batch are adjacent, and a header separates them from the next batch.
-        if self.batch.as_ref().is_some_and(|batch| batch.next_at != at) {
-            self.end_batch();
+        match self.segments.last_mut().filter(|last| last.first_seq == place.segment()) {
+            Some(last) if last.end == place.offset() => {}
+            Some(last) => {
+                last.padding_bytes += place.offset() - HEADER_SIZE as u64 - last.end;
+                self.end_batch();
+            }
+            None => {
+                self.end_batch();
+                self.segments.push(Segment { first_seq: place.segment(), ..Segment::default() });
+            }
         }
         let batch = self.batch.get_or_insert(OpenBatch {
             time_nanos: record.time_nanos(),
             totals: Totals { records: 0, batches: 1, bytes: HEADER_SIZE as u64 },
-            next_at: at,
         });
         let bytes = (RECORD_HEAD_SIZE + record.data().len()) as u64;
         batch.totals += Totals { records: 1, batches: 0, bytes };
-        batch.next_at.1 += bytes;
         self.record_bytes.add(record.data().len() as u64);
+        let segment = self.segments.last_mut().expect("the record's segment was added");
+        segment.batches += u64::from(batch.totals.records == 1);
+        segment.records += 1;
+        segment.record_bytes += record.data().len() as u64;
+        segment.end = place.offset() + bytes;
     }
 
     fn end_batch(&mut self) {
-        let Some(OpenBatch { time_nanos, totals, .. }) = self.batch.take() else { return };
+        let Some(OpenBatch { time_nanos, totals }) = self.batch.take() else { return };
         self.timeline.add(time_nanos, totals);
         self.batch_records.add(totals.records);
         self.batch_bytes.add(totals.bytes);
+    }
+
+    fn padding_bytes(&self) -> u64 {
+        self.segments.iter().map(|segment| segment.padding_bytes).sum()
     }
 
     fn to_json(&self) -> String {
         let sizes = |sizes: &Sizes| {
             json!({
                 "count": sizes.count(),
+                "sum": sizes.sum,
                 "mean": sizes.mean(),
                 "p50": sizes.at(0.5),
                 "p90": sizes.at(0.9),
@@ -131,10 +158,21 @@ impl Workload {
                 "bytes": part.bytes,
             })
         };
+        let segment = |segment: &Segment| {
+            json!({
+                "first_seq": segment.first_seq.get(),
+                "records": segment.records,
+                "batches": segment.batches,
+                "record_bytes": segment.record_bytes,
+                "padding_bytes": segment.padding_bytes,
+            })
+        };
         let value = json!({
             "record_bytes": sizes(&self.record_bytes),
             "batch_records": sizes(&self.batch_records),
             "batch_bytes": sizes(&self.batch_bytes),
+            "padding_bytes": self.padding_bytes(),
+            "segments": self.segments.iter().map(segment).collect::<Vec<_>>(),
             "part_nanos": parts.nanos,
             "parts": parts.totals.iter().map(part).collect::<Vec<_>>(),
         });
@@ -158,6 +196,13 @@ impl fmt::Display for Workload {
             let (median, p90, p99) = (sizes.at(0.5), sizes.at(0.9), sizes.at(0.99));
             writeln!(f, "{name:<20} {count:>12} {median:>10} {p90:>10} {p99:>10} {most:>10}")?;
         }
+        writeln!(
+            f,
+            "\nbytes: records {}, headers {}, padding {}",
+            BinaryBytes(self.record_bytes.sum),
+            BinaryBytes(self.batch_bytes.sum - self.record_bytes.sum),
+            BinaryBytes(self.padding_bytes())
+        )?;
         let parts = self.timeline.parts();
         if parts.nanos == 1 {
             // All batches have the same timestamp, so there is no rate.
