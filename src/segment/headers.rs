@@ -11,6 +11,7 @@ use crate::format::v1::{is_v1, parse_either};
 use crate::format::{BatchHeader, HEADER_SIZE, log_of};
 use crate::io::StorageFile;
 use crate::segment::gap::skip_gap;
+use crate::segment::seek::Boundary;
 use crate::segment::window::Window;
 
 /// A resumable cursor over the headers of one segment.
@@ -42,6 +43,12 @@ impl Headers {
             next_seq: header.last_seq().saturating_add(1),
             is_dense: header.is_dense(),
         }
+    }
+
+    /// Continues with the later batch that begins at `start`, and leaves out those before it.
+    pub(crate) fn skip_to(&mut self, start: Boundary) {
+        self.offset = start.offset;
+        self.next_seq = start.seq;
     }
 
     /// The end of the last frame.

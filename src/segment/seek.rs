@@ -200,7 +200,12 @@ impl<'f> Seek<'f> {
             } else if is_near || guess == self.low.offset {
                 let is_passed = steps > 0 && self.shape.frame_bytes > PAGE_READ_BYTES as u64;
                 let read_bytes = if is_passed { HEADER_SIZE } else { PAGE_READ_BYTES };
-                match self.probe(self.low.offset, self.limit, read_bytes as u64, place) {
+                let mut end = self.limit;
+                if seq.is_none() && self.high.seq == u64::MAX {
+                    // Unless a header follows within the longest gap, the rest is blank.
+                    end = end.min(self.low.offset + dense::BLOCK_BYTES_MAX as u64);
+                }
+                match self.probe(self.low.offset, end, read_bytes as u64, place) {
                     Some(found) => header = found,
                     None => break,
                 }
@@ -248,7 +253,7 @@ impl<'f> Seek<'f> {
         };
         // One read has many batches that share blocks, so it covers an error in either direction.
         let margin = if shape.unit <= dense::UNIT { PAGE_READ_BYTES as u64 / 2 } else { 0 };
-        let ahead = ahead.min(span - 1).saturating_sub(margin);
+        let ahead = ahead.min(span.saturating_sub(1)).saturating_sub(margin);
         low.offset + ahead / shape.frame_bytes * shape.frame_bytes
     }
 
@@ -292,7 +297,7 @@ impl<'f> Seek<'f> {
                 Ordering::Less => {
                     self.shape = Shape::of(&header);
                     self.low = Boundary::after(at, &header);
-                    self.assumed_limit.take_if(|limit| *limit <= self.low.offset);
+                    self.assumed_limit.take_if(|limit| *limit < self.low.offset);
                     at = self.low.offset;
                     has_passed = true;
                 }

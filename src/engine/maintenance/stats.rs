@@ -1,9 +1,11 @@
 //! Statistics of a log, from its batch headers. A writer may be active.
 //!
-//! 1. Only headers are read, and they are not verified. [`Builder::verify`] reads the records.
+//! 1. Only headers are used, and they are not verified. [`Builder::verify`] checks the records.
 //! 2. A refresh reads only the headers that were written since the last one.
 //! 3. Nothing is changed, and no lock is taken. A segment that a writer removes during the scan is
 //!    left out.
+//! 4. An *outline* skips from each segment's first header to its last. If the search for that one
+//!    fails, it walks all the headers, so it reports no record as missing that the full walk finds.
 
 use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
@@ -24,14 +26,19 @@ use crate::engine::recovery::{Loss, known, list};
 use crate::error::Error;
 use crate::error::{Corruption, CorruptionKind, Result, Witness};
 use crate::filesystem::encryption::no_log_in;
-use crate::format::{BatchHeader, State};
-use crate::io::{Access, Storage};
+use crate::format::{BatchHeader, HEADER_SIZE, State};
+use crate::io::{Access, Storage, StorageFile};
 use crate::kind::Kind;
 use crate::segment::headers::Headers;
 use crate::segment::name::{Role, count_truncated, is_spare, segments_among};
+use crate::segment::seek::{Boundary, Seek, Shape, first_header};
 use crate::segment::window::Window;
 use crate::seq::Seq;
 use crate::shard::ShardId;
+
+/// The walk reads through smaller batches, because a request for each of their headers would take a
+/// disk longer than reading the whole file. A cloud volume transfers this much in one round trip.
+const SKIPPED_BYTES_MIN: u64 = 128 << 10;
 
 /// A callback that gets the header of each batch, with its file and its offset.
 type OnHeader<'f> = dyn FnMut(&Path, u64, &BatchHeader) + 'f;
@@ -91,6 +98,9 @@ pub struct LogStats {
     /// The first live record and the last durable record, according to `state`.
     stored_first_seq: Seq,
     stored_last_seq: Seq,
+    is_outline: bool,
+    /// Whether a scan has reached the end since the last cut, so that further batches are new.
+    has_caught_up: bool,
 }
 
 /// One segment of [`LogStats`].
@@ -133,8 +143,8 @@ pub struct SegmentStats {
 }
 
 impl Builder {
-    /// Collects statistics from the batch headers. That takes one read for each batch, and checks
-    /// no record. Changes nothing, takes no lock, and works while the log is being written.
+    /// Collects statistics from every batch header. That can take as long as reading the files, but
+    /// checks no record. Changes nothing, takes no lock, and works while the log is being written.
     ///
     /// # Errors
     ///
@@ -153,6 +163,25 @@ impl Builder {
         self,
         mut on_header: impl FnMut(&Path, u64, &BatchHeader),
     ) -> Result<LogStats> {
+        self.collect_stats(false, &mut on_header)
+    }
+
+    /// Like [`stats`](Self::stats), from the first and the last header of each segment. Only for
+    /// the command.
+    ///
+    /// The histograms have only the batches that a refresh adds. A segment's `batches`,
+    /// `record_bytes`, `padding_bytes` and earliest and latest time leave out the skipped batches,
+    /// so nothing may be deleted on their evidence.
+    ///
+    /// # Errors
+    ///
+    /// As [`stats`](Self::stats).
+    #[doc(hidden)]
+    pub fn outline(self) -> Result<LogStats> {
+        self.collect_stats(true, &mut |_, _, _| ())
+    }
+
+    fn collect_stats(self, is_outline: bool, on_header: &mut OnHeader<'_>) -> Result<LogStats> {
         let mut stats = LogStats {
             kind: None,
             first_seq: Seq::FIRST,
@@ -173,8 +202,10 @@ impl Builder {
             cuts: 0,
             stored_first_seq: Seq::FIRST,
             stored_last_seq: Seq::NONE,
+            is_outline,
+            has_caught_up: false,
         };
-        stats.read(&mut on_header)?;
+        stats.read(on_header)?;
         Ok(stats)
     }
 }
@@ -305,6 +336,7 @@ impl LogStats {
         self.first_seq =
             first.map_or(self.stored_first_seq, |first| first.max(self.stored_first_seq));
         self.last_seq = last.map_or(self.first_seq.prev(), |last| last.last_seq);
+        self.has_caught_up = true;
         Ok(())
     }
 
@@ -313,6 +345,7 @@ impl LogStats {
         if cuts != self.cuts {
             // Segments may have been replaced by others with the same names.
             self.segments.clear();
+            self.has_caught_up = false;
             self.batch_records = Histogram::default();
             self.batch_bytes = Histogram::default();
         }
@@ -342,15 +375,37 @@ impl LogStats {
             return Ok(false);
         };
         segment.file_bytes = file.bytes()?;
+        let skips = self.is_outline && !self.has_caught_up;
         let mut window = Window::default();
+        let mut walked_bytes = 0;
         while segment.headers.next_seq() <= limit
             && let Some((offset, header)) = segment.headers.next_in(&*file, &mut window)?
         {
             segment.add(&header, limit);
             segment.batches_end = offset + header.end_bytes();
-            self.batch_records.record(u64::from(header.records));
-            self.batch_bytes.record(header.end_bytes());
             on_header(&segment.path, offset, &header);
+            if !skips {
+                self.batch_records.record(u64::from(header.records));
+                self.batch_bytes.record(header.end_bytes());
+            } else if offset == 0 {
+                let stored = self.stored_last_seq.get();
+                let last_seq = match (is_sealed, self.is_closed) {
+                    (true, _) => limit,
+                    (false, true) => stored,
+                    (false, false) => segment.last_durable(&*file).max(stored),
+                };
+                if segment.skip_to(&*file, last_seq.min(limit)) {
+                    continue;
+                }
+            }
+            if header.frame_bytes() < SKIPPED_BYTES_MIN && header.last_seq() < limit {
+                // The reads grow with the walk, so that a refresh reads little beyond the end.
+                let with_next_header = header.frame_bytes() as usize + HEADER_SIZE;
+                let ahead_bytes = walked_bytes.min(segment.file_bytes.saturating_sub(offset));
+                // An unreadable block matters only if it has a header, whose own read then fails.
+                let _unread = window.load(&*file, offset, with_next_header, ahead_bytes);
+                walked_bytes += header.frame_bytes();
+            }
         }
         // No batch will follow the last padding of a finished segment, so it counts as unused.
         let is_finished = is_sealed || self.is_closed;
@@ -385,6 +440,45 @@ impl SegmentStats {
             headers,
             is_sealed: false,
         }
+    }
+
+    /// A search of the batches after the last header. `end_seq` follows their last record, or is
+    /// `u64::MAX` if that is unknown.
+    fn seek<'f>(&self, file: &'f dyn StorageFile, end_seq: u64) -> Option<Seek<'f>> {
+        let shape = Shape::of(&first_header(file, self.first_seq.get())?);
+        let start = Boundary { offset: self.headers.offset(), seq: self.headers.next_seq() };
+        Some(Seek::new(file, shape, start, Boundary { offset: self.file_bytes, seq: end_seq }))
+    }
+
+    /// The last record that the headers at the end of an active segment call durable, or 0. A skip
+    /// must not go further: a crash can leave a hole there, at which the log then ends.
+    fn last_durable(&self, file: &dyn StorageFile) -> u64 {
+        let mut durable_seq = 0;
+        if let Some(seek) = self.seek(file, u64::MAX) {
+            seek.end_of(|header| {
+                durable_seq = durable_seq.max(header.durable_seq);
+                true
+            });
+        }
+        durable_seq
+    }
+
+    /// Skips the batches before that of record `seq`. Returns whether it has found that batch.
+    fn skip_to(&mut self, file: &dyn StorageFile, seq: u64) -> bool {
+        if seq < self.headers.next_seq() {
+            return false;
+        }
+        let Some(seek) = self.seek(file, seq.saturating_add(1)) else { return false };
+        let found = seek.record(seq);
+        if found.header.is_none() {
+            return false;
+        }
+        self.records += found.at.seq - self.headers.next_seq();
+        self.last_seq = Seq::new(found.at.seq).prev();
+        self.bytes = found.at.offset;
+        self.batches_end = found.at.offset;
+        self.headers.skip_to(found.at);
+        true
     }
 
     /// Adds the records of a batch up to `limit`.

@@ -1,9 +1,11 @@
 //! `stat`: single and repeated reports, and the disk use of each stream.
 
+mod outline;
+
 use std::fs;
 
-use ringwal::BackendKind;
 use ringwal::streams::Streams;
+use ringwal::{BackendKind, Batch, Durability, Log};
 use serde_json::Value;
 
 use super::{json, raw_log, stdout};
@@ -19,17 +21,44 @@ fn statistics_are_those_of_verification() {
     for field in ["kind", "records", "first_seq", "last_seq"] {
         assert_eq!(stat[field], verified[field], "{field}");
     }
-    assert_eq!(stat["batch_records"]["count"], verified["batches"]);
     assert_eq!(stat["segments"].as_array().unwrap().len() as u64, verified["segments"]);
     assert_eq!(stat["closed"], true);
-    let padding = |segment: &Value| segment["padding_bytes"].as_u64().unwrap();
-    let paddings: Vec<u64> = stat["segments"].as_array().unwrap().iter().map(padding).collect();
-    assert_eq!(verified["padding_bytes"], paddings.iter().sum::<u64>(), "what is in the files");
-    let shown = stdout(&run(&["stat"], &dir));
-    let records = "batches:    25; records per batch: mean 1.0, p50 <= 1, p99 <= 1, max 1";
-    assert!(shown.contains(records), "{shown}");
-    let bytes = format!("max {} B\n", stat["batch_bytes"]["max"]);
-    assert!(shown.contains(&bytes), "{shown}");
+}
+
+#[test]
+fn inspect_has_the_statistics_that_need_every_header() {
+    let (_parent, dir) = new_dir();
+    for durability in [Durability::Synced, Durability::Written] {
+        let log = Log::builder(&dir).durability(durability).open().unwrap();
+        for count in 1..=6 {
+            let mut batch = Batch::new();
+            (0..count).for_each(|size| _ = batch.push(vec![7; size * 300]).unwrap());
+            log.append(&batch).unwrap();
+            if count % 2 == 0 {
+                log.flush().unwrap();
+            }
+        }
+        log.close().unwrap();
+    }
+    let found = json(&run(&["inspect", "--stats", "--json"], &dir));
+    let stats = Log::builder(&dir).stats().unwrap();
+    let segments = stats.segments.iter().map(|it| {
+        serde_json::json!({
+            "first_seq": it.first_seq.get(),
+            "records": it.records,
+            "batches": it.batches,
+            "record_bytes": it.record_bytes,
+            "padding_bytes": it.padding_bytes,
+        })
+    });
+    assert_eq!(found["segments"], Value::from_iter(segments));
+    let verified = json(&run(&["verify", "--json"], &dir));
+    assert_eq!(found["batch_records"]["count"], verified["batches"]);
+    assert_eq!(found["padding_bytes"], verified["padding_bytes"]);
+    assert_eq!(found["batch_bytes"]["sum"], stats.batch_bytes.sum());
+    assert_eq!(found["record_bytes"]["sum"], 21_000);
+    let shown = stdout(&run(&["inspect", "--stats"], &dir));
+    assert!(shown.contains("bytes: records 20.51 KiB, headers 1.08 KiB, padding "), "{shown}");
 }
 
 #[test]
@@ -41,11 +70,15 @@ fn a_watched_log_shows_what_is_appended_until_the_reader_is_gone() {
     let mut watch = ringwal(&["stat", "--json", "--watch=0.1"], &dir);
     let mut watch = watch.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(watch.stdout.take().unwrap()).lines();
-    raw_log(&dir, 3);
-    let is_there = |line: std::io::Result<String>| {
-        serde_json::from_str::<Value>(&line.unwrap()).unwrap()["last_seq"] == 5
+    let mut batches_up_to = |last_seq: u64| {
+        let mut reports = lines.by_ref().map(|it| serde_json::from_str::<Value>(&it.unwrap()));
+        let report = reports.find(|it| it.as_ref().unwrap()["last_seq"] == last_seq);
+        report.unwrap().unwrap()["batch_records"]["count"].as_u64().unwrap()
     };
-    assert!(lines.any(is_there));
+    assert_eq!(batches_up_to(2), 0);
+    // These begin a new segment, of which the watch must skip nothing.
+    raw_log(&dir, 7);
+    assert_eq!(batches_up_to(9), 7);
     drop(lines);
     assert!(watch.wait().unwrap().success(), "a closed pipe is no failure");
 }
@@ -60,7 +93,7 @@ fn records_to_which_no_header_leads_are_missing() {
     let first =
         first.filter(|path| path.extension().is_some_and(|end| end == "seg")).min().unwrap();
     let mut bytes = fs::read(&first).unwrap();
-    bytes[support::batch_offset(&dir, 5)..][..64].fill(0);
+    bytes.truncate(support::batch_offset(&dir, 5));
     fs::write(&first, bytes).unwrap();
     let found = json(&run(&["stat", "--json"], &dir));
     assert_eq!(found["missing"], serde_json::json!([{ "first_seq": 5, "last_seq": 9 }]));
@@ -117,7 +150,7 @@ fn the_largest_size_and_the_mean_are_exact_and_no_percentile_is_larger() {
     let log = ringwal::Log::open(&dir).unwrap();
     log.append([7; 70_001]).and_then(|_| log.close()).unwrap();
     let found = json(&run(&["inspect", "--stats", "--json"], &dir));
-    let batch_bytes = json(&run(&["stat", "--json"], &dir))["batch_bytes"]["max"].as_f64();
+    let batch_bytes = Some(Log::builder(&dir).stats().unwrap().batch_bytes.max() as f64);
     for field in ["mean", "p50", "p99", "max"] {
         assert_eq!(found["record_bytes"][field].as_f64(), Some(70_001.0), "{field}");
         assert_eq!(found["batch_bytes"][field].as_f64(), batch_bytes, "{field}");

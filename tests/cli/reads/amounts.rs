@@ -1,5 +1,7 @@
 //! Counts the bytes that each command reads.
 
+mod statistics;
+
 use std::path::Path;
 use std::process::Command;
 

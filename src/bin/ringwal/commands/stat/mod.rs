@@ -1,4 +1,4 @@
-//! `ringwal stat`: statistics from a log's batch headers, once or periodically.
+//! `ringwal stat`: statistics from the first and last header of each segment, once or periodically.
 
 mod show;
 mod streams;
@@ -16,6 +16,7 @@ use ringwal::{Error, Kind, Log, LogStats};
 use crate::options::log_dir::{log_dir, require_log, writer_of};
 use crate::output::exit::Failure;
 use crate::output::health::Health;
+use crate::output::json::exact;
 use crate::output::machine::MachineStats;
 use crate::output::stdio::print;
 
@@ -23,7 +24,7 @@ use crate::output::stdio::print;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  # Size, times, batches, consumers, and free and reclaimable space.
+  # Size, times, consumers, and free and reclaimable space.
   ringwal stat /srv/log
   # Throughput, once a second.
   ringwal stat /srv/log --watch
@@ -32,9 +33,11 @@ Examples:
   # Disk use by stream.
   ringwal stat /srv/log --streams
 
-stat reads the header of every batch, so its time grows with the log. It does not check records; use
-`ringwal verify` for that. To find the last snapshot of a state machine, it reads the whole log. It
-takes no lock and can run while the log is being written.
+stat reads the first and the last batch header of each segment. So it finds a segment that is gone
+or shortened, but damage inside one needs `ringwal verify`. An import's other batches can have times
+outside those that it shows. `ringwal inspect --stats` has the batches, the records' bytes and the
+padding. To find the last snapshot of a state machine, stat reads the whole log. It takes no lock
+and can run while the log is being written.
 
 For a spool, \"in use\" counts what it cannot free yet: the segments that are still needed, with
 their padding, and its other files except spares. Delivered segments that it could free do not
@@ -46,13 +49,13 @@ JSON fields: kind, writer_pid, records, first_seq, last_seq, first_time_nanos, l
 missing (first_seq, last_seq), checkpoint (seq, time_nanos), machine (commands, whole, snapshot:
 covers, version, bytes, first_seq, last_seq, time_nanos; not with --watch), held_by (the consumer
 that needs the oldest segment; not with --watch), replaced (path, bytes), closed, replica,
-incomplete, state_lost, losses (a count), spares, spare_bytes, batch_records and batch_bytes
-(count, mean, p50, p99, max), segments (path, records, batches, record_bytes, padding_bytes,
-bytes, file_bytes, and the first and last fields). With --streams: live_bytes, log_bytes, streams
-(stream, first_index, next_index, live_bytes, oldest_segment). \"Monitoring\" in the manual has
-the fields for free space and consumers.
+incomplete, state_lost, losses (a count), spares, spare_bytes, segments (path, records, bytes,
+file_bytes, and the first and last fields). With --watch, for the batches since its start:
+batch_records and batch_bytes (count, mean, p50, p99, max). With --streams: live_bytes, log_bytes,
+streams (stream, first_index, next_index, live_bytes, oldest_segment). \"Monitoring\" in the manual
+has the fields for free space and consumers.
 
-missing lists records that no batch header covers. Batch sizes exclude padding, and their
+missing lists records that no segment's headers reach. Batch sizes exclude padding, and their
 percentiles are upper bounds within a factor of two. writer_pid can also be null for a writer in
 another container or on another machine, and outside Linux. So closed: false without a writer
 does not prove a crash.")]
@@ -108,7 +111,7 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
         }
         return Ok(ExitCode::SUCCESS);
     }
-    let mut stats = Log::builder(&dir).shard(shard).stats()?;
+    let mut stats = Log::builder(&dir).shard(shard).outline()?;
     let writer = || writer_of(&dir, shard);
     let holder = |stats: &LogStats| {
         let segments = stats.segments.iter().filter(|it| it.records > 0);
@@ -122,18 +125,14 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
     match (args.json, args.watch) {
         (true, None) => {
             let machine = machine().and_then(Result::ok);
-            print(show::to_json(
-                &dir,
-                &stats,
-                writer(),
-                machine,
-                holder(&stats)?,
-                &health(&stats),
-            ))?;
+            let (holder, health) = (holder(&stats)?, health(&stats));
+            let report = show::to_json(&dir, &stats, writer(), machine, holder, &health);
+            print(format_args!("{}\n", exact(report)))?;
         }
         (true, Some(every)) => {
             watch::each(&mut stats, every, |stats, _| {
-                show::to_json(&dir, stats, writer(), None, None, &Health::default())
+                let report = show::to_json(&dir, stats, writer(), None, None, &Health::default());
+                watch::json_line(stats, report)
             })?;
         }
         (false, watch) => {

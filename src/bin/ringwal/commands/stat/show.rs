@@ -5,13 +5,13 @@ use std::path::Path;
 
 use indicatif::{BinaryBytes, HumanCount};
 use ringwal::cli_support::{OldLog, log_dir, old_logs, time};
-use ringwal::{Histogram, LogStats, SegmentStats};
+use ringwal::{LogStats, SegmentStats};
 use serde_json::{Value, json};
 
 use crate::options::log_dir::knows_what_it_needs;
 use crate::output::advice::log_arguments;
 use crate::output::health::{Consumer, Health};
-use crate::output::json::{exact, kind_name};
+use crate::output::json::kind_name;
 use crate::output::machine::MachineStats;
 use crate::util::text::span;
 
@@ -75,33 +75,12 @@ impl Page<'_> {
         writeln!(f, "written:    {} to {}", time::show(oldest), time::show(newest))?;
         let sum = |of: fn(&SegmentStats) -> u64| stats.segments.iter().map(of).sum::<u64>();
         let (files, used) = (sum(|it| it.file_bytes), sum(|it| it.bytes));
-        let (records, padding) = (sum(|it| it.record_bytes), sum(|it| it.padding_bytes));
         writeln!(
             f,
-            "bytes:      {} in files: records {}, headers {}, padding {}, unused {}",
+            "bytes:      {} in files: used {}, unused {}",
             BinaryBytes(files),
-            BinaryBytes(records),
-            BinaryBytes(used.saturating_sub(records + padding)),
-            BinaryBytes(padding),
+            BinaryBytes(used),
             BinaryBytes(files.saturating_sub(used))
-        )?;
-        let (records, bytes) = (&stats.batch_records, &stats.batch_bytes);
-        writeln!(
-            f,
-            "batches:    {}; records per batch: mean {:.1}, p50 <= {}, p99 <= {}, max {}",
-            HumanCount(records.count()),
-            records.mean(),
-            HumanCount(records.quantile(0.5)),
-            HumanCount(records.quantile(0.99)),
-            HumanCount(records.max())
-        )?;
-        writeln!(
-            f,
-            "batch size: mean {}, p50 <= {}, p99 <= {}, max {}",
-            BinaryBytes(bytes.mean().round() as u64),
-            BinaryBytes(bytes.quantile(0.5)),
-            BinaryBytes(bytes.quantile(0.99)),
-            BinaryBytes(bytes.max())
         )
     }
 
@@ -205,11 +184,7 @@ impl Page<'_> {
         if segments.is_empty() {
             return Ok(());
         }
-        writeln!(
-            f,
-            "\n{:>20} {:>12} {:>10} {:>12} {:>8}  last written",
-            "first record", "records", "batches", "bytes", "padding"
-        )?;
+        writeln!(f, "\n{:>20} {:>12} {:>12}  last written", "first record", "records", "bytes")?;
         let is_long = segments.len() > LISTED_MAX && !self.all;
         let shown = if is_long { LISTED_MAX / 2 } else { segments.len() };
         segments[..shown].iter().try_for_each(|segment| fmt_segment(f, segment))?;
@@ -223,30 +198,27 @@ impl Page<'_> {
 }
 
 fn fmt_segment(f: &mut fmt::Formatter<'_>, segment: &SegmentStats) -> fmt::Result {
-    let share = 100 * segment.padding_bytes / segment.bytes.max(1);
-    let written = match segment.batches {
+    let written = match segment.records {
         0 => "nothing yet".to_owned(),
         _ => time::show(segment.last_time_nanos),
     };
     writeln!(
         f,
-        "{:>20} {:>12} {:>10} {:>12} {:>7}%  {written}",
+        "{:>20} {:>12} {:>12}  {written}",
         segment.first_seq,
         segment.records,
-        segment.batches,
         BinaryBytes(segment.bytes).to_string(),
-        share,
     )
 }
 
 /// The times of the first and of the last batch.
 fn times(stats: &LogStats) -> (u64, u64) {
-    let mut written = stats.segments.iter().filter(|segment| segment.batches > 0);
+    let mut written = stats.segments.iter().filter(|segment| segment.records > 0);
     let first = written.clone().next().map_or(0, |segment| segment.first_time_nanos);
     (first, written.next_back().map_or(0, |segment| segment.last_time_nanos))
 }
 
-/// The statistics as a line of JSON.
+/// The statistics as a JSON object.
 pub(super) fn to_json(
     dir: &Path,
     stats: &LogStats,
@@ -254,7 +226,7 @@ pub(super) fn to_json(
     machine: Option<MachineStats>,
     holder: Option<(String, u64)>,
     health: &Health,
-) -> String {
+) -> Value {
     let checkpoint = stats.checkpoint.as_ref();
     let (first_nanos, last_nanos) = times(stats);
     let list = |all: &[Consumer], is_of_leader| {
@@ -288,12 +260,10 @@ pub(super) fn to_json(
         "replaced": old_logs(dir).iter().map(|old| {
             json!({ "path": old.dir.display().to_string(), "bytes": old.bytes })
         }).collect::<Vec<_>>(),
-        "batch_records": histogram(&stats.batch_records),
-        "batch_bytes": histogram(&stats.batch_bytes),
         "segments": stats.segments.iter().map(segment_to_json).collect::<Vec<_>>(),
     });
     health.add_disk_to(&mut value);
-    format!("{}\n", exact(value))
+    value
 }
 
 fn consumer_to_json(consumer: &Consumer, is_of_leader: bool) -> Value {
@@ -303,25 +273,12 @@ fn consumer_to_json(consumer: &Consumer, is_of_leader: bool) -> Value {
     object
 }
 
-fn histogram(histogram: &Histogram) -> Value {
-    json!({
-        "count": histogram.count(),
-        "mean": histogram.mean(),
-        "p50": histogram.quantile(0.5),
-        "p99": histogram.quantile(0.99),
-        "max": histogram.max(),
-    })
-}
-
 fn segment_to_json(segment: &SegmentStats) -> Value {
     json!({
         "path": segment.path.display().to_string(),
         "first_seq": segment.first_seq.get(),
         "last_seq": segment.last_seq.get(),
         "records": segment.records,
-        "batches": segment.batches,
-        "record_bytes": segment.record_bytes,
-        "padding_bytes": segment.padding_bytes,
         "bytes": segment.bytes,
         "file_bytes": segment.file_bytes,
         "first_time_nanos": segment.first_time_nanos,
@@ -329,9 +286,9 @@ fn segment_to_json(segment: &SegmentStats) -> Value {
     })
 }
 
-/// The earliest and the latest time of a batch, which need not be the first and the last.
+/// The earliest and the latest time at the ends of the segments. An import's are in no order.
 fn time_span(stats: &LogStats) -> (u64, u64) {
-    let written = stats.segments.iter().filter(|segment| segment.batches > 0);
-    let earliest = written.clone().map(|segment| segment.min_time_nanos).min();
-    (earliest.unwrap_or(0), written.map(|segment| segment.max_time_nanos).max().unwrap_or(0))
+    let written = stats.segments.iter().filter(|segment| segment.records > 0);
+    let times = written.flat_map(|segment| [segment.first_time_nanos, segment.last_time_nanos]);
+    (times.clone().min().unwrap_or(0), times.max().unwrap_or(0))
 }

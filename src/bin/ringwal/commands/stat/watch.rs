@@ -3,9 +3,11 @@
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
-use ringwal::LogStats;
+use ringwal::{Histogram, LogStats};
+use serde_json::{Value, json};
 
 use crate::output::exit::Failure;
+use crate::output::json::exact;
 use crate::output::stdio::print_to_reader;
 use crate::util::signal::{Stop, stop_on_signals};
 
@@ -68,4 +70,21 @@ pub(super) fn line(stats: &LogStats, since: &Since) -> String {
         stats.last_seq,
         stats.segments.len()
     )
+}
+
+/// `report` as a line, with the batches since the watch began.
+pub(super) fn json_line(stats: &LogStats, mut report: Value) -> String {
+    report["batch_records"] = histogram(&stats.batch_records);
+    report["batch_bytes"] = histogram(&stats.batch_bytes);
+    format!("{}\n", exact(report))
+}
+
+fn histogram(histogram: &Histogram) -> Value {
+    json!({
+        "count": histogram.count(),
+        "mean": histogram.mean(),
+        "p50": histogram.quantile(0.5),
+        "p99": histogram.quantile(0.99),
+        "max": histogram.max(),
+    })
 }
