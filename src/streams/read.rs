@@ -12,7 +12,7 @@ use crate::streams::record::Step;
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::state::{Bounds, LOCKED_SLOTS, StreamState};
 use crate::sync::plain::MutexGuard;
-use crate::{Durability, Error, Neighbours, Record, Result, Slot};
+use crate::{Durability, Error, Neighbours, Prefetch, Record, Result, Slot};
 
 /// A record that was read from a stream.
 #[derive(Clone)]
@@ -135,6 +135,7 @@ pub struct Entries {
     next: u64,
     slots: std::vec::IntoIter<Slot>,
     neighbours: Neighbours,
+    prefetch: Prefetch,
     /// Released when the last record is read.
     pin: Option<Pin>,
 }
@@ -176,6 +177,7 @@ impl Entries {
             next,
             slots: slots.into_iter(),
             neighbours: Neighbours::new(),
+            prefetch: Prefetch::new(),
             pin,
         })
     }
@@ -269,6 +271,7 @@ impl Iterator for Entries {
     fn next(&mut self) -> Option<Result<Entry>> {
         let Entries { shared, stream, slots, .. } = self;
         let slot = *slots.as_slice().first()?;
+        self.prefetch.advance(slots.as_slice(), &shared.log);
         let together = self.neighbours.next(slots.as_slice(), |it| shared.log.read_together(it));
         let record = match together {
             Some(data) => Ok(Record::of(slot.place(), data.to_vec())),

@@ -4,6 +4,8 @@ use ringwal::kv::DataWal;
 use ringwal::streams::{META_BYTES_MAX, NAME_BYTES_MAX, StreamBatch, Streams, StreamsStats};
 use ringwal::{BackendKind, Error, Log};
 
+#[cfg(target_os = "linux")]
+mod cold;
 #[cfg(feature = "sim")]
 mod reads;
 mod space;

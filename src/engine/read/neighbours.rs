@@ -12,6 +12,8 @@
 //!
 //! Threading: one owner.
 
+pub(crate) mod prefetch;
+
 use std::sync::Arc;
 
 use crate::engine::Log;
