@@ -6,7 +6,7 @@
 
 use std::fmt::Debug;
 use std::fs::File;
-use std::ops::Deref;
+use std::ops::{Deref, Range};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -37,6 +37,11 @@ pub(crate) trait FileView: Send + Sync + Debug {
         self.inner().drop_cache();
         self.read(buf, offset)
     }
+
+    /// Whether its reads come from the page cache, so that a prefetch serves them.
+    fn reads_cache(&self) -> bool {
+        true
+    }
 }
 
 /// A file as it is on the disk, as far as [`StorageFile::read_uncached_at`] can tell.
@@ -58,6 +63,10 @@ impl<F: Deref<Target = dyn StorageFile> + Send + Sync + Debug> FileView for Unca
 
     fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.read(buf, offset)
+    }
+
+    fn reads_cache(&self) -> bool {
+        false
     }
 }
 
@@ -258,6 +267,10 @@ impl<V: FileView> StorageFile for V {
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         // Its reads would bypass the view.
         None
+    }
+
+    fn prefetch(&self, range: Range<u64>) -> bool {
+        self.reads_cache() && self.inner().prefetch(range)
     }
 
     fn is_renamed(&self) -> Result<bool> {

@@ -20,6 +20,7 @@
 
 use std::fmt::Debug;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 
@@ -85,7 +86,13 @@ struct Current<F> {
 #[derive(Debug)]
 struct MovableLock(Mutex<Option<Box<dyn LockGuard>>>);
 
-impl LockGuard for Arc<MovableLock> {}
+impl LockGuard for Arc<MovableLock> {
+    fn show(&self, number: u64) {
+        if let Some(lock) = &*self.0.lock() {
+            lock.show(number);
+        }
+    }
+}
 
 impl<D: LinkedDir> WritableFile<D> {
     pub(super) fn new(dir: D, file: D::File, name: &str) -> Self {
@@ -226,6 +233,10 @@ impl<D: LinkedDir> StorageFile for WritableFile<D> {
 
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         self.current().ok()?.file.read_ahead()
+    }
+
+    fn prefetch(&self, range: Range<u64>) -> bool {
+        self.current().is_ok_and(|current| current.file.prefetch(range))
     }
 
     fn set_name(&mut self, name: &str) {

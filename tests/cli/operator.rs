@@ -22,6 +22,8 @@ mod large_batches;
 mod lineage;
 pub(crate) mod machines;
 mod missing;
+#[cfg(all(target_os = "linux", target_pointer_width = "64"))]
+mod paced;
 #[cfg(unix)]
 mod permissions;
 #[cfg(unix)]

@@ -9,6 +9,7 @@
 //! Threading: any thread may read.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::engine::catalog::file_cache::FileCache;
@@ -78,6 +79,10 @@ impl StorageFile for BorrowedFile {
 
     fn read_ahead(&self) -> Option<Arc<dyn StorageFile>> {
         None
+    }
+
+    fn prefetch(&self, range: Range<u64>) -> bool {
+        self.with(|file| Ok(file.prefetch(range))).unwrap_or(false)
     }
 
     fn is_renamed(&self) -> Result<bool> {

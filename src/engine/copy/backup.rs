@@ -31,6 +31,7 @@ use crate::engine::for_readers::truncations::CutMark;
 use crate::engine::manifest::history_file::{self, new_epoch};
 use crate::engine::manifest::state_file::{StateFile, StateOnDisk};
 use crate::engine::options::Builder;
+use crate::engine::read::paced::paced;
 use crate::engine::read::position::Position;
 use crate::engine::recovery::live::{Suspect, Suspicion};
 use crate::engine::recovery::snapshot::{DirSnapshot, changes_all_the_time};
@@ -240,7 +241,7 @@ fn back_up(source: &BackupSource<'_>, target: &Path, inner: Option<&str>) -> Res
     require_log(&*source.storage, source.shard)?;
     let like = source.storage.real_path(".");
     let new = NewDir::begin(target, Some(&like))?;
-    let report = copy_log(source, &new.storage(inner)?)?;
+    let report = copy_log(source, &new.paced(new.storage(inner)?, source.shard))?;
     new.finish()?;
     Ok(BackupReport { elapsed: start.elapsed(), ..report })
 }
@@ -293,7 +294,8 @@ impl BackupWriter<'_> {
     /// Takes a snapshot and verifies it. A concurrent write or truncation can look like damage, so
     /// damage is an error only if two consecutive snapshots agree.
     fn snapshot(&mut self) -> Result<Option<(DirSnapshot, Recovered)>> {
-        let verified = DirSnapshot::of(Arc::clone(&self.source.storage), self.source.shard)
+        let storage = paced(Arc::clone(&self.source.storage), self.source.shard);
+        let verified = DirSnapshot::of(storage, self.source.shard)
             .and_then(|snapshot| Ok((verify(&snapshot, self.source.shard)?, snapshot)));
         let (suspect, error) = match verified {
             Ok((recovered, snapshot)) => {

@@ -14,6 +14,7 @@ use crate::engine::dir::partial_dir::PartialDir;
 use crate::engine::dir::target_dir;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::{cuts_file, history_file};
+use crate::engine::read::paced::pacer_of_copy;
 use crate::engine::recovery::{self, Recovered, Recovery, RecoveryPolicy};
 use crate::error::{Error, Result};
 use crate::format::{History, State, state_file};
@@ -48,6 +49,13 @@ impl NewDir {
         let dir = content.join(inner);
         create_dir(&dir)?;
         Ok(StdStorage::new(dir))
+    }
+
+    /// Paces `storage`, which is in this directory, if it shares the file system of the source.
+    pub(crate) fn paced(&self, storage: StdStorage, shard: ShardId) -> StdStorage {
+        let source = self.source.as_deref();
+        let pacer = source.and_then(|source| pacer_of_copy(source, shard, storage.dir_file()?));
+        storage.with_pacer(pacer)
     }
 
     /// Renames the directory to its final name, durably.

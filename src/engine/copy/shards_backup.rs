@@ -49,7 +49,8 @@ impl ShardsBackup {
         let start = Instant::now();
         let source = self.source.storage(shard);
         require_log(&*source, shard)?;
-        let report = copy_on(source, shard, &StdStorage::with_names(&self.copy, Vec::new()))?;
+        let copy = self.dir.paced(StdStorage::with_names(&self.copy, Vec::new()), shard);
+        let report = copy_on(source, shard, &copy)?;
         Ok(BackupReport { elapsed: start.elapsed(), ..report })
     }
 

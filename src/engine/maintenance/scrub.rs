@@ -8,10 +8,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use crate::engine::options::{Builder, between};
+use crate::engine::read::paced::paced;
 use crate::engine::recovery::Recovery;
 use crate::engine::recovery::same_log::SameLog;
 use crate::error::Result;
-use crate::io::{Disk, FileView, Storage, StorageFile, StorageView, UncachedStorage};
+use crate::io::{Access, Disk, FileView, Storage, StorageFile, StorageView};
 use crate::sync::plain::Mutex;
 
 /// The lowest rate, in bytes per second.
@@ -51,8 +52,8 @@ impl Builder {
     /// [`verify_telling`](Self::verify_telling) through this reader. Only for the commands.
     #[doc(hidden)]
     pub fn verify_disk(self, disk: &Disk, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
-        let storage = SameLog::on_disk(disk, self.options.shard)?;
-        self.verify_on(&storage, &mut on_bytes)
+        let storage = self.log_on(disk)?;
+        self.verify_on(&*storage, &mut on_bytes)
     }
 
     /// Like [`verify_telling`](Self::verify_telling), but reads at most `bytes_per_second`. Use it
@@ -79,8 +80,13 @@ impl Builder {
         between("rate", bytes_per_second, RATE_MIN..=u64::MAX)?;
         let pace = Arc::new(Mutex::new(Pace { bytes_per_second, due: Instant::now() }));
         let disk = Disk::evicting(&self.options.dir);
-        let storage = PacedStorage { storage: SameLog::on_disk(&disk, self.options.shard)?, pace };
+        let storage = PacedStorage { storage: self.log_on(&disk)?, pace };
         self.verify_on(&storage, &mut on_bytes)
+    }
+
+    fn log_on(&self, disk: &Disk) -> Result<Arc<dyn Storage>> {
+        let shard = self.options.shard;
+        Ok(paced(Arc::new(SameLog::on_disk(disk, shard)?), shard))
     }
 }
 
@@ -102,17 +108,17 @@ impl Pace {
 
 #[derive(Debug)]
 struct PacedStorage {
-    storage: UncachedStorage,
+    storage: Arc<dyn Storage>,
     pace: Arc<Mutex<Pace>>,
 }
 
 impl StorageView for PacedStorage {
     fn inner(&self) -> &dyn Storage {
-        &self.storage
+        &*self.storage
     }
 
     fn open_to_read(&self, name: &str) -> Result<Box<dyn StorageFile>> {
-        let file = self.storage.open_to_read(name)?;
+        let file = self.storage.open(name, Access::Read)?;
         Ok(Box::new(PacedFile { file, pace: Arc::clone(&self.pace) }))
     }
 }

@@ -17,9 +17,13 @@
 //!    is locked under its temporary name, and so is any file that it replaces.
 //! 4. An upgrade from format 1 is an ordinary write, so it is atomic and needs no space.
 //! 5. A lock can fail, so no write replaces the state of [another writer](super::known_slots).
+//! 6. The lock [shows](LockGuard::show) the microseconds of the fastest write so far. That is about
+//!    the time of a commit, which a [pacer](crate::io::paced) in another process needs.
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
 
 use crate::engine::manifest::cuts_file;
 use crate::engine::manifest::known_slots::KnownSlots;
@@ -59,7 +63,10 @@ pub(crate) struct StateFile {
     /// The other slot must never become current; see invariant 1.
     is_unsettled: bool,
     /// The lock of a file opened to write, if the platform has such locks.
-    lock: Option<Box<dyn LockGuard>>,
+    lock: Option<Arc<dyn LockGuard>>,
+    /// The same lock, also once the open log has taken it.
+    beacon: Option<Weak<dyn LockGuard>>,
+    fastest_write: Duration,
 }
 
 /// The result of opening `state`.
@@ -86,7 +93,7 @@ impl StateFile {
         }
         let access = if to_write { Access::Write } else { Access::Read };
         let file = storage.open(&name, access)?;
-        let lock = if to_write { file.lock()? } else { None };
+        let lock = if to_write { file.lock()?.map(Arc::from) } else { None };
         if to_write {
             file.sync()?;
             file.drop_cache();
@@ -122,7 +129,9 @@ impl StateFile {
                     distance: slot_distance(&bytes),
                     is_torn,
                     is_unsettled: is_unsettled || is_cache_wrong,
+                    beacon: lock.as_ref().map(Arc::downgrade),
                     lock,
+                    fastest_write: Duration::MAX,
                 }))
             }
             Err(StateError::OtherVersion(version)) => Err(refusal(storage, shard, &bytes, version)),
@@ -163,7 +172,7 @@ impl StateFile {
             }
             error => error,
         })?;
-        let guard = file.lock()?;
+        let guard = file.lock()?.map(Arc::from);
         // No other process can create `state` now, but one may already have done so.
         let _replaced = lock_unreadable(storage, shard)?;
         let bytes = state_file(&current, None);
@@ -184,12 +193,14 @@ impl StateFile {
             distance: SLOT_DISTANCE,
             is_torn: false,
             is_unsettled: false,
+            beacon: guard.as_ref().map(Arc::downgrade),
             lock: guard,
+            fastest_write: Duration::MAX,
         })
     }
 
     /// Hands the file's lock to the open log.
-    pub(crate) fn take_lock(&mut self) -> Option<Box<dyn LockGuard>> {
+    pub(crate) fn take_lock(&mut self) -> Option<Arc<dyn LockGuard>> {
         self.lock.take()
     }
 
@@ -233,10 +244,15 @@ impl StateFile {
         self.require_sole_writer()?;
         // If the write fails, the slot may have any part of it.
         self.known.forget(slot);
+        let start = Instant::now();
         if let Err(error) = self.file.write_at(bytes.as_slice(), at) {
             return Err(self.write_failed(error, at));
         }
         self.file.sync()?;
+        self.fastest_write = self.fastest_write.min(start.elapsed());
+        if let Some(lock) = self.beacon.as_ref().and_then(Weak::upgrade) {
+            lock.show(self.fastest_write.as_micros() as u64);
+        }
         self.known.set(slot, bytes);
         self.is_unsettled = is_unsafe_fallback(&state, &self.current);
         self.current = state;

@@ -7,7 +7,7 @@
 //! - `replay`: callbacks during recovery; opening a log read-only.
 //! - `tail/`: follows a log of this process or of another one.
 //! - `stored_log`: what the files of a log say about it, whether or not it is open.
-//! - `paced`: limits how much a tail's reads delay the appends.
+//! - `paced`: limits how much bulk reads and copies delay the appends.
 //! - `appended`: reads a record that may not be written yet.
 //! - `position`, `batches`: the identity of a record, and batches outside their log.
 //! - `slot`: a record's location in 20 bytes.
@@ -20,7 +20,7 @@ mod get;
 mod missing;
 pub(crate) mod neighbours;
 mod of_log;
-mod paced;
+pub(crate) mod paced;
 pub(crate) mod position;
 pub(crate) mod reader;
 pub(crate) mod replay;

@@ -10,6 +10,7 @@ use crate::engine::options::Durability;
 use crate::engine::read::reader::Reader;
 use crate::engine::record::{Record, RecordRef};
 use crate::error::{Error, Result};
+use crate::io::paced::Pacer;
 use crate::seq::Seq;
 
 /// Readers that include records that are not synced yet.
@@ -35,7 +36,7 @@ impl At<'_> {
     /// As [`Log::reader`].
     pub fn reader(&self) -> Result<Reader> {
         let (mark, end) = self.readable()?;
-        Ok(self.log().reader_at(self.log().first_seq(), end, mark))
+        Ok(self.paced_reader(self.log().first_seq(), end, mark))
     }
 
     /// Like [`reader`](Self::reader), starting at `seq`.
@@ -53,9 +54,15 @@ impl At<'_> {
         if seq < min || seq > max {
             return Err(Error::OutOfRange { op: "reader_from", seq, min, max });
         }
-        let mut reader = self.log().reader_at(seq, end, mark);
+        let mut reader = self.paced_reader(seq, end, mark);
         reader.seek(seq);
         Ok(reader)
+    }
+
+    fn paced_reader(&self, seq: Seq, end: Seq, mark: CutMark) -> Reader {
+        let mut reader = self.log().reader_at(seq, end, mark);
+        reader.pacer = self.log().as_writer().map(Pacer::new);
+        reader
     }
 
     /// The current cut mark, then the last record that is readable at this durability.

@@ -15,14 +15,16 @@ use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::identity::Mode;
 use crate::engine::options::Builder;
+use crate::engine::read::paced::{paced, writer_of};
 use crate::engine::read::reader::Reader;
 use crate::engine::record::{CutCount, RecordRef};
 use crate::engine::recovery::live::retry_until_stable;
 use crate::engine::recovery::same_log::SameLog;
 use crate::engine::recovery::snapshot::DirSnapshot;
-use crate::engine::recovery::{self, OnBatch, RecoveredBatch, Recovery};
+use crate::engine::recovery::{self, OnBatch, Recovered, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
 use crate::format::{LogTime, State};
+use crate::io::paced::Pacer;
 use crate::io::{StdStorage, Storage};
 use crate::seq::Seq;
 
@@ -303,9 +305,9 @@ impl Builder {
         let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch, &LogTime::default());
         let identity = &self.options.identity;
         let mode = Mode::ReadOnly;
-        let recovered = recovery::recover(&*storage, shard, policy, identity, mode, on_batch)?;
-        let files = FileCache::new(storage, shard, recovered.origin).after(&recovered.report);
-        Ok(Reader::of_segments(files, &self.options, watch, recovered))
+        let scanned = paced(Arc::clone(&storage) as _, shard);
+        let recovered = recovery::recover(&*scanned, shard, policy, identity, mode, on_batch)?;
+        Ok(self.reader_of(storage, watch, recovered))
     }
 
     /// Like [`read_only_replaying`](Self::read_only_replaying), but damage goes into the reader's
@@ -349,6 +351,7 @@ impl Builder {
         let shard = self.options.shard;
         let policy = self.options.policy;
         let storage = SameLog::of(storage, shard)?;
+        let scanned = paced(Arc::clone(&storage) as _, shard);
         let (recovered, watch) = retry_until_stable(&*storage, shard, || {
             begin();
             let watch = StateWatch::open(&*storage, shard)?;
@@ -356,11 +359,24 @@ impl Builder {
             let skip = self.options.skip;
             let how = recovery::RecoveryOptions { shard, policy, identity, mode, skip };
             let on_state = &mut |_: &State| Ok(());
-            let recovered = recovery::recover_showing(&*storage, how, on_state, on_batch)?;
+            let recovered = recovery::recover_showing(&*scanned, how, on_state, on_batch)?;
             let damage = recovered.report.damage();
             Ok(((recovered, watch), damage))
         })?;
+        Ok(self.reader_of(storage, watch, recovered))
+    }
+
+    fn reader_of(
+        &self,
+        storage: Arc<dyn Storage>,
+        watch: Option<Arc<StateWatch>>,
+        recovered: Recovered,
+    ) -> Reader {
+        let shard = self.options.shard;
+        let pacer = writer_of(&*storage, shard).map(Pacer::new);
         let files = FileCache::new(storage, shard, recovered.origin).after(&recovered.report);
-        Ok(Reader::of_segments(files, &self.options, watch, recovered))
+        let mut reader = Reader::of_segments(files, &self.options, watch, recovered);
+        reader.pacer = pacer;
+        reader
     }
 }

@@ -9,10 +9,10 @@ use std::io;
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::sync::OnceLock;
 
 use crate::filesystem::{has_mandatory_locks, is_linked_on_server, is_local, lock_error};
 use crate::io::{Access, LockGuard};
+use crate::sync::plain::Mutex;
 use crate::sys::byte_locks::{lock_byte, unlock_byte};
 use crate::sys::{self, ProcessFile};
 
@@ -275,7 +275,7 @@ pub(crate) fn read_at(file: &File, buf: &mut [u8], offset: u64) -> io::Result<us
 pub(crate) struct FileLock {
     file: ProcessFile,
     /// The offset of its [beacon](super::beacon).
-    shown: OnceLock<u64>,
+    shown: Mutex<Option<u64>>,
 }
 
 impl FileLock {
@@ -286,7 +286,7 @@ impl FileLock {
 
     /// Wraps a file that is already locked.
     pub(crate) fn held(file: File) -> FileLock {
-        FileLock { file: ProcessFile::new(file), shown: OnceLock::new() }
+        FileLock { file: ProcessFile::new(file), shown: Mutex::default() }
     }
 
     /// Whether the file has another hard link, and so must not be written.
@@ -305,12 +305,15 @@ impl FileLock {
 impl LockGuard for FileLock {
     fn show(&self, number: u64) {
         // A beacon serves only monitoring, so its failure must not stop the holder.
-        if self.shown.get().is_none()
-            && let Ok(file) = self.file()
+        let Ok(file) = self.file() else { return };
+        let mut shown = self.shown.lock();
+        // The new byte comes first, so that the beacon is never dark.
+        if *shown != Some(number)
             && is_local(file)
             && lock_byte(file, number).is_ok()
+            && let Some(before) = shown.replace(number)
         {
-            self.shown.get_or_init(|| number);
+            let _unlocked = unlock_byte(file, before);
         }
     }
 }
@@ -321,7 +324,7 @@ impl Drop for FileLock {
         if let Ok(file) = self.file.get() {
             // If unlocking fails, closing the file releases the lock.
             let _unlocked = file.unlock();
-            if let Some(&offset) = self.shown.get() {
+            if let Some(offset) = *self.shown.get_mut() {
                 let _unlocked = unlock_byte(file, offset);
             }
         }

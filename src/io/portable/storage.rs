@@ -38,6 +38,7 @@ use crate::io::dir::listing::SharedListing;
 use crate::io::dir::spares::Spares;
 #[cfg(unix)]
 use crate::io::dir::writable::{WritableDir, replace_lock_file};
+use crate::io::paced::{PacedFile, Pacer};
 use crate::io::portable::file::StdFile;
 #[cfg(unix)]
 use crate::io::writable::WritableFile;
@@ -67,6 +68,7 @@ pub struct StdStorage {
     /// See [`with_names`](Self::with_names).
     names: Option<Mutex<BTreeSet<String>>>,
     eviction: Eviction,
+    pacer: Option<Arc<Pacer>>,
 }
 
 impl StdStorage {
@@ -89,6 +91,7 @@ impl StdStorage {
             first_lock: Mutex::default(),
             names: None,
             eviction: Eviction::Range,
+            pacer: None,
         }
     }
 
@@ -141,6 +144,11 @@ impl StdStorage {
         StdStorage { eviction, ..self }
     }
 
+    /// Paces all writes and bulk reads, for the directory of a copy.
+    pub(crate) fn with_pacer(self, pacer: Option<Arc<Pacer>>) -> StdStorage {
+        StdStorage { pacer, ..self }
+    }
+
     /// Opens a file in a mode that may create it. Returns it with its length.
     fn create(&self, name: &str, mode: OpenMode) -> io::Result<(File, u64)> {
         #[cfg(unix)]
@@ -161,6 +169,7 @@ impl StdStorage {
         }
         let mut file = StdFile::new(file, self.dir.clone(), name, bytes, is_new);
         file.eviction = self.eviction.clone();
+        file.pacer.clone_from(&self.pacer);
         Ok(file)
     }
 
@@ -276,7 +285,12 @@ impl Storage for StdStorage {
             };
             return Ok(Box::new(WritableFile::new(dir, file, name)));
         }
-        Ok(Box::new(file))
+        match &self.pacer {
+            Some(pacer) if access == Access::Read => {
+                Ok(Box::new(PacedFile::new(Arc::new(file), u64::MAX, pacer)))
+            }
+            _ => Ok(Box::new(file)),
+        }
     }
 
     fn open_for_commits(&self, name: &str) -> Result<Box<dyn StorageFile>> {

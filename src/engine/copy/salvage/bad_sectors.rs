@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::engine::copy::salvage::plan::Run;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::manifest::state_file;
+use crate::engine::read::paced::paced;
 use crate::engine::recovery::{RecoveryPolicy, recover};
 use crate::error::Result;
 use crate::format::{SLOT_BYTES, State, slot_distance};
@@ -39,8 +40,8 @@ pub(super) struct FailingDisk {
 }
 
 impl FailingDisk {
-    pub(super) fn new(storage: Arc<dyn Storage>) -> FailingDisk {
-        FailingDisk { storage, bad: Arc::default() }
+    pub(super) fn new(storage: Arc<dyn Storage>, shard: ShardId) -> FailingDisk {
+        FailingDisk { storage: paced(storage, shard), bad: Arc::default() }
     }
 
     /// The blocks that could not be read so far, ascending.

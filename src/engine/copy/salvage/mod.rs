@@ -178,7 +178,7 @@ impl Builder {
         let options = self.options;
         recovery::list(&*storage)?;
         let consumers = Consumers::of_files(Arc::clone(&storage), options.shard);
-        let disk = Arc::new(FailingDisk::new(storage));
+        let disk = Arc::new(FailingDisk::new(storage, options.shard));
         let storage: Arc<dyn Storage> = Arc::clone(&disk) as _;
         let mut found = look_again(disk.dir(), || {
             let snapshot = DirSnapshot::of(Arc::clone(&storage), options.shard)?;

@@ -103,7 +103,8 @@ impl Reader {
 
     /// A forward reader at the last record that is left.
     fn fork_at_back(&self) -> Reader {
-        Reader { until: self.until, finishes_buffer: self.finishes_buffer, ..self.fork(self.until) }
+        let (until, finishes_buffer) = (self.until, self.finishes_buffer);
+        Reader { until, finishes_buffer, pacer: self.pacer.clone(), ..self.fork(until) }
     }
 
     /// Loads the records of the next stretch. `None` if there is none, or if its scan fails.

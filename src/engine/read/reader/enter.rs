@@ -5,13 +5,18 @@
 //! segment. A hint can lead to a copy of the right batch inside a record, and no batch follows
 //! that.
 
+use std::sync::Arc;
+
 use super::place::{Hint, OpenSegment};
 use super::{CurrentSegment, Reader};
 use crate::engine::catalog::borrowed::BorrowedFile;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::Truncation;
 use crate::engine::for_readers::sparse_index::Neighbours;
+use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
+use crate::io::StorageFile;
+use crate::io::paced::PacedFile;
 use crate::segment::reader::SegmentScanner;
 use crate::segment::seek::{Boundary, Found, Seek, Shape, first_header};
 use crate::segment::window::{WINDOW_BYTES, Window};
@@ -63,7 +68,29 @@ impl Reader {
         if let Some(Truncation { first_seq, is_cut: true }) = self.truncated_elsewhere()? {
             return Err(Error::Truncated { seq: self.next, first_seq });
         }
-        Ok(OpenSegment { info, last_seq, file })
+        Ok(OpenSegment { file: self.paced(file, &info), info, last_seq })
+    }
+
+    /// Paces the reads of the batches that `segment` has now.
+    fn paced(&self, file: Arc<dyn StorageFile>, segment: &SegmentInfo) -> Arc<dyn StorageFile> {
+        let Some(pacer) = &self.pacer else { return file };
+        let active = match (&self.segments, segment.last_seq) {
+            (Segments::Live(shared), Seq::NONE) => shared.queue().active(),
+            _ => None,
+        };
+        let end = match active {
+            Some((first_seq, bytes)) if first_seq == segment.first_seq.get() => bytes,
+            // A tail of another process does not measure the sealed segments. It has just scanned
+            // the last one, which is therefore cached.
+            _ if segment.bytes == 0 && segment.last_seq != Seq::NONE => u64::MAX,
+            _ => segment.bytes,
+        };
+        Arc::new(PacedFile::new(file, end, pacer))
+    }
+
+    /// The same reader without a pacer, for a compaction.
+    pub(crate) fn unpaced(self) -> Reader {
+        Reader { pacer: None, ..self }
     }
 
     /// Searches `segment` for the batch of record `seq`, and returns the segment's salt too. `None`
@@ -123,7 +150,7 @@ impl Reader {
         &self,
         segment: &OpenSegment,
     ) -> Result<SegmentScanner> {
-        let file = std::sync::Arc::clone(&segment.file);
+        let file = Arc::clone(&segment.file);
         let first_seq = segment.info.first_seq.get();
         let scanner = SegmentScanner::new(file, self.shard.get(), self.files.origin, first_seq)?;
         Ok(scanner.reading_a_page(None))
@@ -136,10 +163,7 @@ impl Reader {
         hint: Option<Hint>,
         previous: Option<&SegmentScanner>,
     ) -> Result<CurrentSegment> {
-        let OpenSegment { info, last_seq, mut file } = segment;
-        if let Some(pacer) = &self.pacer {
-            file = pacer.wrap(file, &info);
-        }
+        let OpenSegment { info, last_seq, file } = segment;
         let (shard, origin, first_seq) = (self.shard.get(), self.files.origin, info.first_seq);
         let scanner = if self.is_page {
             SegmentScanner::assuming(file, info.bytes, shard, origin, first_seq.get())

@@ -34,9 +34,7 @@ impl Log {
             let next = begin(from, first, checkpoint, durable)?;
             let shared = Arc::clone(&self.inner.shared);
             let files = Arc::clone(&self.inner.files);
-            // A file server's pieces may not stay in the cache, and would be read twice. FUSE drops
-            // a file's pages each time that it is opened, and some mounts cache nothing.
-            let is_paced = !self.backend().is_remote;
+            let is_paced = self.as_writer().is_some();
             let source = Source::InProcess { shared, files, shard: self.options().shard, is_paced };
             let tail = Tail::new(source, next, self.recovery().kind)?;
             // Retry after a concurrent cut: new records could reuse numbers below `next`.

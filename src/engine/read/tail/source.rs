@@ -5,13 +5,13 @@ use std::sync::Arc;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::commit::committer::Shared;
-use crate::engine::read::paced::Pacer;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::proof::Proof;
 use crate::engine::read::tail::wakeup::DirWatcher;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::Storage;
+use crate::io::paced::Pacer;
 use crate::segment::end::Measure;
 use crate::seq::Seq;
 use crate::shard::ShardId;
@@ -53,7 +53,7 @@ impl Source {
                 let end = Seq::new(shared.watermarks.durable()).min(segments.left_since(mark));
                 let mut reader = Reader::new(Arc::clone(files), *shard, segments, next, end, mark);
                 if *is_paced {
-                    reader.pacer = Some(Pacer::new(shared, &files.storage));
+                    reader.pacer = Some(Pacer::of_tail(Arc::clone(shared) as _));
                 }
                 reader.uses_last_frames = true;
                 reader

@@ -216,7 +216,7 @@ impl Repairing {
     ) -> Result<Self> {
         let shard = options.shard;
         require_log(&*storage, shard)?;
-        let disk = disk_of(&storage);
+        let disk = disk_of(&storage, shard);
         let mut repair =
             Repairing { taken: None, storage, options, log: None, bad_slot: None, locks: None };
         let mut view: Arc<dyn Storage> = Arc::new(disk.clone());
@@ -280,8 +280,8 @@ impl Repairing {
     /// The first damage that an open would find if unreadable blocks had zeros, with the advice for
     /// what no copy mends.
     fn verdict(&self, skip: Skip) -> Result<Option<Corruption>> {
-        let disk = disk_of(&self.storage);
         let shard = self.options.shard;
+        let disk = disk_of(&self.storage, shard);
         let identity = &Identity { is_replica: true, ..Identity::default() };
         let found = retry_until_stable(&disk, shard, || {
             let policy = RecoveryPolicy::Strict;
@@ -364,7 +364,7 @@ impl Repairing {
             let state = valid(&read_state(storage, shard, &list(storage)?)?);
             state.ok_or_else(|| refusal("missing or damaged"))
         };
-        let disk = FailingDisk::new(Arc::clone(copy));
+        let disk = FailingDisk::new(Arc::clone(copy), shard);
         let snapshot: Arc<dyn Storage> = Arc::new(DirSnapshot::of(Arc::new(disk.clone()), shard)?);
         let state = state_of(&*snapshot)?;
         let files = LogFiles::new(snapshot, disk, &state)?;
@@ -441,8 +441,8 @@ impl DamagedLog {
 }
 
 /// The log as `verify` reads it. The page cache may hide the damage that was reported.
-fn disk_of(storage: &Arc<dyn Storage>) -> FailingDisk {
-    FailingDisk::new(Arc::new(UncachedStorage(Arc::clone(storage))))
+fn disk_of(storage: &Arc<dyn Storage>, shard: ShardId) -> FailingDisk {
+    FailingDisk::new(Arc::new(UncachedStorage(Arc::clone(storage))), shard)
 }
 
 fn require_log(storage: &dyn Storage, shard: ShardId) -> Result<()> {

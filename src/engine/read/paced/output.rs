@@ -1,0 +1,31 @@
+//! [`PacedOutput`]: a file to which the records of a store are exported.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::sync::Arc;
+
+use crate::io::paced::Pacer;
+
+/// A write may fail with the error of a writeback, which the file's next sync does not repeat.
+pub(super) struct PacedOutput<'f> {
+    pub(super) file: &'f File,
+    pub(super) pacer: Option<Arc<Pacer>>,
+}
+
+impl Write for PacedOutput<'_> {
+    fn write(&mut self, data: &[u8]) -> io::Result<usize> {
+        let mut file = self.file;
+        let Some(pacer) = &self.pacer else { return file.write(data) };
+        let write_back = || {
+            #[cfg(target_os = "linux")]
+            crate::sys::write_back(self.file)?;
+            Ok(())
+        };
+        pacer.write(data.len(), |part| file.write_all(&data[part]), write_back)?;
+        Ok(data.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}

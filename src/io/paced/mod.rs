@@ -1,0 +1,180 @@
+//! [`Pacer`] limits how much a bulk read or a copy delays the appends of a log, in any process.
+//!
+//! The kernel's read-ahead and writeback keep megabytes in the disk's queue, and each write of a
+//! commit waits behind them: at 125 MB/s, 4 MiB take 34 ms. So while the log takes appends, a pacer
+//! lets its job have one *piece* at a time there. Behind 256 KiB, that commit waits 2 ms.
+//!
+//! | transfer | a piece is |
+//! |---|---|
+//! | a read through the page cache | prefetched, while the caller verifies the one before it |
+//! | a direct read | a part of that read |
+//! | a copy's write | written back before the next one |
+//!
+//! 1. Pacing changes no byte and no error. A prefetch is only a hint to the kernel, and the result
+//!    comes from the same read as without it.
+//! 2. A tail that is paced below the log's rate would never catch up. So while the log grows about
+//!    as fast as the tail reads, the pieces double, and above 4 MiB the tail is not paced at all.
+//! 3. No piece passes the segment's last batch, if that is known. Later blocks are yet to be
+//!    written, and each direct write would first have to evict them from the page cache.
+//! 4. A short read waits for no piece.
+//!
+//! The kernel's read-ahead cannot be turned off once it runs: each window that it loads marks the
+//! page whose read loads the next one. Prefetched pages have no such mark. So a pacer prefetches
+//! all that its job reads, and a read-ahead that another reader has begun runs to the file's end.
+//!
+//! Threading: any thread, but a pacer serves one job, and its lock is held while a piece is read.
+
+mod file;
+mod pace;
+
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Instant;
+
+use crate::sync::plain::Mutex;
+
+pub(crate) use file::{BULK_BYTES_MIN, PacedFile};
+use pace::Pace;
+pub(crate) use pace::Progress;
+
+#[cfg(test)]
+thread_local! {
+    /// How many pieces this thread has waited for.
+    pub(crate) static PIECES: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+}
+
+/// The writer of the log that a pacer protects.
+pub(crate) trait Writer: Send + Sync {
+    /// Whether it has written a batch in about the last second.
+    fn is_active(&self) -> bool;
+
+    fn progress(&self) -> Progress;
+}
+
+/// Paces one job, across its files.
+pub(crate) struct Pacer {
+    writer: Arc<dyn Writer>,
+    job: Mutex<Job>,
+}
+
+struct Job {
+    pace: Pace,
+    /// It has prefetched something, and so is no longer short.
+    has_begun: bool,
+    is_stopped: bool,
+    /// The bytes of the current piece that are not written back.
+    dirty_bytes: u64,
+}
+
+impl Pacer {
+    /// For a job with a fixed end.
+    pub(crate) fn new(writer: Arc<dyn Writer>) -> Arc<Pacer> {
+        Pacer::with(writer, Pace::new(false))
+    }
+
+    /// For a reader that follows the log (invariant 2).
+    pub(crate) fn of_tail(writer: Arc<dyn Writer>) -> Arc<Pacer> {
+        Pacer::with(writer, Pace::new(true))
+    }
+
+    fn with(writer: Arc<dyn Writer>, pace: Pace) -> Arc<Pacer> {
+        let job = Job { pace, has_begun: false, is_stopped: false, dirty_bytes: 0 };
+        Arc::new(Pacer { writer, job: Mutex::new(job) })
+    }
+
+    /// A pacer for another job on the same log, with a fixed end.
+    pub(crate) fn fork(&self) -> Arc<Pacer> {
+        Pacer::new(Arc::clone(&self.writer))
+    }
+
+    /// Notes that the reader has moved, and that its next read may be a short one.
+    pub(crate) fn restart(&self) {
+        self.job.lock().has_begun = false;
+    }
+
+    /// Leaves all further transfers alone.
+    pub(crate) fn stop(&self) {
+        self.job.lock().is_stopped = true;
+    }
+
+    /// Whether a transfer of `bytes` is to be paced. If so, it is counted.
+    fn paces(&self, job: &mut Job, bytes: u64) -> bool {
+        let is_paced = !job.is_stopped && self.writer.is_active();
+        if is_paced {
+            job.pace.count_bytes(bytes, || self.writer.progress());
+        }
+        is_paced
+    }
+
+    /// Calls `read` for each piece of `len` bytes, until one is short. Returns the total.
+    fn read_in_pieces<E>(
+        &self,
+        len: usize,
+        mut read: impl FnMut(Range<usize>) -> Result<usize, E>,
+    ) -> Result<usize, E> {
+        let mut job = self.job.lock();
+        let pace = &mut job.pace;
+        let mut done = 0;
+        while done < len {
+            // The pieces have equal sizes, because a short last one would look like a fast disk.
+            let left = len - done;
+            let pieces = pace.piece_bytes().map_or(1, |bytes| left.div_ceil(bytes as usize));
+            let wanted = left.div_ceil(pieces).next_multiple_of(super::BUF_ALIGN).min(left);
+            let start = Instant::now();
+            let found = read(done..done + wanted)?;
+            done += found;
+            if found < wanted {
+                break;
+            }
+            count_piece(pace, start, true);
+        }
+        Ok(done)
+    }
+
+    /// Calls `write` for each part of `len` bytes, and `write_back` whenever a piece is full.
+    ///
+    /// Waiting for a writeback consumes its error, so a later sync would succeed although the data
+    /// is lost. The caller must therefore treat an error as that of a sync.
+    pub(crate) fn write<E>(
+        &self,
+        len: usize,
+        mut write: impl FnMut(Range<usize>) -> Result<(), E>,
+        write_back: impl Fn() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut job = self.job.lock();
+        let mut dirty_bytes = std::mem::take(&mut job.dirty_bytes);
+        if !self.paces(&mut job, len as u64) {
+            return write(0..len);
+        }
+        let pace = &mut job.pace;
+        let mut done = 0;
+        while done < len {
+            let piece_bytes = pace.piece_bytes().expect("only a tail outgrows its pieces");
+            let part = (len - done).min(piece_bytes.saturating_sub(dirty_bytes) as usize);
+            write(done..done + part)?;
+            done += part;
+            dirty_bytes += part as u64;
+            if dirty_bytes >= piece_bytes {
+                let start = Instant::now();
+                write_back()?;
+                count_piece(pace, start, true);
+                dirty_bytes = 0;
+            }
+        }
+        job.dirty_bytes = dirty_bytes;
+        Ok(())
+    }
+}
+
+fn count_piece(pace: &mut Pace, requested_at: Instant, was_awaited: bool) {
+    pace.count_piece(requested_at.elapsed(), was_awaited);
+    #[cfg(test)]
+    PIECES.set(PIECES.get() + 1);
+}
+
+impl fmt::Debug for Pacer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pacer").finish_non_exhaustive()
+    }
+}
