@@ -111,7 +111,7 @@ impl Builder {
         inner: Option<&str>,
     ) -> Result<Rebuild> {
         let dir = NewDir::begin(&self.options.dir, source)?;
-        let storage = Box::new(dir.storage(inner)?);
+        let storage = Box::new(dir.paced(dir.storage(inner)?, self.options.shard));
         Ok(Rebuild { dir: Some(dir), ..Rebuild::new(storage, &self.options, first_seq)? })
     }
 }
