@@ -32,6 +32,7 @@ use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::catalog::state_watch::StateWatch;
 use crate::engine::for_readers::truncations::CutMark;
+use crate::engine::read::paced::writer_of;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::tail::anchor::{Anchor, BatchMark};
 use crate::engine::read::tail::shown::ShownReader;
@@ -41,6 +42,7 @@ use crate::error::{Error, Result};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::State;
 use crate::io::Storage;
+use crate::io::paced::{PacedFile, Pacer};
 use crate::segment::name::{count_truncated, segment_filename, segments_among, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner, StopKind};
 use crate::seq::Seq;
@@ -74,6 +76,8 @@ pub(super) struct Proof {
     shown: ShownReader,
     /// The polls since one has found a new batch or a new witness in the last segment.
     quiet_polls: u32,
+    /// Paces the first scan. The later ones must keep up with the writer.
+    pacer: Option<Arc<Pacer>>,
 }
 
 /// How far a scan of the last segment reads.
@@ -91,6 +95,7 @@ impl Proof {
         let (state, _) = watch.state()?;
         let files = FileCache::new(Arc::clone(&storage), shard, Origin::of(&state)).keeping_one();
         let mut proof = Proof {
+            pacer: writer_of(&*storage, shard).map(Pacer::new),
             storage,
             shard,
             files: Arc::new(files),
@@ -111,6 +116,9 @@ impl Proof {
         proof.list()?;
         // Beginning at the scan's result saves a read for each batch of the last segment.
         let durable = proof.scan(Depth::PastDamage)?;
+        if let Some(pacer) = proof.pacer.take() {
+            pacer.stop();
+        }
         let durable = proof.read_shown().or(durable);
         proof.anchor = durable.map(|batch| Anchor::at(batch, &proof.state));
         proof.anchor = proof.next_anchor()?;
@@ -160,6 +168,7 @@ impl Proof {
         let mut reader =
             Reader::new(files, self.shard, self.segments(), next, self.durable(), mark);
         reader.borrows = true;
+        reader.pacer = writer_of(&*self.storage, self.shard).map(Pacer::of_tail);
         reader
     }
 
@@ -423,7 +432,10 @@ impl Proof {
         let (Some(active), None) = (active, &self.scanner) else { return Ok(()) };
         self.files.retain(|kept| kept != active.first_seq);
         // A file that was removed after the listing has no batch, so the next poll lists again.
-        let file = BorrowedFile::of(&self.files, &self.segments(), active);
+        let mut file = BorrowedFile::of(&self.files, &self.segments(), active);
+        if let Some(pacer) = &self.pacer {
+            file = Arc::new(PacedFile::new(file, u64::MAX, pacer));
+        }
         let scanner = SegmentScanner::new(file, self.shard.get(), self.files.origin, first_seq)?;
         self.scanner = Some(scanner.with_cuts(&self.state.cuts).in_one_pass());
         Ok(())
