@@ -222,7 +222,7 @@ impl Store {
         pace: &mut Pace<'_>,
     ) -> Result<()> {
         let first_seq = segment.first_seq.max(self.log.first_seq());
-        let mut reader = self.log.reader_from(first_seq)?;
+        let mut reader = self.log.reader_from(first_seq)?.unpaced();
         while Some(reader.next_seq()) <= segment.last_seq {
             let Some(record) = reader.next().transpose()? else { break };
             self.check_open()?;

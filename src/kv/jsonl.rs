@@ -151,7 +151,7 @@ impl Snapshot {
         match ExportTarget::open_for(path, self.inner.source.dir())? {
             ExportTarget::Stream(stream) => self.write_lines(stream, path)?,
             ExportTarget::File(target) => {
-                self.write_lines(&target.file, path)?;
+                self.write_lines(self.inner.source.pacer().into_output(&target.file), path)?;
                 target.finish()?;
             }
         }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::compaction::Pin;
 use crate::kv::index::Index;
 use crate::kv::record;
-use crate::{Error, Neighbours, Reader, Record, RecordRef, Result, Seq, Slot};
+use crate::{Error, Neighbours, Reader, Record, RecordRef, Result, Seq, Slot, SlotPacer};
 
 /// Where a snapshot reads its records.
 #[derive(Debug)]
@@ -33,6 +33,13 @@ impl SnapshotSource {
         match self {
             SnapshotSource::Open(pin) => pin.log().read_together(slots),
             SnapshotSource::ReadOnly(reader) => reader.read_together(slots),
+        }
+    }
+
+    pub(crate) fn pacer(&self) -> SlotPacer {
+        match self {
+            SnapshotSource::Open(pin) => pin.log().slot_pacer(),
+            SnapshotSource::ReadOnly(reader) => reader.slot_pacer(),
         }
     }
 
@@ -167,7 +174,8 @@ impl Snapshot {
 
     /// Iterates over all keys and values, in log order.
     pub fn iter(&self) -> Items {
-        Items { inner: Arc::clone(&self.inner), next: 0, neighbours: Neighbours::new() }
+        let pacer = self.inner.source.pacer();
+        Items { inner: Arc::clone(&self.inner), next: 0, neighbours: Neighbours::new(), pacer }
     }
 }
 
@@ -203,6 +211,7 @@ pub struct Items {
     inner: Arc<SnapshotInner>,
     next: usize,
     neighbours: Neighbours,
+    pacer: SlotPacer,
 }
 
 impl Iterator for Items {
@@ -214,6 +223,7 @@ impl Iterator for Items {
             return None;
         }
         self.next += 1;
+        self.pacer.reach(slots);
         let item = self.inner.pair(slots, &mut self.neighbours);
         if item.is_err() {
             self.next = self.inner.slots.len();

@@ -28,7 +28,14 @@ struct KeyPart {
 /// The slots of a snapshot, sorted by the bytes of their keys.
 pub(crate) fn by_key(snapshot: &SnapshotInner) -> Result<Vec<Slot>> {
     let mut slots = snapshot.slots.clone();
+    let mut pacer = snapshot.source.pacer();
+    let mut unread = snapshot.slots.iter();
     let read = |slot: &Slot, from: usize, max: usize, into: &mut Vec<u8>| {
+        // Only the first pass reads in log order.
+        if from == 0 {
+            pacer.reach(unread.as_slice());
+            unread.next();
+        }
         let record = snapshot.record(slot)?;
         let key = KvRecord::parse(record.data()).map_or(&[][..], KvRecord::key);
         let part = key.get(from..).unwrap_or(&[]);
@@ -44,7 +51,7 @@ pub(crate) fn by_key(snapshot: &SnapshotInner) -> Result<Vec<Slot>> {
 fn sort(
     slots: &mut [Slot],
     budget: usize,
-    read: impl Fn(&Slot, usize, usize, &mut Vec<u8>) -> Result<bool>,
+    mut read: impl FnMut(&Slot, usize, usize, &mut Vec<u8>) -> Result<bool>,
 ) -> Result<()> {
     let mut todo: Vec<(Range<usize>, usize)> = vec![(0..slots.len(), 0)];
     let mut bytes = Vec::new();
