@@ -42,8 +42,8 @@ pub(crate) fn is_beyond_repair(recovery: &Recovery) -> bool {
 pub(crate) fn warn_if_cached(has_read_cache: bool) {
     if has_read_cache {
         say_also(
-            "ringwal: this has read the page cache, which may hide damage on the disk; on this file \
-             system only `ringwal verify` reads the disk, and evicts what may be the only good \
+            "ringwal: this has read the page cache, which may hide damage on the disk; on this \
+             file system `ringwal verify` reads the disk, but evicts what may be the only good \
              copy, so make a `ringwal backup` first",
         );
     }
