@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::time::{Duration, SystemTime};
 
-use ringwal::Log;
+use ringwal::{Durability, Log};
 use tempfile::TempDir;
 
 use crate::command::{assert_exit, new_dir};
@@ -32,13 +32,14 @@ impl Site {
             return None;
         }
         let (root, _) = new_dir();
-        let log = Log::builder(root.path().join("log")).segment_bytes(4 << 20).open().unwrap();
+        let log = Log::builder(root.path().join("log")).segment_bytes(4 << 20);
+        let log = log.first_segment_bytes(4 << 20).open().unwrap();
         if ["fuse", "nfs", "smb", "cifs", "9p"].contains(&&*log.backend().filesystem) {
             support::skipped!("{test}: nothing is paced on a file server");
             return None;
         }
         for _ in 0..64 {
-            drop(log.submit([b'x'; 80_000]).unwrap());
+            log.at(Durability::Written).append([b'x'; 80_000]).unwrap();
         }
         log.rotate().unwrap();
         let last = log.append("last").unwrap();

@@ -12,7 +12,7 @@ use crate::io::{StdStorage, Storage};
 use crate::kv::{DataReader, DataWal};
 use crate::segment::name::segments_among;
 use crate::shard::ShardId;
-use crate::{Log, Seq, TailFrom};
+use crate::{Durability, Log, Seq, TailFrom};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const RECORDS: u64 = 64;
@@ -24,13 +24,14 @@ fn record(seq: u64) -> Vec<u8> {
 
 /// A log of 5 MB, with a last segment that has one more record; `None` if nothing is paced there.
 fn filled(test: &str, dir: &Path) -> Option<Log> {
-    let log = Log::builder(dir).segment_bytes(4 << 20).open().unwrap();
+    let log = Log::builder(dir).segment_bytes(4 << 20).first_segment_bytes(4 << 20);
+    let log = log.open().unwrap();
     if log.as_writer().is_none() {
         skipped!("{test}: {} is on a file server", dir.display());
         return None;
     }
     for seq in 1..=RECORDS {
-        drop(log.submit(record(seq)).unwrap());
+        log.at(Durability::Written).append(record(seq)).unwrap();
     }
     log.rotate().unwrap();
     log.append(record(RECORDS + 1)).unwrap();
@@ -139,7 +140,7 @@ fn the_iteration_and_the_export_of_a_store_are_paced_beside_writes() {
     let path = dir.path().join("store");
     let store = DataWal::open(&path).unwrap();
     for key in 0..500_u32 {
-        store.at(crate::Durability::Queued).put(key.to_be_bytes(), [7; 10_000]).unwrap();
+        store.at(Durability::Written).put(key.to_be_bytes(), [7; 10_000]).unwrap();
     }
     store.put("last", "durable").unwrap();
     let snapshot = store.snapshot().unwrap();

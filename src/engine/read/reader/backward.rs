@@ -103,20 +103,20 @@ impl Reader {
 
     /// A forward reader at the last record that is left.
     fn fork_at_back(&self) -> Reader {
-        let (until, finishes_buffer) = (self.until, self.finishes_buffer);
-        Reader { until, finishes_buffer, pacer: self.pacer.clone(), ..self.fork(until) }
+        Reader { until: self.until, finishes_buffer: self.finishes_buffer, ..self.fork(self.until) }
     }
 
     /// Loads the records of the next stretch. `None` if there is none, or if its scan fails.
     fn scan_stretch(&self, back: &mut Back) -> Option<()> {
         let mut scan = self.fork_at_back();
-        let segment = scan.open_segment().ok()?;
+        let mut segment = scan.open_segment().ok()?;
         let first_seq = segment.info.first_seq;
         let mut rest = match back.rest.take().filter(|rest| rest.segment == first_seq) {
             Some(rest) => rest,
             None if first_header(&*segment.file, first_seq.get()).is_some() => return None,
             None => Rest::by_headers(&segment, self.shard.get(), self.until)?,
         };
+        segment.file = self.paced(segment.file, &segment.info);
         let hint = rest.load_stretch(&segment)?;
         scan.next = Seq::new(hint.at.seq).max(self.next).max(first_seq);
         let mut current = scan.scan_of(segment, Some(hint), None).ok()?;

@@ -68,11 +68,16 @@ impl Reader {
         if let Some(Truncation { first_seq, is_cut: true }) = self.truncated_elsewhere()? {
             return Err(Error::Truncated { seq: self.next, first_seq });
         }
-        Ok(OpenSegment { file: self.paced(file, &info), info, last_seq })
+        Ok(OpenSegment { info, last_seq, file })
     }
 
-    /// Paces the reads of the batches that `segment` has now.
-    fn paced(&self, file: Arc<dyn StorageFile>, segment: &SegmentInfo) -> Arc<dyn StorageFile> {
+    /// Paces the reads of the batches that `segment` has now. A search is not paced, because a
+    /// short read may be waiting for it.
+    pub(super) fn paced(
+        &self,
+        file: Arc<dyn StorageFile>,
+        segment: &SegmentInfo,
+    ) -> Arc<dyn StorageFile> {
         let Some(pacer) = &self.pacer else { return file };
         let active = match (&self.segments, segment.last_seq) {
             (Segments::Live(shared), Seq::NONE) => shared.queue().active(),
@@ -164,6 +169,7 @@ impl Reader {
         previous: Option<&SegmentScanner>,
     ) -> Result<CurrentSegment> {
         let OpenSegment { info, last_seq, file } = segment;
+        let file = self.paced(file, &info);
         let (shard, origin, first_seq) = (self.shard.get(), self.files.origin, info.first_seq);
         let scanner = if self.is_page {
             SegmentScanner::assuming(file, info.bytes, shard, origin, first_seq.get())
