@@ -189,3 +189,21 @@ pub(crate) fn damage_most(log: &Path, every: usize) {
         fs::write(segment, bytes).unwrap();
     }
 }
+
+/// How often a successful command makes the system call `name`; `None` without strace.
+#[cfg(target_os = "linux")]
+pub(crate) fn count_calls(name: &str, args: &[&str], dir: &Path) -> Option<u64> {
+    let trace = tempfile::NamedTempFile::new().unwrap();
+    let strace = || {
+        let mut strace = Command::new("strace");
+        strace.args(["-f", "-e", name, "-o"]).arg(trace.path());
+        strace
+    };
+    if !strace().arg("true").output().is_ok_and(|tried| tried.status.success()) {
+        return None;
+    }
+    let command = ringwal(args, dir);
+    assert_exit(&strace().arg(command.get_program()).args(command.get_args()).output().unwrap(), 0);
+    let calls = std::fs::read_to_string(trace).unwrap().matches(&format!("{name}(")).count();
+    Some(calls as u64)
+}

@@ -138,3 +138,40 @@ fn the_log_of_a_program_for_datawal_is_exported_and_imported_with_all_its_record
     let [old, new] = [old, new].map(|dir| without_origin(&stdout(&run(&["export"], &dir))));
     assert_eq!(new, old);
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn an_import_and_a_salvage_gather_small_batches_into_large_writes() {
+    use crate::command::count_calls;
+    const BATCHES: u64 = 2000;
+    let scratch = tempfile::tempdir().unwrap();
+    let [lines, log, copy] = ["lines", "log", "copy"].map(|name| scratch.path().join(name));
+    let line = |time| format!("{{\"time_nanos\":{time},\"text\":\"order {time}\"}}\n");
+    fs::write(&lines, String::from_iter((1..=BATCHES).map(line))).unwrap();
+    let import = ["import", log.to_str().unwrap(), "--from", "jsonl"];
+    let salvage = ["salvage", "--to", copy.to_str().unwrap()];
+    for (args, source, made) in [(&import[..], &lines, &log), (&salvage[..], &log, &copy)] {
+        let Some(writes) = count_calls("pwrite64", args, source) else {
+            return support::skipped!("an_import_and_a_salvage_gather_small_batches: no strace");
+        };
+        assert_eq!(ringwal::Log::builder(made).kind(None).verify().unwrap().batches, BATCHES);
+        assert!((1..BATCHES / 50).contains(&writes), "{}: {writes} writes", args[0]);
+    }
+}
+
+#[test]
+fn a_rebuild_has_every_batch_that_it_accepted_whatever_it_rejected_in_between() {
+    let scratch = tempfile::tempdir().unwrap();
+    let dir = scratch.path().join("log");
+    let first = ringwal::Seq::new(u64::MAX - 5);
+    let mut rebuild = ringwal::Log::builder(&dir).rebuild(first).unwrap();
+    let records = [10, 3 << 20, 10, 10].map(|bytes| vec![7; bytes]);
+    for record in &records {
+        rebuild.push(1, [record]).unwrap();
+        rebuild.push(1, [""; 0]).unwrap_err();
+        rebuild.push(1, ["more records than there are numbers"; 6]).unwrap_err();
+    }
+    rebuild.finish().unwrap();
+    let read = ringwal::Log::builder(&dir).read_only().unwrap();
+    assert!(read.map(|record| record.unwrap().data().to_vec()).eq(records));
+}

@@ -11,10 +11,12 @@
 //! | `rebuild` | a log from records that already have sequence numbers and times |
 //! | `exported` | what an export takes besides the records |
 //! | `replica` | a log that takes another log's batches |
+//! | `gather` | the large writes of a rebuild and of a replica |
 //! | `new_log` | completes and verifies the new directory |
 
 pub(crate) mod backup;
 mod exported;
+mod gather;
 mod new_log;
 pub(crate) mod rebuild;
 pub(crate) mod replace;

@@ -17,12 +17,14 @@ use std::path::Path;
 use std::time::Instant;
 
 use crate::engine::copy::backup::BackupReport;
+use crate::engine::copy::gather::{WRITE_BYTES, write_gathered};
 use crate::engine::copy::new_log::{NewDir, complete, store_history};
 use crate::engine::manifest::history_file::new_epoch;
 use crate::engine::manifest::summary::LogIdentity;
 use crate::engine::options::{Builder, LogOptions};
 use crate::error::{Error, Result};
 use crate::format::consumer_table::ConsumerTable;
+use crate::format::layout::Layout;
 use crate::format::{
     self, BatchHeader, CutHistory, EpochReason, HEADER_SIZE, History, Lineage, Place,
     RECORD_HEAD_SIZE, RecordHead, State, seal,
@@ -86,7 +88,8 @@ struct OpenSegment {
     file: Box<dyn StorageFile>,
     first_seq: u64,
     salt: u64,
-    bytes: u64,
+    /// Its batches, including those that are not written yet.
+    layout: Layout,
 }
 
 impl Builder {
@@ -150,39 +153,34 @@ impl Rebuild {
         Seq::new(self.next_seq)
     }
 
-    /// Writes the records as one atomic batch with the given time, in nanoseconds since the Unix
+    /// Adds the records as one atomic batch with the given time, in nanoseconds since the Unix
     /// epoch. Returns the sequence number of the last record.
     ///
     /// # Errors
     ///
     /// [`Error::BatchEmpty`], [`Error::BatchTooLarge`] and [`Error::SeqsUsedUp`] reject only this
-    /// batch. After [`Error::NoSpace`] or [`Error::Io`], drop the value.
+    /// batch. After [`Error::NoSpace`] or [`Error::Io`], drop the value. Batches are written
+    /// together, so a later call may be the one that fails.
     pub fn push<R: AsRef<[u8]>>(
         &mut self,
         time_nanos: u64,
         records: impl IntoIterator<Item = R>,
     ) -> Result<Seq> {
         self.require_own_process()?;
-        let count = self.frame.fill(records)?;
+        let count = self.frame.fill_next(records)?;
         if count > u64::MAX - self.next_seq {
             return Err(Error::SeqsUsedUp { last_seq: self.next_seq().prev() });
         }
-        self.write(time_nanos, count)?;
-        // The caller needs the memory of a large batch to read the next one.
-        self.frame.bytes.clear();
-        self.frame.bytes.shrink_to(FRAME_KEPT_BYTES);
+        self.add(time_nanos, count)?;
         Ok(self.next_seq().prev())
     }
 
-    /// Seals the frame and writes it.
-    fn write(&mut self, time_nanos: u64, count: u64) -> Result<()> {
-        let share = (self.written_bytes / SEGMENT_PART).max(SEGMENT_BYTES_MIN);
-        let is_full = |segment: &OpenSegment| segment.bytes >= share.min(self.segment_bytes);
-        let segment = match self.segment.take().filter(|segment| !is_full(segment)) {
+    /// Seals the batch. Writes the gathered ones if they are enough, or if they fill the segment.
+    fn add(&mut self, time_nanos: u64, count: u64) -> Result<()> {
+        let segment = match self.segment.take() {
             Some(segment) => segment,
             None => self.begin_segment()?,
         };
-        let name = self.name_of(segment.first_seq);
         let segment = self.segment.insert(segment);
         let header = BatchHeader {
             unit_log2: 0,
@@ -196,14 +194,33 @@ impl Rebuild {
             payload_bytes: 0,
         };
         let place = Place { log: Some(self.state.log_tag()), segment: segment.first_seq };
-        let frame = self.frame.seal(Some(&place), header);
-        let bytes = frame.len() as u64;
-        let written = segment.file.write_at(frame, segment.bytes);
-        written.map_err(|error| error.or_no_space(self.storage.dir().join(name), bytes))?;
-        segment.bytes += bytes;
+        let bytes = self.frame.seal(Some(&place), header).len() as u64;
+        segment.layout.place(segment.layout.next_offset(), bytes);
         self.written_bytes += bytes;
         self.next_seq += count;
         self.end_nanos = time_nanos;
+        let share = (self.written_bytes / SEGMENT_PART).max(SEGMENT_BYTES_MIN);
+        if segment.layout.next_offset() >= share.min(self.segment_bytes) {
+            self.end_segment()
+        } else if self.frame.sealed_bytes >= WRITE_BYTES {
+            self.write()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Writes the gathered batches, which all belong to the open segment.
+    fn write(&mut self) -> Result<()> {
+        let Some(segment) = &self.segment else { return Ok(()) };
+        let bytes = self.frame.sealed_bytes as u64;
+        self.frame.write_sealed(&*segment.file, &segment.layout).map_err(|error| {
+            error.or_no_space(self.storage.dir().join(self.name_of(segment.first_seq)), bytes)
+        })
+    }
+
+    fn end_segment(&mut self) -> Result<()> {
+        self.write()?;
+        self.segment = None;
         Ok(())
     }
 
@@ -212,7 +229,7 @@ impl Rebuild {
         let file = self.storage.open(&name, Access::Create);
         let file = file.map_err(|error| error.or_no_space(self.storage.dir().join(&name), 0))?;
         let salt = CutHistory::new_salt(self.state.cuts.count(), random_bytes()?);
-        Ok(OpenSegment { file, first_seq: self.next_seq, salt, bytes: 0 })
+        Ok(OpenSegment { file, first_seq: self.next_seq, salt, layout: Layout::new(1, false) })
     }
 
     fn require_own_process(&self) -> Result<()> {
@@ -296,7 +313,7 @@ impl Rebuild {
     pub fn restores(&mut self, source: LogIdentity, history: History) {
         // With a new id, only the history would have the mark, and relate the two logs.
         match Lineage::new(source.id, history.origin()).marked_id() {
-            Some(id) if self.segment.is_none() => self.state.log_id = id,
+            Some(id) if self.written_bytes == 0 => self.state.log_id = id,
             Some(_) => self.mark_salvaged(),
             None => {}
         }
@@ -355,7 +372,7 @@ impl Rebuild {
         self.require_own_process()?;
         let first_seq = self.state.first_seq;
         let last_seq = self.next_seq - 1;
-        self.segment = None;
+        self.end_segment()?;
         self.state.generation = 1;
         self.state.last_seq = last_seq;
         self.state.clean = true;
@@ -386,25 +403,35 @@ impl Rebuild {
     }
 }
 
-/// A reusable buffer for one batch.
+/// A reusable buffer for one batch, which may follow sealed ones that are not written yet.
 #[derive(Debug, Default)]
 pub(super) struct Frame {
     bytes: Vec<u8>,
+    /// The size of the sealed batches, with which `bytes` begins.
+    sealed_bytes: usize,
     heads: Vec<u8>,
 }
 
 impl Frame {
-    /// Replaces the batch's records. Returns their number.
+    /// Replaces the content with a batch of these records. Returns their number.
     pub(super) fn fill<R: AsRef<[u8]>>(
         &mut self,
         records: impl IntoIterator<Item = R>,
     ) -> Result<u64> {
-        self.bytes.clear();
-        self.bytes.resize(HEADER_SIZE, 0);
+        self.sealed_bytes = 0;
+        self.fill_next(records)
+    }
+
+    /// Like [`fill`](Self::fill), but keeps the sealed batches.
+    fn fill_next<R: AsRef<[u8]>>(&mut self, records: impl IntoIterator<Item = R>) -> Result<u64> {
+        // A rejected batch may have left its beginning.
+        self.bytes.truncate(self.sealed_bytes);
+        self.bytes.extend([0; HEADER_SIZE]);
         self.heads.clear();
         for record in records {
             let record = record.as_ref();
-            let bytes = (self.bytes.len() + RECORD_HEAD_SIZE + record.len()) as u64;
+            let bytes =
+                (self.bytes.len() - self.sealed_bytes + RECORD_HEAD_SIZE + record.len()) as u64;
             if bytes > BATCH_BYTES_MAX {
                 return Err(Error::BatchTooLarge { bytes, limit: BATCH_BYTES_MAX });
             }
@@ -421,19 +448,35 @@ impl Frame {
 
     /// Returns the unpadded batch. The sizes in `header` are replaced by those of the records.
     pub(super) fn seal(&mut self, place: Option<&Place>, header: BatchHeader) -> &[u8] {
+        let start = std::mem::replace(&mut self.sealed_bytes, self.bytes.len());
+        let batch = &mut self.bytes[start..];
         // Both fit, because `fill` limits the frame to 2^32 bytes.
         let records = (self.heads.len() / RECORD_HEAD_SIZE) as u32;
-        let payload_bytes = (self.bytes.len() - HEADER_SIZE) as u32;
+        let payload_bytes = (batch.len() - HEADER_SIZE) as u32;
         let header = BatchHeader { unit_log2: 0, records, payload_bytes, ..header };
-        seal(&mut self.bytes, place, &header, &self.heads);
-        &self.bytes
+        seal(batch, place, &header, &self.heads);
+        batch
     }
 
     /// Like [`seal`](Self::seal), in format 1, to rewrite a segment from before an upgrade.
     pub(super) fn seal_v1(&mut self, place: Option<&Place>, header: BatchHeader) -> &[u8] {
+        let start = self.sealed_bytes;
         self.seal(place, header);
-        crate::format::v1::reseal(&mut self.bytes, &self.heads);
-        &self.bytes
+        crate::format::v1::reseal(&mut self.bytes[start..], &self.heads);
+        &self.bytes[start..]
+    }
+
+    /// Writes the sealed batches, which are the newest ones of `layout`.
+    fn write_sealed(&mut self, file: &dyn StorageFile, layout: &Layout) -> Result<()> {
+        if self.sealed_bytes == 0 {
+            return Ok(());
+        }
+        self.bytes.truncate(self.sealed_bytes);
+        write_gathered(&mut self.bytes, file, layout)?;
+        self.sealed_bytes = 0;
+        // The caller needs the memory of a large batch to read the next one.
+        self.bytes.shrink_to(FRAME_KEPT_BYTES);
+        Ok(())
     }
 }
 

@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::engine::copy::gather::{WRITE_BYTES, write_gathered};
 use crate::engine::copy::replica::recycled::RecycledFiles;
 use crate::engine::housekeeping::file_check::CHECK_INTERVAL;
 use crate::engine::housekeeping::showing::ShownWatermark;
@@ -35,8 +36,6 @@ use crate::segment::name::{segment_filename, spare_name};
 use crate::segment::sample::{SAMPLED_SEGMENTS_MAX, Sample, SampleCheck};
 use crate::shard::ShardId;
 
-/// Padded batches are written once they have this size.
-const WRITE_BYTES: usize = 1 << 20;
 /// A segment that takes small writes is extended with this many zeros at a time.
 const ZERO_BYTES: u64 = 256 << 10;
 
@@ -176,25 +175,14 @@ impl SegmentWriter {
 
     /// Writes the buffer, which has the newest frames of `active`, and empties it.
     fn write_buffer(&mut self, active: &Active) -> Result<()> {
-        let end = active.layout.next_offset();
-        let offset = end - self.buffer.len() as u64;
-        let parts = active.layout.whole_write(offset..end);
-        self.buffer.resize(parts.len(), 0);
-        parts.fill(&mut self.buffer);
-        let mut written = active.file.write_at(&self.buffer, offset);
+        let written = write_gathered(&mut self.buffer, &*active.file, &active.layout);
         // The free space does not show every quota, and is measured only once a second.
         if written.as_ref().is_err_and(Error::is_disk_full) && self.recycled.clear() {
             // A file system may reuse the blocks only once the removal is durable.
             self.storage.sync_dir()?;
-            written = active.file.write_at(&self.buffer, offset);
+            return write_gathered(&mut self.buffer, &*active.file, &active.layout);
         }
-        written?;
-        if self.buffer.len() >= WRITE_BYTES {
-            // The disk works while the next batches arrive.
-            active.file.start_writeback(offset, self.buffer.len() as u64);
-        }
-        self.buffer.clear();
-        Ok(())
+        written
     }
 
     fn out_of_memory(&self, bytes: u64) -> Error {
