@@ -4,6 +4,7 @@
 //! - W2 No record above `durable` is acknowledged as synced, and recovery returns at least the last
 //!   published durable watermark.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::task::Waker;
 
@@ -21,14 +22,47 @@ struct Waiter {
     latch: Arc<Latch>,
 }
 
+/// A follower's place in the order of waking: the next record that it needs, and its arrival.
+type Turn = (u64, u64);
+
+/// Tailing readers. A process may have thousands, so no call looks at those that it does not wake.
+#[derive(Debug, Default)]
+struct Followers {
+    wakers: BTreeMap<Turn, Waker>,
+    /// The turn of each of those wakers, by its address. Each is made from an `Arc` of its own.
+    turns: BTreeMap<usize, Turn>,
+    arrivals: u64,
+}
+
+impl Followers {
+    fn add(&mut self, seq: u64, waker: Waker) {
+        self.arrivals += 1;
+        let turn = (seq, self.arrivals);
+        self.turns.insert(waker.data().addr(), turn);
+        self.wakers.insert(turn, waker);
+    }
+
+    fn remove(&mut self, waker: &Waker) -> Option<Waker> {
+        self.wakers.remove(&self.turns.remove(&waker.data().addr())?)
+    }
+
+    fn take_reached(&mut self, durable: u64) -> Vec<Waker> {
+        let mut reached = Vec::new();
+        for (_, waker) in self.wakers.extract_if(..=(durable, u64::MAX), |_, _| true) {
+            self.turns.remove(&waker.data().addr());
+            reached.push(waker);
+        }
+        reached
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Watermarks {
     written: AtomicU64,
     durable: AtomicU64,
     waiters: Mutex<Vec<Waiter>>,
-    /// Tailing readers, each with the next record that it needs. They request no sync, and are also
-    /// woken by a truncation or the end of the log.
-    followers: Mutex<Vec<(u64, Waker)>>,
+    /// They request no sync, and are also woken by a truncation or the end of the log.
+    followers: Mutex<Followers>,
 }
 
 impl Watermarks {
@@ -76,30 +110,21 @@ impl Watermarks {
     /// The caller must check the watermark after this call.
     pub(crate) fn follow(&self, seq: u64, waker: Waker) {
         let mut followers = self.followers.lock();
-        let known = followers.iter_mut().find(|(_, known)| known.will_wake(&waker));
-        match known {
-            Some(known) => known.0 = seq,
-            None => followers.push((seq, waker)),
-        }
+        let replaced = followers.remove(&waker);
+        followers.add(seq, waker);
+        drop(followers);
+        drop(replaced);
     }
 
     /// Removes a follower.
     pub(crate) fn leave(&self, waker: &Waker) {
-        let mut followers = self.followers.lock();
-        let at = followers.iter().position(|(_, known)| known.will_wake(waker));
-        let gone = at.map(|at| followers.swap_remove(at));
-        drop(followers);
+        let gone = self.followers.lock().remove(waker);
         drop(gone);
     }
 
     pub(crate) fn wake_followers(&self, durable: u64) {
-        let mut followers = self.followers.lock();
-        if followers.is_empty() {
-            return;
-        }
-        let reached: Vec<_> = followers.extract_if(.., |(seq, _)| *seq <= durable).collect();
-        drop(followers);
-        for (_, waker) in reached {
+        let reached = self.followers.lock().take_reached(durable);
+        for waker in reached {
             run_callback(|| waker.wake());
         }
     }
@@ -155,7 +180,7 @@ impl Watermarks {
 
     #[cfg(any(test, feature = "sim"))]
     pub(crate) fn following(&self) -> usize {
-        self.followers.lock().len()
+        self.followers.lock().wakers.len()
     }
 
     /// Fails all waiters whose records have not reached their stage.
@@ -181,7 +206,33 @@ fn open(waiters: Vec<Waiter>) {
 
 #[cfg(test)]
 mod tests {
+    use std::task::Wake;
+
     use super::*;
+
+    #[test]
+    fn a_follower_is_woken_once_at_the_record_that_it_named_last() {
+        struct Count(AtomicU64);
+
+        impl Wake for Count {
+            fn wake(self: Arc<Self>) {
+                self.0.fetch_add(1, Ordering::Relaxed);
+            }
+        }
+
+        let marks = Watermarks::new(0);
+        let counts = [0; 3].map(|count| Arc::new(Count(AtomicU64::new(count))));
+        let wakers = counts.clone().map(Waker::from);
+        for (follower, seq) in [(0, 1), (1, 1), (2, 1), (1, 2), (0, 1)] {
+            marks.follow(seq, wakers[follower].clone());
+        }
+        marks.leave(&wakers[2]);
+        for (durable, woken) in [(0, [0, 0, 0]), (1, [1, 0, 0]), (u64::MAX, [1, 1, 0])] {
+            marks.wake_followers(durable);
+            assert_eq!(counts.each_ref().map(|count| count.0.load(Ordering::Relaxed)), woken);
+        }
+        assert!(marks.followers.lock().turns.is_empty());
+    }
 
     #[test]
     fn a_wait_for_a_durable_record_succeeds_although_the_log_fails() {
