@@ -12,10 +12,11 @@
 //! | `subject` | prepares and verifies a log |
 //! | `hand_written` | the baseline: a hand-written log with a writer thread, and its linked form |
 //! | `table` | the results |
-//! | `backlog`, `growth`, `standby` | other cases with the same logs |
+//! | `backlog`, `beside`, `growth`, `standby` | other cases with the same logs |
 
 mod appenders;
 pub(crate) mod backlog;
+pub(crate) mod beside;
 pub(crate) mod growth;
 mod hand_written;
 mod load;

@@ -135,11 +135,22 @@ pub(super) fn paced(
     seed: u64,
     is_over: impl Fn() -> bool,
 ) -> Outcome<f64> {
+    paced_into(|record| log.submit(record), record_bytes, gap, seed, is_over)
+}
+
+/// [`paced`] for any call that submits a record.
+pub(super) fn paced_into<'a>(
+    mut submit: impl FnMut(&mut [u8]) -> Outcome<Ticket<'a>>,
+    record_bytes: usize,
+    gap: Duration,
+    seed: u64,
+    is_over: impl Fn() -> bool,
+) -> Outcome<f64> {
     let mut record = vec![FILLER; record_bytes];
     let mut latencies = Vec::new();
     Arrivals::new(gap, INGEST_WINDOW_BYTES / record_bytes, seed).run(
         |_| !is_over(),
-        || log.submit(&mut record),
+        || submit(&mut record),
         |ticket, due| Timed { submitted: due, ticket }.wait(&mut latencies),
         Into::into,
     )?;
