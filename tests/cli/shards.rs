@@ -3,6 +3,7 @@
 #[cfg(unix)]
 mod copies;
 mod defaults;
+mod listing;
 #[cfg(unix)]
 mod procedures;
 mod selection;

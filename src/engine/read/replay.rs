@@ -296,7 +296,8 @@ impl Builder {
     ) -> Result<Reader> {
         let storage = self.same_log()?;
         let watch = StateWatch::open(&*storage, self.options.shard)?;
-        let storage = Arc::new(DirSnapshot::of(storage, self.options.shard)?);
+        let listed = Arc::new(self.with_listed::<Arc<dyn Storage>>(storage));
+        let storage = Arc::new(DirSnapshot::of(listed, self.options.shard)?);
         let replay = &mut |record: Replayed<'_>| replay(record.record_ref(), record.data());
         let replay = &mut records_only(replay);
         // Callers confirm any damage, so one scan is enough here.
@@ -352,6 +353,7 @@ impl Builder {
         let policy = self.options.policy;
         let storage = SameLog::of(storage, shard)?;
         let scanned = paced(Arc::clone(&storage) as _, shard);
+        let listed = self.with_listed::<&dyn Storage>(&*scanned);
         let (recovered, watch) = retry_until_stable(&*storage, shard, || {
             begin();
             let watch = StateWatch::open(&*storage, shard)?;
@@ -359,7 +361,7 @@ impl Builder {
             let skip = self.options.skip;
             let how = recovery::RecoveryOptions { shard, policy, identity, mode, skip };
             let on_state = &mut |_: &State| Ok(());
-            let recovered = recovery::recover_showing(&*scanned, how, on_state, on_batch)?;
+            let recovered = recovery::recover_showing(&listed, how, on_state, on_batch)?;
             let damage = recovered.report.damage();
             Ok(((recovered, watch), damage))
         })?;

@@ -15,7 +15,9 @@ use ringwal::streams::{CutStream, StreamsStats};
 use ringwal::{Error, Kind, Log, Loss, Recovery, Seq, Verdict};
 use serde_json::json;
 
-use crate::options::log_dir::{log_dir, require_log, segment_files, segment_number};
+use crate::options::log_dir::{
+    listed_log, log_dir, require_log, segment_files, segment_number, share_listing,
+};
 use crate::output::advice::{log_arguments, shard_option};
 use crate::output::damage::{ExportRange, damage_to_json, hint_if_covered, is_beyond_repair};
 use crate::output::exit::{Failure, exit_code};
@@ -102,6 +104,7 @@ fn verify_one(args: &VerifyArgs, dir: &Path, shard: ShardId) -> Result<ExitCode,
 }
 
 fn verify_all(args: &VerifyArgs, dir: &Path, shards: &AllShards<'_>) -> Result<ExitCode, Failure> {
+    let _listing = share_listing(dir)?;
     let code = each_shard(&shards.expected, args.json, |shard| {
         let present = shards.require_present(shard);
         let found = present.and_then(|()| Findings::of(dir, shard, args.rate));
@@ -176,7 +179,7 @@ impl Findings {
         let (report, streams) = verify_log(dir, shard, rate)?;
         let cut = streams_with_gaps(dir, shard, &report);
         let has_machine = report.kind == Some(Kind::Machine) && report.verdict != Verdict::Corrupt;
-        let machine = (has_machine && rate.is_none()).then(|| MachineStats::of(dir, shard));
+        let machine = (has_machine && rate.is_none()).then(|| machine_stats(dir, shard));
         let to_export = range_to_export(dir, shard, &report, rate);
         Ok(Findings { machine: machine.transpose()?, report, streams, cut, to_export })
     }
@@ -254,8 +257,14 @@ fn verify_log(
     let has_streams = report.kind == Some(Kind::Streams) && report.verdict != Verdict::Corrupt;
     // The statistics would read the log again, at full speed.
     let streams =
-        (has_streams && rate.is_none()).then(|| StreamsStats::of(Log::builder(dir).shard(shard)));
+        (has_streams && rate.is_none()).then(|| StreamsStats::of(listed_log(dir, shard)?));
     Ok((report, streams.transpose()?))
+}
+
+fn machine_stats(dir: &Path, shard: ShardId) -> Result<MachineStats, Error> {
+    let stats = MachineStats::of_log(listed_log(dir, shard)?)?;
+    // The shared listing may lack the segment with the end of a new snapshot.
+    if stats.is_whole { Ok(stats) } else { MachineStats::of(dir, shard) }
 }
 
 /// The range that covers all lost records, or only those of the first damage in a scrub, because

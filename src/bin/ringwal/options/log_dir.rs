@@ -8,9 +8,10 @@ use std::path::{Path, PathBuf};
 use ringwal::cli_support::left_out::list;
 pub(crate) use ringwal::cli_support::log_dir;
 use ringwal::cli_support::{ShardSet, exists, is_harmless, names_in, no_log_in};
+use ringwal::io::{StdStorage, Storage};
 use ringwal::replication::ShardId;
 use ringwal::wal::segment::segment_filename;
-use ringwal::{Error, Kind, Recovery};
+use ringwal::{Builder, Error, Kind, Log, Recovery};
 
 /// Like [`log_dir`] if that log has segments. Otherwise returns `dir`, where a new log is created.
 pub(crate) fn existing_or(dir: &Path) -> PathBuf {
@@ -93,10 +94,24 @@ pub(crate) fn segment_files(dir: &Path, shard: ShardId) -> BTreeMap<u64, PathBuf
     names_in(dir).into_iter().filter_map(own).collect()
 }
 
-/// Returns the total size of a shard's segments.
+/// While the result exists, [`listed_log`] and [`segment_bytes`] share one listing of `dir` for all
+/// shards, which is renewed at most once a second.
+pub(crate) fn share_listing(dir: &Path) -> Result<impl Sized, Error> {
+    let storage = StdStorage::new(dir);
+    storage.list_recent(ShardId::SINGLE)?;
+    Ok(storage)
+}
+
+/// A shard to read once, with a listing that may be [shared](share_listing).
+pub(crate) fn listed_log(dir: &Path, shard: ShardId) -> Result<Builder, Error> {
+    Ok(Log::builder(dir).shard(shard).listed(StdStorage::new(dir).list_recent(shard)?))
+}
+
+/// Returns the total size of a shard's segments, for a progress bar.
 pub(crate) fn segment_bytes(dir: &Path, shard: ShardId) -> u64 {
-    let files = segment_files(dir, shard).into_values();
-    files.filter_map(|path| Some(fs::metadata(path).ok()?.len())).sum()
+    let names = StdStorage::new(dir).list_recent(shard).unwrap_or_default();
+    let segments = names.iter().filter(|name| segment_number(shard, name).is_some());
+    segments.filter_map(|name| Some(fs::metadata(dir.join(name)).ok()?.len())).sum()
 }
 
 /// Returns the disk space of a shard's files other than its segments and spares.

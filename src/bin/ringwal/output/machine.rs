@@ -112,8 +112,12 @@ pub(crate) struct MachineStats {
 impl MachineStats {
     /// Reads the whole log.
     pub(crate) fn of(dir: &Path, shard: ShardId) -> Result<MachineStats> {
+        MachineStats::of_log(Log::builder(dir).shard(shard))
+    }
+
+    pub(crate) fn of_log(log: ringwal::Builder) -> Result<MachineStats> {
         let mut survey = Survey::default();
-        let mut reader = Log::builder(dir).shard(shard).read_only_replaying(|at, record| {
+        let mut reader = log.read_only_replaying(|at, record| {
             Entry::parse(record).into_iter().for_each(|entry| survey.add(at.seq(), entry));
             Ok(())
         })?;

@@ -10,9 +10,9 @@ use std::process::ExitCode;
 
 use ringwal::cli_support::Disk;
 use ringwal::replication::ShardId;
-use ringwal::{Builder, Error, Log, Record, Recovery, Seq};
+use ringwal::{Builder, Error, Record, Recovery, Seq};
 
-use crate::options::log_dir::segment_bytes;
+use crate::options::log_dir::{listed_log, segment_bytes};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
 use crate::output::losses::report_losses;
@@ -167,7 +167,7 @@ fn with_progress(
 ) -> ringwal::Result<Recovery> {
     warn_of_lost_history(dir, shard);
     let progress = Progress::of_bytes(segment_bytes(dir, shard));
-    let report = verify(Log::builder(dir).shard(shard), &|bytes| progress.add(bytes));
+    let report = verify(listed_log(dir, shard)?, &|bytes| progress.add(bytes));
     progress.clear();
     report
 }
