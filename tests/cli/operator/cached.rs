@@ -160,12 +160,13 @@ fn without_direct_io_nothing_is_evicted_before_a_salvage_has_copied_it() {
 
 #[test]
 fn zeros_from_the_disk_do_not_make_verify_trust_the_cache() {
-    // The first page of the segment is cached, and the zeros after it are not.
+    // The first page of the sealed segment is cached, and the zeros after it are not.
     let script = r#"
         rm -r disk/log
         { printf only-cached; head -c 600000 /dev/zero; } | "$0" append disk/log >/dev/null 2>&1
+        echo last | "$0" append disk/log >/dev/null 2>&1
         remount
-        head -c 100 disk/log/wal-* >/dev/null
+        head -qc 100 disk/log/wal-* >/dev/null
         spoil only-cached
         step verify disk/log"#;
     let test = "zeros_from_the_disk_do_not_make_verify_trust_the_cache";
