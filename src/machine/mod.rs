@@ -55,8 +55,8 @@
 //! contains just its own enum, as in `Nested(Box<Self>)`, overflows the stack there on any value
 //! that no earlier variant accepts, in every format. Give such an enum a tag.
 //!
-//! **Aliases** make the first open decode the state up to four more times. Each alias within a type that
-//! uses `tag`, `untagged` or `flatten` adds a pass as far as its first use.
+//! **Aliases** make the first open decode the state up to four more times. Each alias within a type
+//! that uses `tag`, `untagged` or `flatten` adds a pass as far as its first use.
 //!
 //! **Futures that are not polled** can delay other calls, but not block them. When a slow `read`
 //! ends, the futures that waited for it get a head start: up to 10 ms over threads, and 1 ms over
