@@ -236,8 +236,8 @@ fn compaction(setup: &Setup, backlog: u64) -> Outcome<()> {
     };
     while keys < backlog / 2 {
         keys += 1;
-        put(keys, Durability::Queued)?;
-        put(keys, Durability::Queued)?;
+        put(keys, Durability::Written)?;
+        put(keys, Durability::Written)?;
     }
     store.fsync()?;
     let mut put_next = |_: &mut [u8]| {

@@ -11,13 +11,15 @@
 //! Only Linux takes the hints. Threading: one owner.
 
 use std::ops::Range;
+use std::sync::Arc;
 
 use super::{GAP_BYTES_MAX, READ_BYTES_MAX, count_close, end_of};
 use crate::engine::Log;
+use crate::engine::catalog::segments::Segments;
 use crate::engine::read::slot::Slot;
-use crate::segment::name::segment_filename;
+use crate::engine::recovery::SegmentInfo;
 #[cfg(target_os = "linux")]
-use crate::sys::{device_bytes_read, prefetch};
+use crate::sys::device_bytes_read;
 
 /// The limits of a window. A commit may have to wait for all of it in the disk's queue.
 const WINDOW_READS_MAX: usize = 16;
@@ -73,8 +75,11 @@ impl Prefetch {
 
 /// Requests all reads of a window except the first, which follows at once.
 fn request(window: &[Slot], log: &Log) {
-    // A simulated disk has no page cache.
-    let Some(dir) = log.inner.storage.dir_file() else { return };
+    // A simulated disk has no page cache, and its calls must not depend on the thread's reads.
+    if log.inner.storage.dir_file().is_none() {
+        return;
+    }
+    let segments = Segments::Live(Arc::clone(&log.inner.shared));
     for (before, read) in reads_of(window).zip(reads_of(window).skip(1)) {
         let segment = read[0].segment();
         let range = range_of(read);
@@ -82,10 +87,20 @@ fn request(window: &[Slot], log: &Log) {
         // The kernel reads further ahead of sequential reads than a hint would.
         let is_sequential =
             before[0].segment() == segment && (end..end + GAP_BYTES_MAX).contains(&range.start);
-        if !is_sequential && !is_recent(&read[read.len() - 1], log) {
-            prefetch(dir, &segment_filename(log.options().shard, segment.get()), range);
+        if !is_sequential
+            && !is_recent(&read[read.len() - 1], log)
+            && let Some((found, _)) = segments.find(read[0].place().seq)
+            && let Ok(file) = log.inner.files.get(&found, || is_live(&segments, &found))
+        {
+            file.prefetch(range);
         }
     }
+}
+
+/// After a cut, another segment may begin with the same record.
+fn is_live(segments: &Segments, segment: &SegmentInfo) -> bool {
+    let same = |it: &SegmentInfo| (it.first_seq, it.cuts) == (segment.first_seq, segment.cuts);
+    segments.find(segment.first_seq).is_some_and(|(found, _)| same(&found))
 }
 
 /// Divides `slots` into those that are read together.
@@ -108,6 +123,3 @@ fn is_recent(slot: &Slot, log: &Log) -> bool {
 fn device_bytes_read() -> u64 {
     0
 }
-
-#[cfg(not(target_os = "linux"))]
-fn prefetch(_dir: &std::fs::File, _name: &str, _range: Range<u64>) {}

@@ -53,8 +53,9 @@ JSON fields of --damage: corruption (as in verify), places (the first 20: path, 
 expected_seq, data_b64, likely), islands (runs of valid batches: path, offset, end, and the first
 and last fields), records_lost, lost (as in salvage).
 
-JSON fields of --stats: record_bytes, batch_records and batch_bytes (count, mean, p50, p90, p99,
-max), part_nanos, parts (from_nanos, records, batches, bytes).")]
+JSON fields of --stats: record_bytes, batch_records and batch_bytes (count, sum, mean, p50, p90,
+p99, max), padding_bytes, segments (first_seq, records, batches, record_bytes, padding_bytes),
+part_nanos, parts (from_nanos, records, batches, bytes).")]
 pub(crate) struct InspectArgs {
     /// The log directory. For an event log, this may also be the parent of `wal/`.
     pub(crate) dir: PathBuf,
