@@ -10,7 +10,8 @@
 
 mod output;
 pub(crate) mod slots;
-#[cfg(all(test, target_os = "linux", target_pointer_width = "64", not(ringwal_model)))]
+#[cfg(test)]
+#[cfg(all(target_os = "linux", target_pointer_width = "64", not(ringwal_model)))]
 mod tests;
 mod writer;
 

@@ -140,7 +140,7 @@ fn the_iteration_and_the_export_of_a_store_are_paced_beside_writes() {
     let path = dir.path().join("store");
     let store = DataWal::open(&path).unwrap();
     for key in 0..500_u32 {
-        store.at(Durability::Written).put(key.to_be_bytes(), [7; 10_000]).unwrap();
+        store.at(Durability::Written).put(key.to_le_bytes(), [7; 10_000]).unwrap();
     }
     store.put("last", "durable").unwrap();
     let snapshot = store.snapshot().unwrap();
