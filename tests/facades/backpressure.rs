@@ -19,7 +19,7 @@ const QUEUE_BYTES: usize = 4 * BATCH_BYTES;
 /// A record that shares a batch, one with a buffer of its own, and one that exceeds the queue.
 const SIZES: [usize; 3] = [10, 2 * BATCH_BYTES, 2 * QUEUE_BYTES];
 /// Two of these do not fit in a batch.
-const OVER_HALF: [u8; BATCH_BYTES * 2 / 3] = [7; _];
+const OVER_HALF: &[u8] = &[7; BATCH_BYTES * 2 / 3];
 
 macro_rules! open {
     ($builder:expr) => {
@@ -67,7 +67,8 @@ fn events(round: u64, count: u64) -> Vec<SignalEvent> {
 
 #[test]
 fn no_append_to_an_idle_log_waits_for_the_permits_of_callers() {
-    let appends: [fn(&Log, &[u8]) -> Result<()>; 6] = [
+    type Append = fn(&Log, &[u8]) -> Result<()>;
+    let appends: [Append; 6] = [
         |log, record| log.append(record).map(drop),
         |log, record| log.submit(record).map(drop),
         |log, record| log.try_submit(record).map(drop),
@@ -255,7 +256,8 @@ impl StateMachine for Length {
 #[test]
 fn a_thread_waits_for_no_task_of_a_state_machine() {
     let command = "x".repeat(OVER_HALF.len());
-    let calls: [&dyn Fn(&Durable<Length>) -> Result<()>; 2] =
+    type Call<'a> = &'a dyn Fn(&Durable<Length>) -> Result<()>;
+    let calls: [Call<'_>; 2] =
         [&|machine| machine.execute(&command), &|machine| machine.snapshot()];
     for call in calls {
         let machine = open!(Durable::<Length>::builder("sim"));

@@ -18,6 +18,7 @@ use crate::engine::manifest::checkpoint::Checkpoint;
 use crate::engine::manifest::state_file::StateOnDisk;
 use crate::engine::metrics::Histogram;
 use crate::engine::options::Builder;
+use crate::engine::read::paced::paced;
 use crate::engine::read::tail::Span;
 use crate::engine::recovery::live::{check_same_log, read_state, retry_until_stable};
 use crate::engine::recovery::lost::losses_among;
@@ -182,6 +183,10 @@ impl Builder {
     }
 
     fn collect_stats(self, is_outline: bool, on_header: &mut OnHeader<'_>) -> Result<LogStats> {
+        let shard = self.options.shard;
+        let storage: Arc<dyn Storage> = self.same_log()?;
+        // An outline reads too little to delay an append.
+        let storage = if is_outline { storage } else { paced(storage, shard) };
         let mut stats = LogStats {
             kind: None,
             first_seq: Seq::FIRST,
@@ -196,8 +201,8 @@ impl Builder {
             losses: Vec::new(),
             batch_records: Histogram::default(),
             batch_bytes: Histogram::default(),
-            storage: self.same_log()?,
-            shard: self.options.shard,
+            storage,
+            shard,
             last_state: None,
             cuts: 0,
             stored_first_seq: Seq::FIRST,

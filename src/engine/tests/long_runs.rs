@@ -15,8 +15,8 @@ fn a_growing_log_on_a_slow_disk_tries_a_long_run_once_it_has_timed_its_commits()
     log.append("first").unwrap();
     log.rotate().unwrap();
     let is_long_run = |_| {
-        // The sleeps add up to far more than the time of learning.
-        std::thread::sleep(Duration::from_millis(10));
+        // The pauses add up to far more than the time of learning.
+        std::thread::park_timeout(Duration::from_millis(10));
         log.shared().set_disk_slow(true);
         let before = log.metrics().zero_bytes;
         log.append([7; 100_000]).unwrap();
