@@ -141,7 +141,7 @@ impl LongRuns {
         self.average = smoothed(self.average, took);
         self.ordinary = self.ordinary.min(self.average);
         self.halved_until.take_if(|at| *at <= now);
-        self.relearn(run, took);
+        self.relearn(run, took, now);
         if self.resumes_at.take_if(|at| *at <= now).is_some() {
             (self.run_bytes, self.credit) = (LONG_RUN_BYTES, TRIAL_CREDIT);
         } else if run.is_long() {
@@ -157,7 +157,7 @@ impl LongRuns {
     }
 
     /// Makes a slower time ordinary once it has lasted without full runs.
-    fn relearn(&mut self, run: Run, took: Duration) {
+    fn relearn(&mut self, run: Run, took: Duration, now: Instant) {
         let is_full_run = run.zero_bytes > 0 && self.halved_until.is_none();
         // A throttle lets a commit through now and then, which a slower disk never does.
         if is_full_run || took.div_duration_f32(self.ordinary) <= SLOWER_FROM {
@@ -168,8 +168,10 @@ impl LongRuns {
         // One long stall must not fill the whole time.
         self.candidate.total += took.min(self.average);
         if self.candidate.total >= RELEARNING {
-            self.ordinary = self.candidate.lowest_average;
+            self.ordinary = std::mem::replace(&mut self.candidate, Candidate::NONE).lowest_average;
+            // The runs have lost only against a time that no longer holds.
             self.halved_until = None;
+            self.resumes_at = Some(now);
         }
     }
 
@@ -250,12 +252,12 @@ mod tests {
 
     #[test]
     fn a_slower_disk_becomes_ordinary_but_a_throttle_that_the_log_causes_does_not() {
-        for is_throttle in [false, true] {
+        for (is_throttle, time) in [(false, PAUSE / 2), (true, 2 * PAUSE)] {
             let mut log = Driver::new();
             let mut limits = Vec::new();
             let mut limit = LONG_RUN_BYTES;
             let mut full_run_at = log.now;
-            let end = log.now + 2 * PAUSE;
+            let end = log.now + time;
             while log.now < end {
                 // A throttled volume needs a second of halved runs to catch up.
                 let has_caught_up = log.now - full_run_at > Duration::from_secs(1);
