@@ -8,7 +8,9 @@
 //!
 //! 1. It stops at a consumer that is open, even if that is over its limits. The copies of one call
 //!    can exceed any lag limit, and the next call would lose a follower that is busy reading them.
-//!    On a full disk, the limits apply as always, or no write would succeed again.
+//!    So would a background compaction after the next deletion, which therefore does not count
+//!    those copies against an open consumer. On a full disk, the limits apply as always, or no
+//!    write would succeed again.
 //! 2. It copies nothing while a pin keeps a retired segment. The originals of further copies would
 //!    stay too, so each call beside one iterator would add all live bytes to the log.
 //!
@@ -37,8 +39,19 @@ impl Space {
         if caller == Caller::Compactor {
             return Ok(self.held());
         }
-        let spares_open = !self.is_disk_full();
-        self.log.first_held_segment(self.retired.before(), spares_open).map(Held)
+        self.first_held(self.retired.before(), caller).map(Held)
+    }
+
+    /// The first record of the oldest segment from `seq` on that `caller` must leave to a consumer.
+    pub(super) fn first_held(&self, seq: Seq, caller: Caller) -> Result<Option<Seq>> {
+        let mut spared = match caller {
+            Caller::Program => Seq::new(u64::MAX),
+            Caller::Compactor => *self.called_through.lock(),
+        };
+        if spared != Seq::NONE && self.is_disk_full() {
+            spared = Seq::NONE;
+        }
+        self.log.first_held_segment(seq, spared)
     }
 
     /// The segments that a compaction must retire to remove record `seq`, which is sealed first.

@@ -19,6 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::compaction::backlog::{Backlog, Held};
+use crate::compaction::extent::Caller;
 use crate::compaction::group::GROUP_BYTES;
 use crate::compaction::removals::Removals;
 use crate::compaction::retired::Retired;
@@ -69,6 +70,8 @@ pub(crate) struct Space {
     appended: Mutex<BTreeMap<Seq, u64>>,
     copying: Mutex<Copied>,
     last_copied: Mutex<Copied>,
+    /// The end of the log after the last call of `compact` that copied anything.
+    pub(super) called_through: Mutex<Seq>,
     removals: Mutex<Removals>,
     /// The end of the log when a write last found the disk full.
     refused_at: Mutex<Option<Seq>>,
@@ -91,6 +94,7 @@ impl Space {
             copying: Mutex::default(),
             last_copied: Mutex::default(),
             removals: Mutex::default(),
+            called_through: Mutex::new(Seq::NONE),
             refused_at: Mutex::default(),
         }
     }
@@ -200,7 +204,7 @@ impl Space {
 
     fn find_held_from(&self, seq: Seq) -> bool {
         // If the look fails, the removal still keeps what the consumers hold.
-        let held = self.log.first_held_segment(seq, false).unwrap_or(None);
+        let held = self.first_held(seq, Caller::Compactor).unwrap_or(None);
         self.backlog.set_held_from(held);
         held.is_some()
     }
@@ -304,7 +308,11 @@ impl Space {
 
     /// Runs one compaction, and removes what it has retired. The caller holds the lock that
     /// excludes other compactions.
-    pub(crate) fn compaction<T: Tally>(&self, work: impl Fn() -> Result<T>) -> Result<T> {
+    pub(crate) fn compaction<T: Tally>(
+        &self,
+        caller: Caller,
+        work: impl Fn() -> Result<T>,
+    ) -> Result<T> {
         let attempt = |may_wait| {
             *self.removals.lock() = Removals::new(may_wait);
             self.retired.restoring_emergency_segments(|| {
@@ -327,6 +335,9 @@ impl Space {
         let copied = std::mem::take(&mut *self.copying.lock());
         if copied.record_bytes > 0 {
             *self.last_copied.lock() = copied;
+            if caller == Caller::Program {
+                *self.called_through.lock() = self.log.appended_seq();
+            }
         }
         outcome
     }

@@ -28,16 +28,16 @@ impl Log {
     }
 
     /// The first record of the oldest sealed segment from `seq` on that a consumer holds. One that
-    /// is over its limit with its whole lag holds none, unless it is open and `spares_open` is set.
-    pub(crate) fn first_held_segment(&self, seq: Seq, spares_open: bool) -> Result<Option<Seq>> {
+    /// is over its limit with its whole lag holds none; but if it is open, the records up to
+    /// `spared` do not count.
+    pub(crate) fn first_held_segment(&self, seq: Seq, spared: Seq) -> Result<Option<Seq>> {
         let end = Seq::new(u64::MAX);
         let mut spans = self.sealed_before(end);
         spans.retain(|span| span.first_seq >= seq);
         let sealed = spans.len();
         let Some(last) = spans.last() else { return Ok(None) };
         spans.push(Span { first_seq: last.last_seq.next(), last_seq: end, bytes: 0 });
-        let intent = if spares_open { Intent::Compact } else { Intent::Estimate };
-        let released = self.consumers().released(&spans, intent)?.segments;
+        let released = self.consumers().released(&spans, Intent::Compact(spared))?.segments;
         Ok(spans[..sealed].get(released).map(|span| span.first_seq))
     }
 

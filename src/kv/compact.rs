@@ -118,7 +118,7 @@ impl Store {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        let done = self.space.compaction(|| self.compact_as_planned(goal))?;
+        let done = self.space.compaction(goal.caller, || self.compact_as_planned(goal))?;
         // The plan does not look into segments that are retired and still held.
         let is_held = self.log.first_seq() < self.retired.before();
         Ok(Compacted { deleted_remain: done.deleted_remain || is_held, ..done })

@@ -99,7 +99,7 @@ impl Shared {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        self.space.compaction(|| self.compact_for(pressure, caller))
+        self.space.compaction(caller, || self.compact_for(pressure, caller))
     }
 
     fn compact_for(&self, pressure: Pressure, caller: Caller) -> Result<Compacted> {

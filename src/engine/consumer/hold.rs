@@ -23,8 +23,9 @@ const CONSUMER_TRIES_MAX: u32 = 2000;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Intent {
     Estimate,
-    /// Like `Estimate`, for a call of `compact`. A consumer that is open has no limits.
-    Compact,
+    /// Like `Estimate`, for a compaction. If a consumer is open, only the records after this one
+    /// count against its limits.
+    Compact(Seq),
     /// The answer must still hold after a power loss (C3).
     Free,
     /// Like `Free`, for a store or streams that a full disk has stopped. The whole lag counts.
@@ -129,10 +130,15 @@ fn released_by(
             continue;
         };
         let lag_bytes_max = cursor.lag_bytes_max.saturating_add(allowance);
-        let is_spared = || intent == Intent::Compact && consumed.dir.may_be_open(name);
+        let spared_through = || match intent {
+            Intent::Compact(seq) if seq.get() > cursor.seq && consumed.dir.may_be_open(name) => seq,
+            _ => Seq::NONE,
+        };
         let kept = match is_unlimited {
             true => Some(view.last_released(cursor)),
-            false => holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, counted, is_spared)?,
+            false => {
+                holds_after(&Cursor { lag_bytes_max, ..*cursor }, &view, counted, spared_through)?
+            }
         };
         if let Some(kept) = kept {
             released.limit(oldest.partition_point(|span| span.last_seq <= kept), name);
@@ -207,20 +213,25 @@ pub(super) fn known_allowance(_: &View, _: Seq, _: &[Span]) -> Option<(Seq, u64)
 }
 
 /// The record after which the consumer holds all others; `None` if it is lost, or if it is over a
-/// limit and not spared.
+/// limit even with only the records after `spared_through`.
 fn holds_after(
     cursor: &Cursor,
     view: &View,
     counted: Seq,
-    is_spared: impl Fn() -> bool,
+    spared_through: impl Fn() -> Seq,
 ) -> Result<Option<Seq>> {
     let is_lost = cursor.seq.saturating_add(1) < view.state.first_seq;
     if is_lost {
         return Ok(None);
     }
     let kept = view.last_released(cursor);
-    let is_over = view.is_over_limit(cursor, kept, counted)? && !is_spared();
-    Ok((!is_over).then_some(kept))
+    if !view.is_over_limit(cursor, kept, counted)? {
+        return Ok(Some(kept));
+    }
+    let spared = spared_through();
+    let is_spared = spared.get() == u64::MAX
+        || spared > kept && !view.is_over_limit(cursor, spared, counted)?;
+    Ok(is_spared.then_some(kept))
 }
 
 /// An advisory lock on the log's directory, on Unix. A truncation holds it shared from before it

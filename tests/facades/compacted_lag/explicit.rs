@@ -206,3 +206,29 @@ fn repeated_calls_erase_although_some_iterator_is_always_open() {
         assert!(copied_bytes <= log.live_bytes() + SEGMENT_BYTES, "{cause:?}");
     }
 }
+
+#[test]
+fn the_copies_of_compact_do_not_make_the_compactor_give_up_an_open_consumer() {
+    for cause in [Cause::DeletedKeys, Cause::DeletedStream] {
+        let log = Compacting::automatic(&disk(), cause.is_store());
+        for nth in 0..RECORDS {
+            for (group, part) in [(0, 1), (1, 20), (2, 6)] {
+                log.write(group, nth, SEGMENT_BYTES * part / 32);
+            }
+        }
+        let mut consumer = log.consumers().open_with("mirror", limited()).unwrap();
+        log.remove(0, cause);
+        commit_all(&mut consumer);
+        assert!(log.outcome().copied_bytes > 3 * SEGMENT_BYTES);
+        // This garbage makes a background compaction due.
+        log.remove(1, cause);
+        let write_garbage = |nth| {
+            log.write(3, nth, SEGMENT_BYTES / 2);
+            log.remove(3, cause);
+            log.is_lost()
+        };
+        assert!(!(0..3).any(write_garbage), "{cause:?}");
+        // What follows the copies still counts.
+        assert!((3..RECORDS).any(write_garbage), "{cause:?}");
+    }
+}
