@@ -90,7 +90,7 @@ pub(crate) enum Command {
     Recover(RecoverArgs),
     /// Check every record of a log and print a report (read-only).
     Verify(VerifyArgs),
-    /// Show a log's size, batches, checkpoint and reclaimable space (read-only).
+    /// Show a log's size, records, checkpoint and reclaimable space (read-only).
     Stat(StatArgs),
     /// Decode one batch, diagnose damage, or summarize the workload (read-only).
     Inspect(InspectArgs),

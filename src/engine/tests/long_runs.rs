@@ -1,4 +1,4 @@
-//! The committer tells the policy of long runs how long each commit to new blocks has taken.
+//! The committer reports to the policy of long runs how long each commit to new blocks has taken.
 
 use std::time::Duration;
 

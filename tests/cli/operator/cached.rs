@@ -139,17 +139,19 @@ fn without_direct_io_nothing_is_evicted_before_a_salvage_has_copied_it() {
         step inspect disk/log --seq 5
         step repair disk/log --from backup --dry-run
         step truncate disk/log --before 3 --beyond-checkpoint
+        step truncate disk/log --before 99 --beyond-checkpoint --execute
         step salvage disk/log --dry-run
         step salvage disk/log --replace
         hide order-106
         step salvage disk/log --to saved
         step dump saved"#;
-    let expected: [&[&str]; 9] = [
+    let expected: [&[&str]; 10] = [
         &["opens as it is", "exit 0"],
         &[WARNING],
         &[WARNING],
         &[WARNING],
         &[WARNING],
+        &["exit 2"],
         &[WARNING, "none in the page cache"],
         &["supplied", "saved:   40 records", "replaced", "exit 0"],
         &["supplied", "saved:   40 records", "exit 0"],

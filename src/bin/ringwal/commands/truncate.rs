@@ -105,11 +105,12 @@ pub(crate) fn run(args: &TruncateArgs) -> Result<ExitCode, Failure> {
              another mount; make sure that it has stopped before you use --execute, which can \
              otherwise destroy its acknowledged records")?;
     }
-    // Opening verifies the log as well, but takes its sealed segments from the page cache.
-    let disk = Disk::for_run(&dir, !args.execute);
+    // Opening verifies the log as well, but takes its sealed segments from the page cache. A
+    // truncation copies nothing, and may be refused, so it must not evict the only good copy.
+    let disk = Disk::keeping_cache(&dir);
     if writer.is_none() {
         let is_damaged = verified(&disk, &dir, shard)?.corruption.is_some();
-        warn_if_cached(disk.has_read_cache());
+        warn_if_cached(!args.execute && disk.has_read_cache());
         if is_damaged {
             return truncate_damaged(args, &disk, &dir, before);
         }

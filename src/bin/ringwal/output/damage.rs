@@ -44,7 +44,7 @@ pub(crate) fn warn_if_cached(has_read_cache: bool) {
         say_also(
             "ringwal: this has read the page cache, which may hide damage on the disk; on this \
              file system `ringwal verify` reads the disk, but evicts what may be the only good \
-             copy, so make a `ringwal backup` first",
+             copy, so first copy the log with `ringwal salvage DIR --to NEWDIR`",
         );
     }
 }

@@ -301,6 +301,9 @@ impl fmt::Display for NextStep<'_> {
             ),
             None if machine.as_ref().is_some_and(StateLeft::is_gone) => Ok(()),
             None if !outcome.has_repair() => Ok(()),
+            None if found.records_only_cached() > 0 => {
+                writeln!(f, "next:    before a reboot empties the page cache, run: {command}")
+            }
             None => {
                 writeln!(f, "next:    restore a backup, or run: {command}")
             }

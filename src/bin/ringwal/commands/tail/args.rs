@@ -31,8 +31,8 @@ the next record is freed, or if a followed log is deleted, moved, replaced or ro
 Without --acks, --follow waits out a lack of threads or descriptors.
 
 --consumer alone needs a regular file of its own, which it syncs before each commit. The exit code
-is 1 if that file is deleted. A rotation should rename it and restart tail before it compresses it;
-logrotate's copytruncate loses records.
+is 1 if that file is deleted, which a network or FUSE mount can hide. A rotation should rename it
+and restart tail before it compresses it; logrotate's copytruncate loses records.
 
 With --commit-on-read, tail commits what its reader takes, even if that program then fails, and on
 a terminal or outside Linux all that it writes. It waits until all is read, the reader closes its
