@@ -27,9 +27,18 @@ fn golden(name: &str) -> Records {
     decode(&bytes, None).unwrap().records().map(|record| record.bytes.to_vec()).collect()
 }
 
-fn assert_golden(name: &str, mut consumer: Consumer) {
+/// Commits all records, because a compaction copies none that a consumer holds.
+fn consume(consumer: &mut Consumer) -> Records {
     let records = std::iter::from_fn(|| consumer.next_timeout(Duration::ZERO).unwrap());
-    let records: Records = records.map(|record| record.into_data()).collect();
+    let records: Vec<_> = records.collect();
+    consumer.commit(records.last().unwrap().position()).unwrap();
+    records.into_iter().map(|record| record.into_data()).collect()
+}
+
+fn assert_golden(name: &str, mut consumer: Consumer, compact: impl FnOnce()) {
+    let mut records = consume(&mut consumer);
+    compact();
+    records.extend(consume(&mut consumer));
     if std::env::var_os("RINGWAL_REGENERATE_CORPUS").is_some() {
         let log = encode_stand_alone(records.iter().map(Vec::as_slice), 1, TIME_NANOS, 0);
         fs::write(path(name), log.unwrap()).unwrap();
@@ -57,8 +66,7 @@ fn this_version_still_writes_the_golden_records_of_a_store() {
         store.put(key, value).unwrap();
     }
     store.delete("plum").unwrap();
-    store.compact().unwrap();
-    assert_golden("kv-v2.batch", consumer);
+    assert_golden("kv-v2.batch", consumer, || _ = store.compact().unwrap());
 }
 
 #[test]
@@ -77,8 +85,8 @@ fn this_version_still_writes_the_golden_records_of_streams() {
     gone.delete().unwrap();
     streams.close().unwrap();
     let streams = Streams::open(dir.path()).unwrap();
-    streams.compact().unwrap();
-    assert_golden("streams-v2.batch", streams.consumer("golden").unwrap());
+    let consumer = streams.consumer("golden").unwrap();
+    assert_golden("streams-v2.batch", consumer, || _ = streams.compact().unwrap());
 }
 
 #[test]
