@@ -22,14 +22,7 @@
 use std::task::Waker;
 
 use crate::engine::commit::queue::WriteQueue;
-use crate::engine::commit::queue::batch::{Blocked, WaiterKind};
-
-/// On whose account a waiter gets memory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Grant {
-    Capacity,
-    Extra { overtakes: bool },
-}
+use crate::engine::commit::queue::batch::{Blocked, Grant, WaiterKind};
 
 impl WriteQueue {
     /// Decides whether a waiter without a permit may have memory now. `fits` says that the capacity
