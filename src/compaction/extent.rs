@@ -19,19 +19,12 @@
 use std::time::Duration;
 
 use crate::compaction::backlog::Held;
-use crate::compaction::space::Space;
+use crate::compaction::space::{Caller, Space};
 use crate::{Result, Segment, Seq};
 
 /// A read that ends this soon after a segment was retired does not stop a compaction.
 const SHORT_READ: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(1);
-
-/// Who has started a compaction.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Caller {
-    Compactor,
-    Program,
-}
 
 impl Space {
     /// The segments that `caller` must leave to consumers (rule 1).

@@ -30,11 +30,10 @@ pub(crate) use compactor::{Compactor, Mode, is_disk_full};
 #[cfg(test)]
 pub(crate) use copies::COPIES_BYTES;
 pub(crate) use copies::{Candidate, Copies, Locations};
-pub(crate) use extent::Caller;
 pub(crate) use group::GROUP_BYTES;
 pub(crate) use retired::{Pin, Retired};
 pub(crate) use scheduler::Compact;
-pub(crate) use space::{Pace, Space, Tally};
+pub(crate) use space::{Caller, Pace, Space, Tally};
 pub(crate) use throttle::Pressure;
 
 /// The first advice for a damaged record that stops a compaction. The others give the record up.

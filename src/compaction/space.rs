@@ -19,7 +19,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::compaction::backlog::{Backlog, Held};
-use crate::compaction::extent::Caller;
 use crate::compaction::group::GROUP_BYTES;
 use crate::compaction::removals::Removals;
 use crate::compaction::retired::Retired;
@@ -43,6 +42,13 @@ struct Copied {
     record_bytes: u64,
     /// Batch headers and padding.
     overhead_bytes: u64,
+}
+
+/// Who has started a compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Caller {
+    Compactor,
+    Program,
 }
 
 /// The result of a compaction, which counts the segments that it has removed.
