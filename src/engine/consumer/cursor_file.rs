@@ -265,11 +265,27 @@ impl CursorDir {
         match self.storage.open(file_name, Access::Read).and_then(|old| old.lock()) {
             // The old file stays locked until the new one exists. Otherwise a process that has just
             // opened it could lock it, and would not notice that it has lost its name.
-            Ok(Some(_held)) if self.storage.remove(file_name).is_ok() => {
-                self.storage.lock(file_name)
-            }
+            Ok(Some(_held)) => match self.storage.remove(file_name) {
+                Ok(()) => self.storage.lock(file_name),
+                Err(error) => Err(self.explain_denial(file_name, error)),
+            },
             Err(in_use @ Error::Locked { .. }) => Err(in_use),
             _ => Err(denied),
+        }
+    }
+
+    /// Adds the next step to the error of replacing a file of another user.
+    fn explain_denial(&self, file_name: &str, error: Error) -> Error {
+        match &error {
+            Error::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
+                let why = format!(
+                    "{source}: this user may neither write the file nor replace it, as in a sticky \
+                     directory; use `chown` to give the consumer's files to this user"
+                );
+                let source = std::io::Error::new(ErrorKind::PermissionDenied, why);
+                Error::io("replace", self.storage.dir().join(file_name), source)
+            }
+            _ => error,
         }
     }
 
@@ -424,7 +440,7 @@ impl CursorFile {
             error.or_no_space(storage.dir().join(&name), CURSOR_BYTES as u64)
         })?;
         self.file_lock = file.lock()?;
-        storage.rename(&temp, &name)?;
+        storage.rename(&temp, &name).map_err(|error| self.dir.explain_denial(&name, error))?;
         crate::changes::note_change();
         storage.sync_dir()?;
         file.set_name(&name);

@@ -195,6 +195,22 @@ mod rights {
             Command::new(&program).arg("consumers").arg(&dir).uid(WRITER).gid(group).output()
         };
         assert_exit(&list(READERS).unwrap(), 0);
+
+        // In a sticky directory, the reader cannot replace a file that the writer has made for it.
+        chmod(&dir, 0o1770);
+        for file in [dir.join("consumer-audit.lock"), cursor.clone()] {
+            let tail = || tail_with_umask("077", &program, &dir).uid(READER).gid(READERS).output();
+            chown(&file, Some(WRITER), None).unwrap();
+            let mode = fs::metadata(&file).unwrap().mode();
+            chmod(&file, 0o640);
+            let refused = tail().unwrap();
+            assert_exit(&refused, 1);
+            let said = stderr(&refused);
+            assert!(said.contains(file.to_str().unwrap()) && said.contains("`chown`"), "{said}");
+            chown(&file, Some(READER), None).unwrap();
+            chmod(&file, mode);
+            assert_exit(&tail().unwrap(), 0);
+        }
         let has_lists = Command::new("setfacl").args(["-m", "u:1:r"]).arg(&program).output();
         if !has_lists.is_ok_and(|it| it.status.success()) {
             return support::skipped!("a writer outside the group: it needs setfacl and lists");
