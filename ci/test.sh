@@ -13,7 +13,7 @@ export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores + 4))}
 output=$(mktemp)
 trap 'rm -f "$output"' EXIT
 status=0
-cargo test --locked --all-features --no-fail-fast "$@" 2>&1 | tee "$output" || status=$?
+cargo test --color never --locked --all-features --no-fail-fast "$@" 2>&1 | tee "$output" || status=$?
 
 printf '\n== summary\n'
 grep -ao 'SKIPPED .*' "$output" | sort -u || true
@@ -25,7 +25,9 @@ grep -ao 'SKIPPED .*' "$output" | sort -u || true
     /^#/ { next }
     linux && (test || /^mod /) { sub(/[(;].*/, "", $2); print "SKIPPED " FILENAME ", " $2 ": it needs Linux" }
     { linux = test = 0 }' {} +
-awk '/^test result:/ { passed += $4; failed += $6 }
+awk '/^ +Running / { binary = ($2 == "unittests") ? $3 : $2 }
+    /^ +Doc-tests / { binary = "doctests of " $2 }
+    /^test result:/ { passed += $4; failed += $6; printf "%9s  %s\n", $NF, binary }
     END { print passed + 0 " passed, " failed + 0 " failed" }' "$output"
 [ "$status" -eq 0 ] || echo "cargo test failed with exit code $status; see the output above"
 exit "$status"

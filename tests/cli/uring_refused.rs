@@ -67,7 +67,8 @@ fn auto_keeps_its_promise_whatever_call_is_refused() {
 #[test]
 fn a_reservation_that_signals_interrupt_for_ever_is_given_up() {
     let (_parent, dir) = new_dir();
-    let said = append_under(&Refusal::new(libc::SYS_fallocate, libc::EINTR, ""), "auto", &dir);
+    let refusal = Refusal::new(libc::SYS_fallocate, libc::EINTR, "");
+    let said = output_under(append_segments(&dir, "auto"), &refusal);
     assert_eq!(said.status.code(), Some(0), "{}", stderr(&said));
     assert_eq!(dump_lines(&dir), 20);
 }
@@ -78,7 +79,7 @@ fn an_errno_that_only_the_kernel_knows_keeps_its_number() {
     for call in [libc::SYS_fallocate, libc::SYS_getdents64] {
         let (_parent, dir) = new_dir();
         let refusal = Refusal::new(call, ENOTSUPP, "os error 524");
-        let said = append_under(&refusal, "std", &dir);
+        let said = output_under(append_segments(&dir, "std"), &refusal);
         assert_exit(&said, 1);
         assert_names(&refusal, &said);
     }
@@ -180,6 +181,13 @@ fn probe_gives_the_reason_for_std_where_direct_io_is_refused_too() {
 /// Appends 20 records.
 fn append(dir: &Path, backend: &str) -> Command {
     ringwal(&["append", "--generate", "20", "--acks", "--backend", backend], dir)
+}
+
+/// The records need several segments, so the command cannot end before it has reserved one.
+fn append_segments(dir: &Path, backend: &str) -> Command {
+    let mut command = append(dir, backend);
+    command.args(["--size", "100KiB", "--preallocate", "reserved"]);
+    command
 }
 
 /// Appends 20 records in a process in which the call is denied.
