@@ -161,7 +161,7 @@ fn every_way_to_poison_a_log_counts_as_one_failure_and_leaves_nothing_in_flight(
         let mut poisoned = 0;
         for nth in 0..16 {
             let (recorder, disk) = (PrometheusBuilder::new().build_recorder(), SimDisk::new(1));
-            let open = || Log::builder("sim").segment_bytes(16_384).open_sim(&disk).unwrap();
+            let open = || Log::builder("sim").segment_bytes(16_384).disk(&disk).open().unwrap();
             let log = metrics::with_local_recorder(&recorder, open);
             log.append("one").and_then(|_| log.rotate()).and_then(|()| log.append("two")).unwrap();
             support::repeat_while(|| log.step());

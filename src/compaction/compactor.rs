@@ -24,16 +24,6 @@ const DISK_FULL_ROUNDS_MAX: u32 = 16;
 /// The longest time between two rounds.
 const POLL: Duration = Duration::from_secs(1);
 
-/// Where automatic compaction runs.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Mode {
-    Off,
-    Thread,
-    /// On the writer's thread, because a log on a simulated disk is single-threaded.
-    #[cfg(feature = "sim")]
-    Inline,
-}
-
 #[derive(Debug)]
 enum Runner {
     Off,
@@ -41,7 +31,7 @@ enum Runner {
         wake: Sender<()>,
         thread: Mutex<Option<JoinHandle<()>>>,
     },
-    #[cfg(feature = "sim")]
+    /// On the writer's thread, because a log on a simulated disk is single-threaded.
     Inline(Mutex<Scheduler>),
 }
 
@@ -65,28 +55,25 @@ pub(crate) fn is_disk_full<T>(written: &Result<T>) -> bool {
 }
 
 impl Compactor {
-    pub(crate) fn start(store: &Arc<impl Compact>, mode: Mode) -> Result<Compactor> {
+    pub(crate) fn start(store: &Arc<impl Compact>, is_on: bool) -> Result<Compactor> {
         let mut scheduler = Scheduler::default();
         let failure = Arc::clone(&scheduler.failure);
-        let runner = match mode {
-            Mode::Off => Runner::Off,
-            Mode::Thread => {
-                let log = &store.space().log;
-                scheduler.gauge =
-                    Some(FailureGauge::new(COMPACTION_GAUGE, log.dir(), log.options().shard));
-                let (wake, woken) = bounded(1);
-                let store = Arc::clone(store);
-                let thread = std::thread::Builder::new()
-                    .name("ringwal-compact".to_owned())
-                    .spawn(move || run(&*store, &woken, &mut scheduler))
-                    .map_err(|error| Error::io("start the compactor", ".", error))?;
-                Runner::Thread { wake, thread: Mutex::new(Some(thread)) }
-            }
-            #[cfg(feature = "sim")]
-            Mode::Inline => {
-                scheduler.is_simulated = true;
-                Runner::Inline(Mutex::new(scheduler))
-            }
+        let log = &store.space().log;
+        let runner = if !is_on {
+            Runner::Off
+        } else if log.is_simulated() {
+            scheduler.is_simulated = true;
+            Runner::Inline(Mutex::new(scheduler))
+        } else {
+            scheduler.gauge =
+                Some(FailureGauge::new(COMPACTION_GAUGE, log.dir(), log.options().shard));
+            let (wake, woken) = bounded(1);
+            let store = Arc::clone(store);
+            let thread = std::thread::Builder::new()
+                .name("ringwal-compact".to_owned())
+                .spawn(move || run(&*store, &woken, &mut scheduler))
+                .map_err(|error| Error::io("start the compactor", ".", error))?;
+            Runner::Thread { wake, thread: Mutex::new(Some(thread)) }
         };
         Ok(Compactor { runner, failure })
     }
@@ -225,9 +212,7 @@ impl Compactor {
         }
     }
 
-    #[cfg_attr(not(feature = "sim"), allow(unused_variables, reason = "only for inline rounds"))]
     fn wake(&self, store: &impl Compact) {
-        #[cfg(feature = "sim")]
         if let (Runner::Inline(scheduler), Ok(())) = (&self.runner, may_block()) {
             scheduler.lock().round(store);
         }

@@ -150,7 +150,7 @@ impl<'a, L: Locations> Copies<'a, L> {
     /// Waits for the copies, and points their owners to them (step 2).
     fn relocate(&mut self) -> Result<()> {
         let Some(last) = self.last.take() else { return Ok(()) };
-        self.log.wait_for(&last)?;
+        last.wait()?;
         for (original, copy) in self.moves.drain(..) {
             self.locations.relocate(original, copy);
         }

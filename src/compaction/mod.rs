@@ -26,7 +26,7 @@ mod space;
 mod throttle;
 
 pub(crate) use backlog::Held;
-pub(crate) use compactor::{Compactor, Mode, is_disk_full};
+pub(crate) use compactor::{Compactor, is_disk_full};
 #[cfg(test)]
 pub(crate) use copies::COPIES_BYTES;
 pub(crate) use copies::{Candidate, Copies, Locations};

@@ -227,7 +227,7 @@ mod tests {
     }
 
     fn failing() -> Failing {
-        let log = Log::builder("sim").segment_bytes(4096).open_sim(&SimDisk::new(7)).unwrap();
+        let log = Log::builder("sim").segment_bytes(4096).disk(&SimDisk::new(7)).open().unwrap();
         Failing { space: Space::new(&log, &Retired::new(log.clone()), 50), attempts: 0.into() }
     }
 

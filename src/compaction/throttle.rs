@@ -190,7 +190,7 @@ mod tests {
     fn writers_get_credit_while_a_segment_is_copied() {
         let disk = SimDisk::new(7);
         disk.set_unit(4096);
-        let store = DataWal::builder("sim").open_sim(&disk).unwrap();
+        let store = DataWal::builder("sim").disk(disk.holding_polls()).open().unwrap();
         let mut batch = WriteBatch::new();
         for key in 0..2048_u32 {
             batch.put(key.to_le_bytes(), [7; 1024]).unwrap();

@@ -1,9 +1,9 @@
 //! What the facades need of a log, beyond its public methods.
 
 use std::sync::Weak;
+use std::task::{Context, Poll};
 
 use crate::engine::Log;
-use crate::engine::append::ticket::Commit;
 use crate::engine::commit::shared_state::RecentWindow;
 use crate::engine::consumer::hold::Intent;
 use crate::engine::options::Durability;
@@ -49,10 +49,7 @@ impl Log {
 
     /// Whether the log is on a simulated disk, where no other thread can end a wait.
     pub(crate) fn is_simulated(&self) -> bool {
-        cfg_select! {
-            any(test, feature = "sim") => self.inner.stepped.is_some(),
-            _ => false,
-        }
+        self.shared().stepper.is_simulated()
     }
 
     /// Removes the records of freed segments from the files that were recycled: those in the pool,
@@ -93,31 +90,29 @@ impl Log {
         appended.unwrap_or_default()
     }
 
-    /// Waits for a submitted commit. Unlike [`Commit::wait`], this also works on a simulated disk.
-    pub(crate) fn wait_for(&self, commit: &Commit) -> Result<Seq> {
-        self.inner.run_until(|| !commit.is_pending());
-        commit.wait()
+    /// Ends a poll that must wait for the log. The caller must hold no lock.
+    pub(crate) fn pending<T>(&self, context: &Context<'_>) -> Poll<T> {
+        self.shared().stepper.pending(context.waker(), None)
     }
 
     /// Closes the log as dropping its last handle does: in a waker, the ring thread takes over.
     #[cfg(feature = "machine")]
     pub(crate) fn close_on_drop(&self) -> Result<()> {
         // A simulated log has no such thread, and the waker may be running inside its round.
-        #[cfg(any(test, feature = "sim"))]
-        if self.inner.stepped.is_some() {
+        if self.is_simulated() {
             return self.close();
         }
         self.inner.close()
     }
 
-    /// Blocks on a future that waits for the log. This also works on a simulated disk.
+    /// Blocks on a future that waits for the log. This runs a simulated log even if its disk
+    /// holds polls.
     #[cfg(feature = "machine")]
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = T>) -> T {
         let mut future = std::pin::pin!(future);
         crate::wakers::block_on(std::future::poll_fn(|context| {
             let polled = future.as_mut().poll(context);
-            #[cfg(any(test, feature = "sim"))]
-            if polled.is_pending() && self.step() {
+            if polled.is_pending() && self.shared().stepper.step(None) {
                 context.waker().wake_by_ref();
             }
             polled

@@ -5,7 +5,8 @@
 //! | part | job |
 //! |---|---|
 //! | `try_replay` | replay with the caller's error type |
-//! | `sim`, `open` | open a log, on a simulated disk or a real one |
+//! | `sim` | single steps of a simulated log, and calls for this project's tests |
+//! | `open` | opens a log, on a real or a simulated disk |
 //! | `copy/` | write a new log: backup, salvage, rebuild, replica |
 //! | `maintenance/` | checkpoint, truncate, rotate, restart, retention, statistics, scrub |
 //! | `consumer/` | named consumers and feeds, and the segments that they hold |

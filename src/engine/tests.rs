@@ -283,7 +283,7 @@ fn a_log_dropped_with_batches_in_flight_flushes_them() {
 
 #[test]
 fn a_wait_for_records_that_were_truncated_meanwhile_ends() {
-    let log = Log::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+    let log = Log::builder("sim").disk(&SimDisk::new(1)).open().unwrap();
     log.append("kept").unwrap();
     log.block_until_durable(Target::Appended(Seq::new(5))).unwrap();
     assert_eq!(log.shared().watermarks.waiting(), 0);
@@ -465,7 +465,7 @@ fn a_wall_clock_that_was_a_day_ahead_for_a_moment_does_not_show_in_the_times_of_
         |wall_seconds| crate::clock::SimClock { wall_seconds, ..Default::default() }.set();
     const HOUR_NANOS: u64 = 3_600_000_000_000;
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     for ahead in [0, 86_400, 0] {
         set_ahead(ahead);
         log.append("one").unwrap();
@@ -478,12 +478,12 @@ fn a_wall_clock_that_was_a_day_ahead_for_a_moment_does_not_show_in_the_times_of_
     log.close().unwrap();
     // After reopening, the clock begins with the wall clock again.
     set_ahead(86_400);
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     set_ahead(0);
     log.append("while the clock is ahead").unwrap();
     assert!(times(&log)[3] > seen[2] + 23 * HOUR_NANOS);
     log.close().unwrap();
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     log.append("and is over").unwrap();
     assert!(times(&log)[4] < seen[2] + HOUR_NANOS);
 }

@@ -10,8 +10,6 @@ use crate::engine::read::reader::Reader;
 use crate::engine::read::replay::{Replayed, Restore};
 use crate::engine::record::RecordRef;
 use crate::error::{Error, Result};
-#[cfg(any(test, feature = "sim"))]
-use crate::io::SimDisk;
 
 /// Runs `call`, whose callback passes its results through the given function. Returns the
 /// callback's error if it had one.
@@ -98,34 +96,6 @@ impl Builder {
         mut replay: impl FnMut(RecordRef, &[u8]) -> Result<(), E>,
     ) -> Result<Reader, E> {
         with_own_error(|keep| self.read_only_replaying(|at, data| keep(replay(at, data))))
-    }
-
-    /// [`try_open_replaying`](Self::try_open_replaying) on a simulated disk.
-    ///
-    /// # Errors
-    ///
-    /// As [`try_open_replaying`](Self::try_open_replaying).
-    #[cfg(any(test, feature = "sim"))]
-    pub fn try_open_sim_replaying<E: From<Error>>(
-        self,
-        disk: &SimDisk,
-        mut replay: impl FnMut(RecordRef, &[u8]) -> Result<(), E>,
-    ) -> Result<Log, E> {
-        with_own_error(|keep| self.open_sim_replaying(disk, |at, data| keep(replay(at, data))))
-    }
-
-    /// [`try_open_restoring`](Self::try_open_restoring) on a simulated disk.
-    ///
-    /// # Errors
-    ///
-    /// As [`try_open_replaying`](Self::try_open_replaying).
-    #[cfg(any(test, feature = "sim"))]
-    pub fn try_open_sim_restoring<E: From<Error>>(
-        self,
-        disk: &SimDisk,
-        mut restore: impl FnMut(Restore<'_>) -> Result<(), E>,
-    ) -> Result<Log, E> {
-        with_own_error(|keep| self.open_sim_restoring(disk, |step| keep(restore(step))))
     }
 }
 

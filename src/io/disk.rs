@@ -21,15 +21,18 @@ use crate::io::{Access, Eviction, StdStorage, Storage, Uncached};
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Disk {
-    storage: Arc<StdStorage>,
+    storage: Arc<dyn Storage>,
     has_read_cache: Arc<AtomicBool>,
 }
 
 impl Disk {
     /// A reader that evicts a file from the page cache if it cannot read the disk otherwise.
     pub fn evicting(dir: &Path) -> Disk {
-        let storage = StdStorage::new(dir).with_eviction(Eviction::FileIfNeeded);
-        Disk { storage: Arc::new(storage), has_read_cache: Arc::default() }
+        Disk::of(Arc::new(StdStorage::new(dir).with_eviction(Eviction::FileIfNeeded)))
+    }
+
+    pub(crate) fn of(storage: Arc<dyn Storage>) -> Disk {
+        Disk { storage, has_read_cache: Arc::default() }
     }
 
     /// A reader that evicts nothing, and so may have to [read the cache](Self::has_read_cache).
@@ -65,6 +68,6 @@ impl Disk {
 
     /// The directory. Its files are those of the disk only through an [`Uncached`] view.
     pub(crate) fn storage(&self) -> Arc<dyn Storage> {
-        Arc::clone(&self.storage) as _
+        Arc::clone(&self.storage)
     }
 }

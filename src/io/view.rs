@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::error::{Error, Result};
+use crate::io::stepper::Stepper;
 use crate::io::{Access, BallastLock, DirWatch, LockGuard, Storage, StorageFile, opens};
 use crate::shard::ShardId;
 
@@ -186,6 +187,10 @@ impl<V: StorageView> Storage for V {
 
     fn watch(&self, shard: ShardId) -> Option<Box<dyn DirWatch>> {
         self.inner().watch(shard)
+    }
+
+    fn stepper(&self, shard: ShardId) -> Stepper {
+        self.inner().stepper(shard)
     }
 
     fn lock(&self, _name: &str) -> Result<Box<dyn LockGuard>> {

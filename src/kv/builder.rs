@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 
 #[cfg(doc)]
 use crate::Error;
-use crate::compaction::Mode;
 use crate::kv::record::RECORD_BYTES_MAX;
 use crate::kv::{DataReader, DataWal};
 use crate::{
@@ -161,36 +160,7 @@ impl DataWalBuilder {
     /// [`Error::Option`], and as [`DataWal::open`].
     pub fn open(self) -> Result<DataWal> {
         self.options.validate()?;
-        DataWal::open_on(self.options, Mode::Thread, |engine, replay| engine.open_replaying(replay))
-    }
-
-    /// Opens the store on a simulated disk, or creates it there; see [`Builder::open_sim`]. Such a
-    /// store has no background compaction.
-    ///
-    /// # Errors
-    ///
-    /// As [`open`](Self::open).
-    #[cfg(feature = "sim")]
-    pub fn open_sim(self, disk: &crate::SimDisk) -> Result<DataWal> {
-        self.open_sim_in(Mode::Off, disk)
-    }
-
-    /// Like [`open_sim`](Self::open_sim), but honours
-    /// [`compact_above_percent`](Self::compact_above_percent). There is no thread: a write compacts
-    /// the store itself if the log exceeds its space limit or disk space is short.
-    ///
-    /// # Errors
-    ///
-    /// As [`open`](Self::open).
-    #[cfg(feature = "sim")]
-    pub fn open_sim_compacting(self, disk: &crate::SimDisk) -> Result<DataWal> {
-        self.open_sim_in(Mode::Inline, disk)
-    }
-
-    #[cfg(feature = "sim")]
-    fn open_sim_in(self, mode: Mode, disk: &crate::SimDisk) -> Result<DataWal> {
-        self.options.validate()?;
-        DataWal::open_on(self.options, mode, |log, replay| log.open_sim_replaying(disk, replay))
+        DataWal::open_on(self.options, |engine, replay| engine.open_replaying(replay))
     }
 
     /// Opens the store on a log that `open` opens.
@@ -199,7 +169,7 @@ impl DataWalBuilder {
         self,
         open: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>,
     ) -> Result<DataWal> {
-        DataWal::open_on(self.options, Mode::Thread, open)
+        DataWal::open_on(self.options, open)
     }
 
     /// Opens the store read-only; see [`DataReader::open`].

@@ -30,6 +30,7 @@ impl CopyStats {
 
 impl Snapshot {
     pub(crate) fn compact_to(&self, dir: &Path, options: &StoreOptions) -> Result<CopyStats> {
+        options.engine().options.require_real("copy the store in")?;
         let partial = PartialDir::create(dir)?;
         let log = options.engine_in(&partial.content()).emergency_segments(0).open()?;
         let copied = self.write_log(log)?;

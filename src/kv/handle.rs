@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 #[cfg(doc)]
 use crate::Error;
-use crate::compaction::{Compact, Compactor, Mode, Retired, Space};
+use crate::compaction::{Compact, Compactor, Retired, Space};
 use crate::kv::builder::StoreOptions;
 use crate::kv::index::Index;
 use crate::kv::snapshot::{SnapshotSource, get};
@@ -76,7 +76,6 @@ impl DataWal {
     /// Opens the store. `open_log` opens the engine's log and replays every record.
     pub(crate) fn open_on(
         options: StoreOptions,
-        mode: Mode,
         open_log: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>,
     ) -> Result<DataWal> {
         let mut index = Index::new(random_bytes()?);
@@ -98,8 +97,7 @@ impl DataWal {
             closing: AtomicBool::new(false),
         });
         store.space.excuse_garbage(store.live_bytes());
-        let mode = store.options.compact_percent.map_or(Mode::Off, |_| mode);
-        let compactor = Compactor::start(&store, mode)?;
+        let compactor = Compactor::start(&store, store.options.compact_percent.is_some())?;
         Ok(DataWal { store, compactor })
     }
 

@@ -179,7 +179,7 @@ impl Store {
                 let before = queued.wake_by(waker);
                 drop(entered);
                 drop(before);
-                Poll::Pending
+                self.log.pending(context)
             }
             Step::Taken(admitted, pending, newest) => {
                 let commit = admission.submit(admitted);

@@ -14,7 +14,7 @@ use crate::machine::state::Machine;
 use crate::machine::{Durable, StateMachine};
 use crate::replication::check_name;
 use crate::shard::ShardId;
-use crate::{Builder, Error, Kind, Log, MachineError, RecordRef, RecoveryPolicy, Result, Seq};
+use crate::{Builder, Error, Kind, Log, MachineError, RecoveryPolicy, Result, Seq};
 use crate::{between, engine_setters};
 
 const SNAPSHOT_AFTER_BYTES_DEFAULT: u64 = 16 << 20;
@@ -31,9 +31,6 @@ pub struct DurableBuilder<S> {
     follower: Option<NamedFollower>,
     state: PhantomData<fn() -> S>,
 }
-
-/// A callback that gets every record while the log is opened.
-type OnRecord<'f> = &'f mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 
 impl<S: StateMachine> DurableBuilder<S> {
     pub(super) fn new(dir: &Path) -> DurableBuilder<S> {
@@ -113,23 +110,15 @@ impl<S: StateMachine> DurableBuilder<S> {
     /// # Errors
     ///
     /// As [`Durable::open`].
-    pub fn open(self) -> Result<Durable<S>> {
-        Durable::start(self.load(|engine, on_record| engine.open_replaying(on_record))?)
+    pub fn open(mut self) -> Result<Durable<S>> {
+        if self.engine.options.is_simulated() {
+            self.snapshots.has_threads = false;
+            return self.load().map(Durable::new);
+        }
+        Durable::start(self.load()?)
     }
 
-    /// Opens the state machine on a simulated disk; see [`Builder::open_sim`]. It has no thread, so
-    /// only opening, [`Durable::snapshot`] and [`Durable::close`] take snapshots.
-    ///
-    /// # Errors
-    ///
-    /// As [`Durable::open`].
-    #[cfg(feature = "sim")]
-    pub fn open_sim(mut self, disk: &crate::SimDisk) -> Result<Durable<S>> {
-        self.snapshots.has_threads = false;
-        self.load(|engine, on_record| engine.open_sim_replaying(disk, on_record)).map(Durable::new)
-    }
-
-    fn load(self, open: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>) -> Result<Snapshots<S>> {
+    fn load(self) -> Result<Snapshots<S>> {
         let options = &self.engine.options;
         let record_bytes = CHUNK_BYTES_MIN as u64..=1 << 30;
         between("record_bytes_max", options.record_bytes_max as u64, record_bytes)?;
@@ -140,7 +129,7 @@ impl<S: StateMachine> DurableBuilder<S> {
         let dir = options.dir.clone();
         let mut survey = Survey::default();
         let mut needed_seq = Seq::NONE;
-        let log = open(self.engine, &mut |at, record| {
+        let log = self.engine.open_replaying(|at, record| {
             let entry = parse(&dir, at.seq(), record)?;
             if !matches!(entry.body, Body::Chunk { .. }) {
                 needed_seq = at.seq();

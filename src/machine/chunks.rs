@@ -121,7 +121,7 @@ impl<S: StateMachine> ChunkWriter<'_, S> {
     /// Waits for earlier chunks, so that commands never queue up after many of them.
     fn pace(&mut self) -> Result<()> {
         let Some(commit) = self.in_flight.take() else { return Ok(()) };
-        let seq = self.machine.log.wait_for(&commit)?;
+        let seq = commit.wait()?;
         let Some(unconfirmed) = &mut self.unconfirmed else { return Ok(()) };
         unconfirmed.push_back(seq);
         if unconfirmed.len() > UNCONFIRMED_CHUNKS_MAX

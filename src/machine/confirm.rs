@@ -55,7 +55,6 @@ impl Setting {
 
 /// Waits for the log and for its follower.
 pub(super) struct Confirmer {
-    log: Log,
     pub(super) shipper: WalShipper,
     setting: Mutex<Option<Arc<Setting>>>,
     /// The highest record that the follower is known to have; `u64::MAX` without a follower.
@@ -65,7 +64,6 @@ pub(super) struct Confirmer {
 impl Confirmer {
     pub(super) fn new(log: &Log) -> Confirmer {
         Confirmer {
-            log: log.clone(),
             shipper: WalShipper::new(log.consumers()),
             setting: Mutex::default(),
             confirmed_seq: AtomicU64::new(u64::MAX),
@@ -98,7 +96,7 @@ impl Confirmer {
     pub(super) fn wait(&self, mark: &Mark) -> Result<()> {
         let seq = match mark {
             Mark::Recovered(seq) => *seq,
-            Mark::Submitted(commit) => self.log.wait_for(commit)?,
+            Mark::Submitted(commit) => commit.wait()?,
         };
         self.wait_for_follower(seq, Duration::MAX)
     }

@@ -292,7 +292,7 @@ impl<S: StateMachine> Snapshots<S> {
         let Snapshot { covers, version, bytes, crc, .. } = partial.snapshot;
         let mut end = Vec::new();
         Entry { number: covers, body: Body::End { version, bytes, crc } }.encode(&mut end);
-        let last_seq = log.wait_for(&log.submit_copy(&end)?)?;
+        let last_seq = log.submit_copy(&end)?.wait()?;
         Ok(Snapshot { last_seq, ..partial.snapshot })
     }
 

@@ -3,7 +3,7 @@
 //! - **Start:** [Getting started](getting_started), [Durability](durability), [Glossary](glossary)
 //! - **Build:** [State machines](machine), [Async tasks](tasks), [Consumers](consumers),
 //!   [Spools](spools), [Event log](events), [Key-value store](kv), [Streams](streams),
-//!   [Shards](shards), [Raft](raft), [Tuning](tuning)
+//!   [Shards](shards), [Raft](raft), [Testing your service](testing), [Tuning](tuning)
 //! - **Operate:** [The command](command), [Monitoring](monitoring),
 //!   [Retention and compaction](retention), [Full disks](full_disks), [Backup](backup),
 //!   [Replication](replication), [Failover](failover), [Recovery](recovery),
@@ -57,6 +57,8 @@ pages! {
     spools: "spools.md",
     streams: "streams.md",
     tasks: "tasks.md",
+    #[cfg(any(feature = "sim", not(doctest)))]
+    testing: "testing.md",
     tuning: "tuning.md",
     upgrading: "upgrading.md",
 }
@@ -77,5 +79,3 @@ pub mod promises {}
 pub mod salvage {}
 /// See [Soak test](benchmarking#soak-test).
 pub mod soak {}
-/// See `TESTING.md` in the repository.
-pub mod testing {}

@@ -82,9 +82,10 @@ impl WalShipper {
         served.and(released)
     }
 
-    /// A session that the caller drives, for a simulation on one thread.
+    /// A session that the caller drives, for a simulation on one thread. Unstable.
     #[cfg(feature = "sim")]
-    pub fn session_sim(&self) -> SimSession {
+    #[doc(hidden)]
+    pub fn stepped_session(&self) -> SimSession {
         SimSession(Some(self.session()))
     }
 }
@@ -92,6 +93,7 @@ impl WalShipper {
 /// The leader's side of a connection, without a transport or a clock. Dropping it commits nothing,
 /// as if its process was killed.
 #[cfg(feature = "sim")]
+#[doc(hidden)]
 #[derive(Debug)]
 pub struct SimSession(Option<Session>);
 

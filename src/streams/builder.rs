@@ -6,7 +6,6 @@ use std::time::Duration;
 
 #[cfg(doc)]
 use crate::Error;
-use crate::compaction::Mode;
 use crate::shard::ShardId;
 use crate::streams::Streams;
 use crate::streams::shared::{Shared, StreamsOptions};
@@ -90,38 +89,7 @@ impl StreamsBuilder {
     /// [`Error::Option`], and as [`Streams::open`].
     pub fn open(self) -> Result<Streams> {
         let (engine, options) = self.checked()?;
-        let shared = Shared::open(engine, options, |log, replay| log.open_replaying(replay))?;
-        Streams::new(shared, Mode::Thread)
-    }
-
-    /// Opens the streams on a simulated disk, or creates the log there; see
-    /// [`Builder::open_sim`]. Only [`Streams::compact`] frees space there.
-    ///
-    /// # Errors
-    ///
-    /// As [`open`](Self::open).
-    #[cfg(feature = "sim")]
-    pub fn open_sim(self, disk: &crate::SimDisk) -> Result<Streams> {
-        self.open_sim_in(Mode::Off, disk)
-    }
-
-    /// Like [`open_sim`](Self::open_sim), but with automatic compaction. There is no thread: a
-    /// write compacts the log itself if the log exceeds its space limit or disk space is short.
-    ///
-    /// # Errors
-    ///
-    /// As [`open`](Self::open).
-    #[cfg(feature = "sim")]
-    pub fn open_sim_compacting(self, disk: &crate::SimDisk) -> Result<Streams> {
-        self.open_sim_in(Mode::Inline, disk)
-    }
-
-    #[cfg(feature = "sim")]
-    fn open_sim_in(self, mode: Mode, disk: &crate::SimDisk) -> Result<Streams> {
-        let (engine, options) = self.checked()?;
-        let shared =
-            Shared::open(engine, options, |log, replay| log.open_sim_replaying(disk, replay))?;
-        Streams::new(shared, mode)
+        Streams::new(Shared::open(engine, options, |log, replay| log.open_replaying(replay))?)
     }
 
     /// Validates the options.

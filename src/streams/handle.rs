@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 #[cfg(doc)]
 use crate::Log;
-use crate::compaction::Mode;
 use crate::streams::compact::Compacted;
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::open::OpenStreams;
@@ -58,9 +57,9 @@ impl Streams {
         StreamsBuilder::new(PathBuf::from(dir.as_ref()))
     }
 
-    pub(crate) fn new(shared: Shared, mode: Mode) -> Result<Streams> {
+    pub(crate) fn new(shared: Shared) -> Result<Streams> {
         let durability = shared.log.durability();
-        Ok(Streams { open: Arc::new(OpenStreams::new(shared, mode)?), durability })
+        Ok(Streams { open: Arc::new(OpenStreams::new(shared)?), durability })
     }
 
     /// Returns the stream with this number or name. It need not exist: its first record or metadata

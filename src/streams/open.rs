@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use crate::compaction::{Compactor, Mode, is_disk_full};
+use crate::compaction::{Compactor, is_disk_full};
 use crate::streams::shared::{Shared, StreamCell};
 use crate::streams::write::{Request, Write};
 use crate::wakers::may_block;
@@ -18,9 +18,9 @@ pub(crate) struct OpenStreams {
 }
 
 impl OpenStreams {
-    pub(crate) fn new(shared: Shared, mode: Mode) -> Result<OpenStreams> {
+    pub(crate) fn new(shared: Shared) -> Result<OpenStreams> {
         let shared = Arc::new(shared);
-        let compactor = Compactor::start(&shared, mode)?;
+        let compactor = Compactor::start(&shared, true)?;
         Ok(OpenStreams { shared, compactor })
     }
 

@@ -141,7 +141,7 @@ impl Shared {
                     Ok(Outcome::NotYet(queued)) => {
                         let before = queued.wake_by(waker);
                         drop(before);
-                        Poll::Pending
+                        self.log.pending(context)
                     }
                     Ok(Outcome::Taken(admitted, index)) => {
                         Poll::Ready(Ok(Ok((index, admission.submit(admitted)))))

@@ -139,7 +139,7 @@ impl<'a> At<'a> {
             None => drop(admission),
         }
         for commit in E::each(&mut tickets).iter().filter_map(|ticket| ticket.commit.as_ref()) {
-            self.wal.log.wait_for(commit)?;
+            commit.wait()?;
         }
         Ok(E::seqs(&tickets))
     }
@@ -189,7 +189,7 @@ impl<'a> At<'a> {
                 }
                 Step::NotYet(queued) => {
                     drop(queued.wake_by(waker));
-                    Poll::Pending
+                    self.wal.log.pending(context)
                 }
             }
         })

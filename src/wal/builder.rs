@@ -3,8 +3,6 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
-#[cfg(any(test, feature = "sim"))]
-use crate::SimDisk;
 use crate::shard::ShardId;
 use crate::wal::dedup::{Bound, DedupWindow, ENTRIES_DEFAULT, ENTRIES_MAX};
 use crate::wal::format::{EVENT_BATCH_BYTES, EVENT_SIZE, HEADER_SIZE};
@@ -149,54 +147,6 @@ impl WalBuilder {
         builder.open_by(|engine, replay| engine.open_replaying_records(replay))
     }
 
-    /// Opens the log on a simulated disk, or creates it there; see
-    /// [`Builder::open_sim`](crate::Builder::open_sim). The directory is ignored. Such a log has no
-    /// thread: blocking calls and [`WalHandle::step`] run it. Do not wait for an [`EventCommit`]
-    /// before it is done.
-    ///
-    /// ```
-    /// use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-    /// use ringwal::{Error, SimDisk, SimFault};
-    ///
-    /// let disk = SimDisk::new(1);
-    /// let open = |disk| {
-    ///     let config = WalConfig {
-    ///         dir: "sim".into(),
-    ///         segment_size: 65_536,
-    ///         ..WalConfig::default()
-    ///     };
-    ///     WalHandle::builder(config).open_sim(disk)
-    /// };
-    /// let event = |n| SignalEvent {
-    ///     entity_id: n,
-    ///     signal_type: 0,
-    ///     weight: 1.0,
-    ///     timestamp_nanos: 5,
-    /// };
-    /// let (wal, _, _) = open(&disk)?;
-    /// wal.append(event(1))?;
-    /// disk.fail_at(0, SimFault::Errno(5));
-    /// let failed = wal.append(event(2)).unwrap_err();
-    /// assert!(matches!(failed.root_cause(), Error::Io { .. }));
-    /// let disk = disk.crash();
-    /// drop(wal);
-    ///
-    /// let (wal, events, _) = open(&disk)?;
-    /// assert_eq!(events[0], event(1));
-    /// assert_eq!(wal.append(event(1))?, 0); // it survived, so this is a duplicate
-    /// # Ok::<(), ringwal::Error>(())
-    /// ```
-    ///
-    /// [`EventCommit`]: crate::wal::EventCommit
-    ///
-    /// # Errors
-    ///
-    /// As [`WalHandle::open`].
-    #[cfg(any(test, feature = "sim"))]
-    pub fn open_sim(self, disk: &SimDisk) -> Result<Opened> {
-        self.open_by(|engine, replay| engine.open_stepped_replaying(disk, replay))
-    }
-
     /// Checks the options and opens the log with `open`, which replays its records while it
     /// verifies them.
     pub(crate) fn open_by(
@@ -232,7 +182,8 @@ impl WalBuilder {
         let base = &self.config.dir;
         let shard = self.engine.options.shard;
         let state = |dir: &Path| Log::builder(dir).shard(shard).consumers().state();
-        if base.ends_with(LOG_DIR)
+        if !self.engine.options.is_simulated()
+            && base.ends_with(LOG_DIR)
             && state(base).is_ok_and(|it| it.kind == Some(Kind::Events))
             && matches!(state(&self.config.log_dir()), Err(Error::NotALog { .. }))
         {
@@ -247,7 +198,8 @@ impl WalBuilder {
         let outer = || Log::builder(&self.config.dir).shard(self.engine.options.shard).consumers();
         let may_be_events = |kind| matches!(kind, None | Some(Kind::Events));
         // After a failed look, the open reports the cause.
-        if self.engine.options.dir.try_exists().unwrap_or(true)
+        if self.engine.options.is_simulated()
+            || self.engine.options.dir.try_exists().unwrap_or(true)
             || !outer().state().is_ok_and(|it| may_be_events(it.kind))
         {
             return Ok(());

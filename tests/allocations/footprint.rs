@@ -208,13 +208,13 @@ fn a_store_returns_the_memory_of_a_burst_of_submitted_writes() {
             .reserve_segments(0)
     };
     // Nothing is acknowledged before the close, because no thread runs this log.
-    let open = builder().open_sim(&disk).unwrap();
+    let open = builder().disk(&disk).open().unwrap();
     for key in 0..COUNT {
         drop(open.submit(WriteBatch::new().delete(key.to_le_bytes()).unwrap()).unwrap());
     }
     open.close().unwrap();
     let with_store = heap.bytes();
-    let reopened = builder().open_sim(&disk).unwrap();
+    let reopened = builder().disk(&disk).open().unwrap();
     let fresh = heap.bytes() - with_store;
     drop((open, reopened));
     assert!(with_store - heap.bytes() < fresh + 768 * KIB);

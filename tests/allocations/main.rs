@@ -150,7 +150,7 @@ fn appends_allocate_for_a_batch_and_not_for_a_record() {
 fn a_record_that_joins_a_batch_allocates_nothing() {
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
     // All of it runs on this thread.
-    let log = Log::builder("sim").open_sim(&ringwal::SimDisk::new(1)).unwrap();
+    let log = Log::builder("sim").disk(ringwal::SimDisk::new(1).holding_polls()).open().unwrap();
     for warm in [false, true] {
         let mut commits = Vec::with_capacity(WINDOW);
         commits.push(log.submit(RECORD).unwrap());
@@ -173,7 +173,7 @@ fn a_task_that_joins_a_batch_allocates_nothing_and_its_future_is_small() {
     use std::task::{Context, Poll, Waker};
 
     let _alone = ALONE.lock().unwrap_or_else(PoisonError::into_inner);
-    let log = Log::builder("sim").open_sim(&ringwal::SimDisk::new(1)).unwrap();
+    let log = Log::builder("sim").disk(ringwal::SimDisk::new(1).holding_polls()).open().unwrap();
     log.append(RECORD).unwrap();
     let append = || log.append_async(&RECORD[..]);
     assert!(size_of_val(&append()) <= 192, "{} bytes", size_of_val(&append()));

@@ -194,7 +194,7 @@ fn truncate_counts_the_last_block_of_each_segment_whatever_its_size() {
             let disk = ringwal::SimDisk::new(1);
             disk.set_unit(block_bytes);
             let builder = ringwal::Log::builder("sim").segment_bytes(256 << 10);
-            let log = builder.open_sim(&disk).unwrap();
+            let log = builder.disk(&disk).open().unwrap();
             for _ in 0..30 {
                 log.rotate().unwrap();
                 log.append([7; RECORD_BYTES as usize]).unwrap();

@@ -82,9 +82,9 @@ impl<'a> Checker<'a> {
     pub(crate) fn check(&self, edit: &Edit, files: &Files) -> Check<Outcome> {
         let case = self.case(edit, files);
         let disk = disk_of(files);
-        let seen = builder().verify_sim(&disk);
+        let seen = builder().disk(&disk).verify();
         is_unchanged(files, &disk, "verify")?;
-        let opened = builder().open_sim(&disk);
+        let opened = builder().disk(&disk).open();
         self.agrees(&seen, &opened)?;
         let strict = match opened {
             Ok(log) => {
@@ -100,7 +100,7 @@ impl<'a> Checker<'a> {
             }
         };
         let disk = disk_of(files);
-        let tolerant = builder().recovery(RecoveryPolicy::TolerateTail).open_sim(&disk);
+        let tolerant = builder().recovery(RecoveryPolicy::TolerateTail).disk(&disk).open();
         let shown = match tolerant {
             Ok(log) => {
                 let records = read(&log)?;
@@ -397,7 +397,7 @@ fn goes_on(disk: &SimDisk, log: Log, shown: &Records) -> Check<()> {
     let seq = log.append("more").map_err(|error| error.to_string())?;
     let disk = disk.crash();
     drop(log);
-    let again = builder().open_sim(&disk).map_err(|error| format!("reopened: {error}"))?;
+    let again = builder().disk(&disk).open().map_err(|error| format!("reopened: {error}"))?;
     let mut expected = shown.clone();
     expected.push((seq.get(), b"more".to_vec()));
     let found = read(&again)?;

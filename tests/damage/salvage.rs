@@ -18,7 +18,7 @@ pub(crate) fn check(
     opened: Option<&Records>,
 ) -> Check<()> {
     let disk = disk_of(files);
-    let found = builder().salvage_sim(&disk).map_err(|error| format!("salvage: {error}"))?;
+    let found = builder().disk(&disk).salvage().map_err(|error| format!("salvage: {error}"))?;
     is_unchanged(files, &disk, "salvage")?;
     let saved = saved(&found)?;
     let is_corrupt = found.recovery.verdict == Verdict::Corrupt;
@@ -49,8 +49,8 @@ pub(crate) fn check(
 /// that the report names.
 fn saved(found: &Salvage) -> Check<BTreeMap<u64, Vec<u8>>> {
     let disk = SimDisk::new(0);
-    let made = found.write_sim(&disk).map_err(|error| format!("write: {error}"))?;
-    let log = builder().open_sim(&disk).map_err(|error| format!("the new log: {error}"))?;
+    let made = found.write_to_disk(&disk).map_err(|error| format!("write: {error}"))?;
+    let log = builder().disk(&disk).open().map_err(|error| format!("the new log: {error}"))?;
     let mut new: BTreeMap<u64, Vec<u8>> = read(&log)?.into_iter().collect();
     ensure(new.len() as u64 == found.records() && made.records == found.records(), || {
         format!("{} records in {found:?}", new.len())

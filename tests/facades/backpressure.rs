@@ -26,7 +26,8 @@ macro_rules! open {
         $builder
             .batch_bytes(BATCH_BYTES)
             .queue_bytes(QUEUE_BYTES)
-            .open_sim(&SimDisk::new(1))
+            .disk(SimDisk::new(1).holding_polls())
+            .open()
             .unwrap()
     };
 }

@@ -23,7 +23,7 @@ fn disk() -> SimDisk {
 }
 
 fn follower(disk: &SimDisk) -> Follower {
-    Follower::new(Log::builder("sim").replica_sim(disk).unwrap(), "standby").unwrap()
+    Follower::new(Log::builder("sim").disk(disk).replica().unwrap(), "standby").unwrap()
 }
 
 enum Compacting {
@@ -35,11 +35,11 @@ impl Compacting {
     fn open(disk: &SimDisk, is_store: bool) -> Compacting {
         if is_store {
             Compacting::Store(
-                DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).open_sim(disk).unwrap(),
+                DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).disk(disk).open().unwrap(),
             )
         } else {
             Compacting::Streams(
-                Streams::builder("sim").segment_bytes(SEGMENT_BYTES).open_sim(disk).unwrap(),
+                Streams::builder("sim").segment_bytes(SEGMENT_BYTES).disk(disk).open().unwrap(),
             )
         }
     }
@@ -47,12 +47,10 @@ impl Compacting {
     fn automatic(disk: &SimDisk, is_store: bool) -> Compacting {
         if is_store {
             let builder = DataWal::builder("sim").compact_above_percent(Some(50));
-            Compacting::Store(
-                builder.segment_bytes(SEGMENT_BYTES).open_sim_compacting(disk).unwrap(),
-            )
+            Compacting::Store(builder.segment_bytes(SEGMENT_BYTES).disk(disk).open().unwrap())
         } else {
             let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
-            Compacting::Streams(builder.open_sim_compacting(disk).unwrap())
+            Compacting::Streams(builder.disk(disk).open().unwrap())
         }
     }
 
@@ -148,7 +146,7 @@ fn a_consumer_outlives_the_copies_of_a_compaction_until_it_holds_them() {
         let mut follower = follower(&replica);
         let mut ship = || catch_up(&mut follower, &shipper).unwrap();
         ship();
-        let both = [log.consumers(), Log::builder("sim").consumers_sim(&replica)];
+        let both = [log.consumers(), Log::builder("sim").disk(&replica).consumers()];
         consume(&both[0], "audit");
         consume(&both[1], "reports");
         for (group, is_lost) in [(0, false), (1, true)] {
@@ -198,7 +196,7 @@ fn a_promotion_keeps_no_cursor_that_the_next_compaction_would_lose() {
         let log = Compacting::open(&leader, is_store);
         log.write(4, 0, 1);
         catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
-        consume(&Log::builder("sim").consumers_sim(&replica), "audit");
+        consume(&Log::builder("sim").disk(&replica).consumers(), "audit");
         drop(log);
 
         let log = Compacting::filled(&leader, is_store);
@@ -206,7 +204,7 @@ fn a_promotion_keeps_no_cursor_that_the_next_compaction_would_lose() {
         let committed = log.consumers().list().unwrap()[0].committed.unwrap();
         catch_up(&mut follower, &WalShipper::new(log.consumers())).unwrap();
         drop(follower);
-        Log::builder("sim").replica_sim(&replica).unwrap().promote(u64::MAX).unwrap();
+        Log::builder("sim").disk(&replica).replica().unwrap().promote(u64::MAX).unwrap();
         let promoted = Compacting::open(&replica, is_store);
         promoted.delete_and_compact(0);
         assert_eq!(consume(&promoted.consumers(), "audit"), committed.seq().get() + 1);
@@ -330,7 +328,7 @@ fn a_full_replica_gives_up_only_a_consumer_beyond_its_limit() {
             let replica = disk();
             let log = Compacting::filled(&disk(), is_store);
             let shipper = WalShipper::new(log.consumers());
-            let consumers = Log::builder("sim").consumers_sim(&replica);
+            let consumers = Log::builder("sim").disk(&replica).consumers();
             let mut first = follower(&replica);
             outrun(&log, &consumers, || _ = catch_up(&mut first, &shipper).unwrap());
             if !is_limited {
@@ -346,7 +344,7 @@ fn a_full_replica_gives_up_only_a_consumer_beyond_its_limit() {
                 replica.set_capacity(None);
             }
             catch_up(&mut follower(&replica), &shipper).unwrap();
-            Log::builder("sim").replica_sim(&replica).unwrap().promote(u64::MAX).unwrap();
+            Log::builder("sim").disk(&replica).replica().unwrap().promote(u64::MAX).unwrap();
             assert_eq!(Compacting::open(&replica, is_store).live_bytes(), log.live_bytes());
         }
     }
@@ -364,7 +362,7 @@ fn a_follower_that_runs_at_intervals_fits_on_a_disk_of_the_size_that_the_manual_
             log.write(0, nth, RECORD);
         }
         catch_up(&mut follower(&replica), &shipper).unwrap();
-        let consumers = Log::builder("sim").consumers_sim(&replica);
+        let consumers = Log::builder("sim").disk(&replica).consumers();
         let options = ConsumerOptions::new().lag_bytes_max(Some(LIMIT));
         drop(consumers.open_with("forgotten", options).unwrap());
         let mut leader_bytes = 0;

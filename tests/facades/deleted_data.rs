@@ -248,7 +248,7 @@ fn compact_removes_a_deleted_stream_from_recycled_files() {
 fn compact_removes_a_deleted_stream_from_a_full_disk() {
     let disk = ringwal::SimDisk::new(1);
     disk.set_capacity(Some(1 << 20));
-    let streams = Streams::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+    let streams = Streams::builder("sim").segment_bytes(64 << 10).disk(&disk).open().unwrap();
     let [secret, large] = [1, 2].map(|id| streams.stream(id).unwrap());
     secret.append("secret").unwrap();
     support::repeat_while(|| large.append([7; 8000]).is_ok());

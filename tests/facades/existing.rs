@@ -137,13 +137,13 @@ fn a_store_that_must_exist_still_compacts_into_a_new_directory() {
 fn a_log_that_must_exist_is_not_created_on_a_simulated_disk() {
     let disk = ringwal::SimDisk::new(1);
     let log = |create| Log::builder("sim").segment_bytes(65_536).create_if_missing(create);
-    assert_missing(log(false).open_sim(&disk));
-    assert_missing(log(false).open_sim_restoring(&disk, |_| Ok(())));
-    assert_missing(DataWal::builder("sim").create_if_missing(false).open_sim(&disk));
-    assert_missing(Streams::builder("sim").create_if_missing(false).open_sim(&disk));
+    assert_missing(log(false).disk(&disk).open());
+    assert_missing(log(false).disk(&disk).open_restoring(|_| Ok(())));
+    assert_missing(DataWal::builder("sim").create_if_missing(false).disk(&disk).open());
+    assert_missing(Streams::builder("sim").create_if_missing(false).disk(&disk).open());
     let events = WalHandle::builder(config(Path::new("sim"))).create_if_missing(false);
-    assert_missing(events.open_sim(&disk));
+    assert_missing(events.disk(&disk).open());
     assert!(ringwal::io::Storage::list(&disk).unwrap().is_empty());
-    log(true).open_sim(&disk).unwrap().close().unwrap();
-    log(false).open_sim(&disk).unwrap();
+    log(true).disk(&disk).open().unwrap().close().unwrap();
+    log(false).disk(&disk).open().unwrap();
 }

@@ -47,30 +47,30 @@ fn assert_shows_failure<L: Debug, T>(
 #[test]
 fn every_kind_of_log_shows_the_error_that_has_poisoned_it() {
     assert_shows_failure(
-        |disk| Log::builder("sim").open_sim(disk),
+        |disk| Log::builder("sim").disk(disk).open(),
         |log, number| log.append(number.to_le_bytes()),
         Log::failure,
     );
     let config = WalConfig { dir: "sim".into(), ..WalConfig::default() };
     assert_shows_failure(
-        |disk| Ok(WalHandle::builder(config.clone()).open_sim(disk)?.0),
+        |disk| Ok(WalHandle::builder(config.clone()).disk(disk).open()?.0),
         |wal, entity_id| {
             wal.append(SignalEvent { entity_id, signal_type: 0, weight: 1.0, timestamp_nanos: 5 })
         },
         WalHandle::failure,
     );
     assert_shows_failure(
-        |disk| DataWal::builder("sim").open_sim(disk),
+        |disk| DataWal::builder("sim").disk(disk).open(),
         |store, number| store.put(number.to_le_bytes(), "value"),
         DataWal::failure,
     );
     assert_shows_failure(
-        |disk| Streams::builder("sim").open_sim(disk),
+        |disk| Streams::builder("sim").disk(disk).open(),
         |streams, number| streams.stream(number)?.append("entry"),
         Streams::failure,
     );
     assert_shows_failure(
-        |disk| Durable::<Sum>::builder("sim").open_sim(disk),
+        |disk| Durable::<Sum>::builder("sim").disk(disk).open(),
         |machine, number| machine.execute(&number),
         Durable::failure,
     );
@@ -80,7 +80,7 @@ fn every_kind_of_log_shows_the_error_that_has_poisoned_it() {
 fn a_close_is_no_failure_and_keeps_an_earlier_one() {
     for fails in [false, true] {
         let disk = SimDisk::new(1);
-        let log = Log::builder("sim").open_sim(&disk).unwrap();
+        let log = Log::builder("sim").disk(&disk).open().unwrap();
         log.append("first").unwrap();
         if fails {
             disk.fail_at(disk.calls(), SimFault::Errno(libc::EIO));
@@ -93,7 +93,7 @@ fn a_close_is_no_failure_and_keeps_an_earlier_one() {
 
 #[test]
 fn a_state_machine_shows_that_a_command_has_panicked() {
-    let machine = Durable::<Sum>::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+    let machine = Durable::<Sum>::builder("sim").disk(&SimDisk::new(1)).open().unwrap();
     machine.execute(&u64::MAX).unwrap();
     machine.execute(&1).unwrap_err();
     let failure = machine.failure().unwrap();

@@ -52,7 +52,7 @@ impl Open {
     fn new(kind: &str, disk: &SimDisk) -> Open {
         let bytes = SEGMENT_BYTES;
         match kind {
-            "raw" => Open::Raw(Log::builder("sim").segment_bytes(bytes).open_sim(disk).unwrap()),
+            "raw" => Open::Raw(Log::builder("sim").segment_bytes(bytes).disk(disk).open().unwrap()),
             "events" => {
                 let config = WalConfig {
                     dir: "sim".into(),
@@ -60,17 +60,17 @@ impl Open {
                     dedup_window: Duration::ZERO,
                     ..WalConfig::default()
                 };
-                Open::Events(WalHandle::builder(config).open_sim(disk).unwrap().0)
+                Open::Events(WalHandle::builder(config).disk(disk).open().unwrap().0)
             }
             "store" => {
-                Open::Store(DataWal::builder("sim").segment_bytes(bytes).open_sim(disk).unwrap())
+                Open::Store(DataWal::builder("sim").segment_bytes(bytes).disk(disk).open().unwrap())
             }
-            "streams" => {
-                Open::Streams(Streams::builder("sim").segment_bytes(bytes).open_sim(disk).unwrap())
-            }
-            _ => {
-                Open::Machine(Durable::builder("sim").segment_bytes(bytes).open_sim(disk).unwrap())
-            }
+            "streams" => Open::Streams(
+                Streams::builder("sim").segment_bytes(bytes).disk(disk).open().unwrap(),
+            ),
+            _ => Open::Machine(
+                Durable::builder("sim").segment_bytes(bytes).disk(disk).open().unwrap(),
+            ),
         }
     }
 
@@ -137,7 +137,7 @@ impl Open {
 }
 
 fn follower(disk: &SimDisk) -> Follower {
-    Follower::new(Log::builder("sim").replica_sim(disk).unwrap(), "standby").unwrap()
+    Follower::new(Log::builder("sim").disk(disk).replica().unwrap(), "standby").unwrap()
 }
 
 #[track_caller]

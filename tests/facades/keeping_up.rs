@@ -57,7 +57,7 @@ fn readers_of_a_raw_log_read_no_segment_for_small_or_large_batches() {
         [(builder.clone().retention(spool), 5, 32_000), (growing, 50, 10), (builder, 1, 1_100_000)]
     {
         let disk = SimDisk::new(1);
-        let log = builder.open_sim(&disk).unwrap();
+        let log = builder.disk(&disk).open().unwrap();
         let append = |nth| _ = log.append(vec![nth as u8; bytes]).unwrap();
         assert_reads_no_segment(&disk, &log.consumers(), lag, append);
     }
@@ -67,18 +67,18 @@ fn readers_of_a_raw_log_read_no_segment_for_small_or_large_batches() {
 fn readers_of_a_store_of_streams_and_of_an_event_log_read_no_segment() {
     let disk = SimDisk::new(1);
     // At its default durability, a store writes to the page cache, and its readers use that.
-    let store = DataWal::builder("sim").durability(Durability::Synced).open_sim(&disk).unwrap();
+    let store = DataWal::builder("sim").durability(Durability::Synced).disk(&disk).open().unwrap();
     let put = |nth: u64| store.put(nth.to_string(), "value").unwrap();
     assert_reads_no_segment(&disk, &store.consumers(), 5, put);
 
     let disk = SimDisk::new(2);
-    let streams = Streams::builder("sim").open_sim(&disk).unwrap();
+    let streams = Streams::builder("sim").disk(&disk).open().unwrap();
     let orders = streams.stream("orders").unwrap();
     assert_reads_no_segment(&disk, &streams.consumers(), 5, |_| _ = orders.append("one").unwrap());
 
     let disk = SimDisk::new(3);
     let config = WalConfig { dir: "sim".into(), ..WalConfig::default() };
-    let (wal, ..) = WalHandle::builder(config).open_sim(&disk).unwrap();
+    let (wal, ..) = WalHandle::builder(config).disk(&disk).open().unwrap();
     assert_reads_no_segment(&disk, &wal.consumers(), 5, |entity_id| {
         let event = SignalEvent { entity_id, signal_type: 0, weight: 1.0, timestamp_nanos: 5 };
         wal.append(event).unwrap();
@@ -103,13 +103,13 @@ fn readers_of_a_state_machine_read_no_segment() {
     }
 
     let disk = SimDisk::new(1);
-    let sum = Durable::<Sum>::builder("sim").open_sim(&disk).unwrap();
+    let sum = Durable::<Sum>::builder("sim").disk(&disk).open().unwrap();
     assert_reads_no_segment(&disk, &sum.consumers(), 5, |term| sum.execute(&term).unwrap());
 }
 
 /// A new log, and a tail that waits for its first record.
 fn followed(disk: &SimDisk, builder: Builder) -> (Log, Tail) {
-    let log = builder.open_sim(disk).unwrap();
+    let log = builder.disk(disk).open().unwrap();
     let mut tail = log.tail(TailFrom::First).unwrap();
     assert!(drain(&mut tail).is_empty());
     (log, tail)
@@ -171,7 +171,7 @@ fn a_consumer_of_a_fast_spool_reads_from_memory_at_the_default_level_but_not_at_
         let builder = Log::builder("sim").retention(spool.refuse_when_full(true));
         // The writer is so fast that no background sync comes in time.
         let builder = builder.batch_bytes(4096).queue_bytes(8192).sync_after(None);
-        let log = builder.open_sim(&disk).unwrap();
+        let log = builder.disk(&disk).open().unwrap();
         let mut consumer = log.consumer("sink").unwrap();
         let mut consume = || {
             let next = || consumer.next_timeout(Duration::ZERO).unwrap();

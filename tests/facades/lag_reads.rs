@@ -15,7 +15,7 @@ fn builder() -> Builder {
 fn held(record_bytes: usize, options: ConsumerOptions) -> SimDisk {
     let disk = SimDisk::new(1);
     disk.set_unit(4096);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     drop(log.consumers().open_with("slow", options).unwrap());
     for _ in 0..SEGMENTS {
         log.rotate().and(log.append(vec![7; record_bytes])).unwrap();
@@ -39,7 +39,8 @@ fn keeping_a_consumer_that_is_well_within_its_limit_reads_no_segment() {
                 disk.damage("consumer-slow.cursor", 0, &vec![1; len]);
             }
             let before = sealed_reads(&disk);
-            let log = builder().retention(Retention::new().bytes(1 << 20)).open_sim(&disk).unwrap();
+            let log =
+                builder().retention(Retention::new().bytes(1 << 20)).disk(&disk).open().unwrap();
             let held_segments = log.truncate_before(Seq::new(SEGMENTS)).unwrap().held_segments;
             assert_eq!(held_segments as u64, SEGMENTS - 1);
             assert_eq!(sealed_reads(&disk), before, "{record_bytes} bytes, damaged: {is_damaged}");
@@ -51,7 +52,7 @@ fn keeping_a_consumer_that_is_well_within_its_limit_reads_no_segment() {
 fn a_replica_reads_none_of_the_segments_that_it_keeps_for_a_consumer() {
     for record_bytes in [SMALL, LARGE] {
         let disk = held(record_bytes, ConsumerOptions::new());
-        let mut replica = builder().demote_sim(&disk).unwrap();
+        let mut replica = builder().disk(&disk).demote().unwrap();
         drop(replica.consumers().open("reports").unwrap());
         let before = sealed_reads(&disk);
         let mut point = RetentionPoint::START;
@@ -67,8 +68,8 @@ fn a_replica_reads_none_of_the_segments_that_it_keeps_for_a_consumer() {
 fn a_listing_reads_no_large_segment_even_for_a_consumer_over_its_limit() {
     let disk = held(LARGE, ConsumerOptions::new().lag_bytes_max(Some(LARGE as u64)));
     let before = sealed_reads(&disk);
-    let log = builder().open_sim(&disk).unwrap();
-    for consumers in [log.consumers(), builder().consumers_sim(&disk)] {
+    let log = builder().disk(&disk).open().unwrap();
+    for consumers in [log.consumers(), builder().disk(&disk).consumers()] {
         assert!(consumers.list().unwrap()[0].limit_used > 1.0);
     }
     assert_eq!(sealed_reads(&disk), before);

@@ -17,6 +17,8 @@ mod datawal;
 #[cfg(unix)]
 mod deleted;
 mod deleted_data;
+#[cfg(all(feature = "sim", feature = "machine"))]
+mod disks;
 #[cfg(unix)]
 mod emptied;
 mod events;

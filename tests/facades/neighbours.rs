@@ -19,7 +19,7 @@ fn fill_store(store: &DataWal) {
 
 /// Deals the records out to this many streams.
 fn filled_streams(disk: &SimDisk, count: u64) -> Streams {
-    let streams = Streams::builder("sim").segment_bytes(1 << 20).open_sim(disk).unwrap();
+    let streams = Streams::builder("sim").segment_bytes(1 << 20).disk(disk).open().unwrap();
     let mut batch = StreamBatch::new();
     for nth in 0..RECORDS {
         batch.append(nth % count, data(nth)).unwrap();
@@ -30,7 +30,7 @@ fn filled_streams(disk: &SimDisk, count: u64) -> Streams {
 
 fn reopened_streams(disk: &SimDisk, count: u64) -> Streams {
     filled_streams(disk, count).close().unwrap();
-    Streams::builder("sim").segment_bytes(1 << 20).open_sim(disk).unwrap()
+    Streams::builder("sim").segment_bytes(1 << 20).disk(disk).open().unwrap()
 }
 
 type Values = Box<dyn Iterator<Item = Result<Vec<u8>>>>;
@@ -45,7 +45,8 @@ fn with_each(test: impl Fn(&SimDisk, Values, &dyn Fn() -> Result<()>, &dyn Fn() 
     let store = DataWal::builder("sim")
         .durability(Durability::Written)
         .segment_bytes(1 << 20)
-        .open_sim(&disk)
+        .disk(&disk)
+        .open()
         .unwrap();
     fill_store(&store);
     let values = Box::new(store.iter().unwrap().map(|it| Ok(it?.1)));

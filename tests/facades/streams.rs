@@ -230,7 +230,7 @@ mod on_a_simulated_disk {
 
     fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
         let builder = Streams::builder("sim").segment_bytes(16 << 10);
-        builder.cache_bytes(0).open_sim(disk)
+        builder.cache_bytes(0).disk(disk).open()
     }
 
     #[test]
@@ -243,7 +243,7 @@ mod on_a_simulated_disk {
         for ask_for_more in ways {
             // A share is 4 KiB. This disk writes only while somebody waits.
             let builder = Streams::builder("sim").queue_bytes(4 << 20);
-            let streams = builder.queue_shares(1024).open_sim(&SimDisk::new(7)).unwrap();
+            let streams = builder.queue_shares(1024).disk(&SimDisk::new(7)).open().unwrap();
             let (greedy, other) = (streams.stream(1).unwrap(), streams.stream(2).unwrap());
             let (_, first) = greedy.submit([7; 3000]).unwrap();
             // The record is still in the queue afterwards.
@@ -315,7 +315,7 @@ mod on_a_simulated_disk {
         let disk = SimDisk::new(7);
         let limited = |bytes| {
             let log = Streams::builder("sim").segment_bytes(64 << 10).first_segment_bytes(64 << 10);
-            log.batch_bytes(4096).record_bytes_max(bytes).open_sim(&disk).unwrap()
+            log.batch_bytes(4096).record_bytes_max(bytes).disk(&disk).open().unwrap()
         };
         let streams = limited(1000);
         let (live, dead) = (streams.stream("live").unwrap(), streams.stream("dead").unwrap());
@@ -337,7 +337,7 @@ mod on_a_simulated_disk {
     #[test]
     fn what_a_failed_log_has_in_memory_is_not_shown_as_its_entries() {
         let disk = SimDisk::new(7);
-        let streams = Streams::builder("sim").open_sim(&disk).unwrap();
+        let streams = Streams::builder("sim").disk(&disk).open().unwrap();
         let stream = streams.stream("orders").unwrap();
         stream.append("order 17").unwrap();
         drop(stream.submit("order 18").unwrap());

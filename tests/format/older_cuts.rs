@@ -13,7 +13,7 @@ fn the_golden_files_equal_what_this_version_writes() {
     state.generation = 1;
     let first = state_file(&state, None);
     support::store_files(&disk, [("state", &first[..])].into_iter());
-    let log = Log::builder("sim").segment_bytes(16 << 10).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(16 << 10).disk(&disk).open().unwrap();
     for kept in 1..=CUTS_MAX as u64 + 2 {
         log.append("kept").and(log.append("removed")).unwrap();
         log.truncate_after(Seq::new(kept)).unwrap();
@@ -30,7 +30,7 @@ fn the_golden_files_equal_what_this_version_writes() {
 fn the_golden_cuts_are_read_before_those_of_the_slot() {
     let disk = SimDisk::new(1);
     support::store_files(&disk, [("state", STATE), ("state.cuts", CUTS)].into_iter());
-    let state = Log::builder("sim").consumers_sim(&disk).state().unwrap();
+    let state = Log::builder("sim").disk(&disk).consumers().state().unwrap();
     let cuts: Vec<_> = state.cuts.iter().map(|cut| (cut.seq, cut.count)).collect();
     assert_eq!(cuts, (1..=CUTS_MAX as u64 + 2).map(|n| (n, n)).collect::<Vec<_>>());
 }

@@ -193,7 +193,7 @@ fn a_log_that_was_salvaged_for_a_state_machine_has_no_gap() {
 fn a_gap_is_refused_on_a_simulated_disk() {
     let disk = ringwal::SimDisk::new(1);
     let builder = || Log::builder("sim").segment_bytes(1 << 20);
-    fill(&builder().open_sim(&disk).unwrap(), Some(3), 16);
-    assert_gap(builder().open_sim_restoring(&disk, |_| panic!()), 4, 15);
-    assert_gap(builder().try_open_sim_restoring::<Error>(&disk, |_| panic!()), 4, 15);
+    fill(&builder().disk(&disk).open().unwrap(), Some(3), 16);
+    assert_gap(builder().disk(&disk).open_restoring(|_| panic!()), 4, 15);
+    assert_gap(builder().disk(&disk).try_open_restoring::<Error>(|_| panic!()), 4, 15);
 }

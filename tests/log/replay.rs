@@ -286,7 +286,7 @@ fn opening_and_reading_take_each_byte_of_a_segment_once_each() {
     for (bytes, batches) in [(30_000_usize, 100_u8), (700_000, 12), (3_500_000, 3)] {
         let builder = || Log::builder("sim").batch_bytes(4 << 20).segment_bytes(6 << 20);
         let disk = SimDisk::new(1);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         for n in 0..batches {
             let mut batch = Batch::new();
             for _ in 0..100 {
@@ -298,7 +298,7 @@ fn opening_and_reading_take_each_byte_of_a_segment_once_each() {
         let disk = disk.fork();
         let names: Vec<_> =
             disk.names().into_iter().filter(|name| name.ends_with(".seg")).collect();
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         let read = || names.iter().map(|name| disk.bytes_read(name)).sum::<u64>();
         let segments: Vec<_> = names.iter().map(|name| disk.content(name).unwrap().len()).collect();
         let total = segments.iter().sum::<usize>() as u64;

@@ -338,7 +338,7 @@ fn the_option_needs_a_byte_limit() {
 #[test]
 fn a_simulated_log_refuses_appends_until_retention_is_applied() {
     let disk = ringwal::SimDisk::new(1);
-    let log = builder(Path::new("sim")).open_sim(&disk).unwrap();
+    let log = builder(Path::new("sim")).disk(&disk).open().unwrap();
     let append_many = || (0..TOO_MANY).try_for_each(|_| log.append(RECORD).map(drop));
     assert_full(append_many(), "call apply_retention");
     log.checkpoint(log.durable_seq(), "").unwrap();

@@ -77,7 +77,7 @@ impl World {
             }
         };
         let builder = builder.batch_bytes(SEGMENT_BYTES as usize).shard(rng.pick(&[0, 3]).into());
-        let log = builder.clone().open_sim(&disk).unwrap();
+        let log = builder.clone().disk(&disk).open().unwrap();
         let models = [(); 3].map(|()| Model { stored: vec![None], ..Model::default() });
         let (ids, last, next_id) = (BTreeMap::new(), 0, 0);
         World {
@@ -105,7 +105,7 @@ impl World {
     fn consumers(&self, is_in_process: bool) -> Consumers {
         match is_in_process {
             true => self.log.consumers(),
-            false => self.builder.clone().consumers_sim(&self.disk),
+            false => self.builder.clone().disk(&self.disk).consumers(),
         }
     }
 
@@ -159,7 +159,7 @@ impl World {
         self.disk = self.disk.crash();
         self.disk.heal();
         self.models.iter_mut().for_each(|model| model.open = None);
-        self.log = self.builder.clone().open_sim(&self.disk).unwrap();
+        self.log = self.builder.clone().disk(&self.disk).open().unwrap();
         // An interrupted append, cut or restart may have taken effect.
         let last = self.log.durable_seq().get();
         if last < self.last {
@@ -394,7 +394,7 @@ impl World {
     fn commit_and_die(&mut self, who: usize) -> Result<()> {
         let [Some(_)] = self.models[who].stored[..] else { return Ok(()) };
         let fork = self.disk.fork();
-        let Ok(mut consumer) = self.builder.clone().consumers_sim(&fork).open(NAMES[who]) else {
+        let Ok(mut consumer) = self.builder.clone().disk(&fork).consumers().open(NAMES[who]) else {
             return Ok(());
         };
         let records = std::iter::from_fn(|| consumer.next_timeout(Duration::ZERO).unwrap());
@@ -452,11 +452,11 @@ fn consumers_get_every_record_or_an_error_that_says_what_they_missed() {
 #[test]
 fn a_consumer_continues_after_cuts_that_kept_its_records_and_were_forgotten() {
     let (builder, disk) = (Log::builder("sim"), SimDisk::new(1));
-    let log = builder.clone().open_sim(&disk).unwrap();
+    let log = builder.clone().disk(&disk).open().unwrap();
     let read = log.append("read").unwrap();
     log.rotate().unwrap();
     log.append("cut").unwrap();
-    let mut consumer = builder.consumers_sim(&disk).open("a").unwrap();
+    let mut consumer = builder.disk(&disk).consumers().open("a").unwrap();
     let record = consumer.next_timeout(Duration::ZERO).unwrap().unwrap();
     consumer.commit(record.position()).unwrap();
     log.truncate_after(read).unwrap();

@@ -23,7 +23,7 @@ pub(crate) fn hosts<const N: usize>() -> [Host; N] {
 
 impl Host {
     fn open(&self) -> Log {
-        builder().open_sim(&self.disk).unwrap()
+        builder().disk(&self.disk).open().unwrap()
     }
 
     /// Opens the log, and appends each record in a batch and a segment of its own.
@@ -36,12 +36,12 @@ impl Host {
     }
 
     fn consumers(&self) -> Consumers {
-        builder().consumers_sim(&self.disk)
+        builder().disk(&self.disk).consumers()
     }
 
     pub(crate) fn follow_log(&self, leader: Consumers) -> Result<Progress> {
-        let mut follower = Follower::new(builder().replica_sim(&self.disk)?, self.name)?;
-        let mut session = WalShipper::new(leader).session_sim();
+        let mut follower = Follower::new(builder().disk(&self.disk).replica()?, self.name)?;
+        let mut session = WalShipper::new(leader).stepped_session();
         follower.catch_up(Wire::perfect(|request| session.reply(request)))
     }
 
@@ -51,15 +51,15 @@ impl Host {
     }
 
     fn rewind(&self, seq: u64) -> Result<()> {
-        builder().replica_sim(&self.disk)?.rewind(Seq::new(seq))
+        builder().disk(&self.disk).replica()?.rewind(Seq::new(seq))
     }
 
     pub(crate) fn promote(&self) {
-        builder().replica_sim(&self.disk).unwrap().promote(u64::MAX).unwrap();
+        builder().disk(&self.disk).replica().unwrap().promote(u64::MAX).unwrap();
     }
 
     fn demote(&self) {
-        builder().demote_sim(&self.disk).unwrap();
+        builder().disk(&self.disk).demote().unwrap();
     }
 
     fn take_over_from(&self, old: &Host) {
@@ -176,7 +176,7 @@ fn a_follower_does_not_wait_for_a_replica_that_has_other_records() {
 #[test]
 fn a_log_without_a_kind_is_followed_and_rewound_after_it_has_freed_records() {
     let [db1, db2] = hosts();
-    let log = builder().kind(None).open_sim(&db1.disk).unwrap();
+    let log = builder().kind(None).disk(&db1.disk).open().unwrap();
     log.append("old").and_then(|_| log.rotate()).unwrap();
     (0..5).for_each(|_| _ = log.append("new").unwrap());
     log.truncate_before(Seq::new(2)).unwrap();
@@ -189,10 +189,10 @@ fn a_log_without_a_kind_is_followed_and_rewound_after_it_has_freed_records() {
 #[test]
 fn a_follower_repeats_a_cut_of_a_log_that_was_restored_without_a_kind() {
     let [db1, db2] = hosts();
-    let mut rebuild = builder().kind(None).rebuild_sim(Seq::new(10), &db1.disk).unwrap();
+    let mut rebuild = builder().kind(None).disk(&db1.disk).rebuild(Seq::new(10)).unwrap();
     rebuild.push(1, ["ten", "eleven", "twelve"]).unwrap();
     rebuild.finish().unwrap();
-    let log = builder().kind(None).open_sim(&db1.disk).unwrap();
+    let log = builder().kind(None).disk(&db1.disk).open().unwrap();
     db2.follow(&db1).unwrap();
     log.truncate_after(Seq::new(11)).unwrap();
     assert_eq!(db2.follow(&db1).unwrap(), 11);
@@ -224,7 +224,7 @@ fn a_rewind_ends_at_a_whole_batch_or_where_the_leader_was_cut() {
 #[test]
 fn a_rewind_does_not_leave_half_of_a_transfer() {
     let [db1, db2] = hosts();
-    let store = DataWal::builder("sim").open_sim(&db1.disk).unwrap();
+    let store = DataWal::builder("sim").disk(&db1.disk).open().unwrap();
     for (alice, bob) in [("100", "0"), ("0", "100")] {
         let mut batch = WriteBatch::new();
         batch.put("alice", alice).unwrap().put("bob", bob).unwrap();
@@ -234,7 +234,7 @@ fn a_rewind_does_not_leave_half_of_a_transfer() {
     let Err(Error::OutOfRange { max, .. }) = db2.rewind(3) else { panic!("a batch is split") };
     db2.rewind(max.get()).unwrap();
     db2.promote();
-    let store = DataWal::builder("sim").open_sim(&db2.disk).unwrap();
+    let store = DataWal::builder("sim").disk(&db2.disk).open().unwrap();
     let accounts = ["alice", "bob"].map(|key| store.get(key).unwrap().unwrap());
     assert_eq!(accounts, [&b"100"[..], b"0"]);
 }
@@ -243,8 +243,8 @@ fn a_rewind_does_not_leave_half_of_a_transfer() {
 fn restored(source: &Host) -> Host {
     let (log, disk) = (source.consumers(), SimDisk::new(9));
     let first_seq = Seq::new(source.point().0);
-    let mut rebuild = builder().rebuild_sim(first_seq, &disk).unwrap();
-    let mut tail = builder().tail_sim(&source.disk, first_seq).unwrap();
+    let mut rebuild = builder().disk(&disk).rebuild(first_seq).unwrap();
+    let mut tail = builder().disk(&source.disk).tail(first_seq).unwrap();
     while let Some(record) = tail.next_timeout(std::time::Duration::ZERO).unwrap() {
         rebuild.push(record.time_nanos(), [record.data()]).unwrap();
     }
@@ -255,7 +255,7 @@ fn restored(source: &Host) -> Host {
 
 fn backed_up(source: &Host) -> Host {
     let disk = SimDisk::new(9);
-    builder().backup_sim(&source.disk, &disk).unwrap();
+    builder().disk(&source.disk).backup_to_disk(&disk).unwrap();
     Host { disk, ..*source }
 }
 

@@ -16,7 +16,7 @@ fn fill(disk: &SimDisk) {
 }
 
 fn open(disk: &SimDisk) -> Result<Log> {
-    Log::builder("sim").segment_bytes(8192).open_sim(disk)
+    Log::builder("sim").segment_bytes(8192).disk(disk).open()
 }
 
 /// A closed log with 12 records in 6 segments, and a consumer.
@@ -113,7 +113,7 @@ fn a_linked_log_opens_and_truncates_after_a_fault_at_any_call() {
 #[test]
 fn a_full_log_changes_roles_after_a_fault_at_any_call() {
     let change_roles = |disk: &SimDisk| {
-        Log::builder("sim").demote_sim(disk)?.promote(u64::MAX)?;
+        Log::builder("sim").disk(disk).demote()?.promote(u64::MAX)?;
         open(disk)
     };
     sweep(full_log, change_roles, |log| assert_eq!(seqs(&log), Vec::from_iter(1..=12)));
@@ -134,7 +134,7 @@ fn records_get_no_segment_until_the_ballast_is_complete() {
 
 #[test]
 fn a_full_store_can_be_emptied_after_a_fault_at_any_call() {
-    let open = |disk: &SimDisk| DataWal::builder("sim").segment_bytes(32 << 10).open_sim(disk);
+    let open = |disk: &SimDisk| DataWal::builder("sim").segment_bytes(32 << 10).disk(disk).open();
     let full = SimDisk::copying_on_write(1);
     full.set_capacity(Some(640 << 10));
     let store = open(&full).unwrap();
@@ -171,7 +171,7 @@ fn unsynced_puts_share_blocks_only_without_emergency_segments() {
         let builder = DataWal::builder("sim")
             .durability(Durability::Written)
             .reserve_segments(reserve_segments);
-        let store = builder.open_sim(&disk).unwrap();
+        let store = builder.disk(&disk).open().unwrap();
         (0..100_u8).for_each(|key| store.put([key], "value").unwrap());
         store.metrics().written_bytes
     };

@@ -42,7 +42,7 @@ fn append(log: &Log, count: u64) {
 fn with_syncs(unit: usize, counts: &[u64]) -> (SimDisk, Log) {
     let disk = SimDisk::new(1);
     disk.set_unit(unit as u64);
-    let log = dense().open_sim(&disk).unwrap();
+    let log = dense().disk(&disk).open().unwrap();
     for &count in counts {
         append(&log, count);
         log.flush().unwrap();
@@ -57,7 +57,7 @@ fn assert_intact(log: &Log) {
 }
 
 fn version(disk: &SimDisk) -> u8 {
-    padded().verify_sim(disk).unwrap().format_version.unwrap()
+    padded().disk(disk).verify().unwrap().format_version.unwrap()
 }
 
 /// Walks a segment as a program of an earlier release does, with `read_bytes` for each call.
@@ -87,7 +87,7 @@ fn batches_share_a_block_until_a_sync_and_decode_finds_them_all() {
         let offsets = vec![0, FRAME, unit, 2 * unit, 2 * unit + FRAME];
         assert_eq!(walk(&disk, usize::MAX), (offsets, BatchError::Blank));
         assert_eq!(walk(&disk, FRAME), (vec![0, FRAME], BatchError::Magic));
-        assert_eq!(padded().verify_sim(&disk).unwrap().verdict, Verdict::Clean);
+        assert_eq!(padded().disk(&disk).verify().unwrap().verdict, Verdict::Clean);
         assert_eq!(log.metrics().written_bytes, 3 * unit as u64);
         assert_eq!(log.metrics().padding_bytes, 3 * unit as u64 - 5 * 172);
         for seq in [2, 3, 5, 4, 1] {
@@ -104,7 +104,9 @@ fn a_lost_write_that_looks_like_a_gap_is_damage() {
         disk.damage(SEGMENT, FRAME as u64, &[byte; FRAME]);
         let (offsets, error) = walk(&disk, usize::MAX);
         assert!(offsets == [0] && (byte == 0 || error == BatchError::Magic));
-        let Err(Error::Corrupt(found)) = dense().open_sim(&disk.kill()) else { panic!("it opens") };
+        let Err(Error::Corrupt(found)) = dense().disk(&disk.kill()).open() else {
+            panic!("it opens")
+        };
         assert_eq!(found.first_seq.get(), 2);
     }
 }
@@ -114,7 +116,7 @@ fn a_gap_may_hold_anything_even_the_next_record_number_of_another_file() {
     let (disk, _log) = with_syncs(4096, &[1, 1]);
     let (other, _other_log) = with_syncs(4096, &[2]);
     disk.damage(SEGMENT, 1024, &other.content(SEGMENT).unwrap()[FRAME..][..HEADER_SIZE]);
-    let log = dense().open_sim(&disk.kill()).unwrap();
+    let log = dense().disk(&disk.kill()).open().unwrap();
     assert_eq!(log.durable_seq().get(), 2);
     assert_intact(&log);
 }
@@ -123,7 +125,7 @@ fn a_gap_may_hold_anything_even_the_next_record_number_of_another_file() {
 fn salvage_repairs_the_header_after_a_gap() {
     let (disk, _log) = with_syncs(4096, &[2, 2, 2]);
     disk.damage(SEGMENT, 4096 + 8, &[2]);
-    let found = padded().salvage_sim(&disk).unwrap();
+    let found = padded().disk(&disk).salvage().unwrap();
     assert_eq!(found.recovery.corruption.as_ref().unwrap().offset, 4096);
     assert_eq!((found.records(), found.records_lost()), (6, 0));
 }
@@ -133,7 +135,7 @@ fn salvage_repairs_the_header_after_a_gap() {
 fn no_block_changes_once_it_has_a_durable_record() {
     seeds::assert_each_seed(30, |seed| {
         let (mut rng, disk) = (Rng::new(seed), SimDisk::new(seed));
-        let log = dense().open_sim(&disk).unwrap();
+        let log = dense().disk(&disk).open().unwrap();
         let mut frozen = Vec::new();
         for seq in 1..=60 {
             let level = if rng.percent(15) { Synced } else { Written };
@@ -159,7 +161,7 @@ fn a_full_disk_refuses_before_anything_is_written_and_honours_a_permit() {
     seeds::assert_each_seed(20, |seed| {
         let (mut rng, disk) = (Rng::new(seed), SimDisk::new(seed));
         let builder = dense().segment_bytes(16_384).spare_segments(0).batch_records(1);
-        let log = builder.clone().open_sim(&disk).unwrap();
+        let log = builder.clone().disk(&disk).open().unwrap();
         append(&log, 1);
         let permit = if seed % 2 == 0 { Some(block_on(log.reserve(100)).unwrap()) } else { None };
         disk.set_capacity(Some(disk.used_bytes()));
@@ -171,7 +173,7 @@ fn a_full_disk_refuses_before_anything_is_written_and_honours_a_permit() {
             last = permit.submit(record(last.get() + 1)).unwrap().seq();
         }
         log.close().unwrap();
-        let log = builder.open_sim(&disk.crash()).unwrap();
+        let log = builder.disk(&disk.crash()).open().unwrap();
         assert_eq!(log.durable_seq(), last);
         assert_intact(&log);
     });
@@ -181,7 +183,7 @@ fn a_full_disk_refuses_before_anything_is_written_and_honours_a_permit() {
 fn the_state_has_its_new_version_exactly_while_a_segment_may_be_dense() {
     let disk = SimDisk::new(1);
     let live = |builder: Builder| {
-        let log = builder.open_sim(&disk).unwrap();
+        let log = builder.disk(&disk).open().unwrap();
         append(&log, 3);
         log.flush().unwrap();
         assert_intact(&log);
@@ -195,15 +197,15 @@ fn the_state_has_its_new_version_exactly_while_a_segment_may_be_dense() {
     assert_eq!(live(padded().fast_open(true)), 5);
     disk.remove("state").unwrap();
     assert_eq!(live(padded().recovery(RecoveryPolicy::TolerateTail)), 5);
-    padded().open_sim(&disk).unwrap().truncate_before(Seq::new(10)).unwrap();
-    drop(padded().open_sim(&disk).unwrap());
+    padded().disk(&disk).open().unwrap().truncate_before(Seq::new(10)).unwrap();
+    drop(padded().disk(&disk).open().unwrap());
     let state = disk.content("state").unwrap();
     assert_eq!([state[4], state[65_536 + 4]], [2, 2]);
 }
 
 fn replica_of(log: &Log, disk: &SimDisk) -> (Feed, Replica) {
     let feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
-    let mut replica = padded().replica_sim(disk).unwrap();
+    let mut replica = padded().disk(disk).replica().unwrap();
     replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
     (feed, replica)
 }
@@ -222,7 +224,7 @@ fn copy(feed: &mut Feed, replica: &mut Replica) -> ringwal::Result<Seq> {
 #[test]
 fn a_replica_has_the_layout_of_its_leader() {
     for (builder, expected) in [(padded(), 2), (dense(), 5)] {
-        let (log, disk) = (builder.open_sim(&SimDisk::new(1)).unwrap(), SimDisk::new(2));
+        let (log, disk) = (builder.disk(&SimDisk::new(1)).open().unwrap(), SimDisk::new(2));
         let (mut feed, mut replica) = replica_of(&log, &disk);
         for _ in 0..2 {
             append(&log, 3);
@@ -242,7 +244,7 @@ fn a_replica_has_the_layout_of_its_leader() {
 
 #[test]
 fn a_walk_of_a_replica_crosses_its_last_filler_and_takes_no_gap_for_the_end() {
-    let (log, disk) = (dense().open_sim(&SimDisk::new(1)).unwrap(), SimDisk::new(2));
+    let (log, disk) = (dense().disk(&SimDisk::new(1)).open().unwrap(), SimDisk::new(2));
     let (mut feed, mut replica) = replica_of(&log, &disk);
     for _ in 0..2 {
         append(&log, 3);
@@ -264,7 +266,7 @@ fn a_walk_of_a_replica_crosses_its_last_filler_and_takes_no_gap_for_the_end() {
 #[test]
 fn a_dense_replica_keeps_what_it_has_confirmed_at_any_power_cut() {
     for calls in support::rounds() {
-        let (log, disk) = (dense().open_sim(&SimDisk::new(1)).unwrap(), SimDisk::new(calls));
+        let (log, disk) = (dense().disk(&SimDisk::new(1)).open().unwrap(), SimDisk::new(calls));
         let (mut feed, mut replica) = replica_of(&log, &disk);
         disk.fail_at(calls, SimFault::PowerCut);
         let mut confirmed = Seq::NONE;
@@ -275,8 +277,8 @@ fn a_dense_replica_keeps_what_it_has_confirmed_at_any_power_cut() {
         }
         let disk = disk.crash();
         disk.heal();
-        padded().replica_sim(&disk).unwrap().promote(u64::MAX).unwrap();
-        let promoted = dense().open_sim(&disk).unwrap();
+        padded().disk(&disk).replica().unwrap().promote(u64::MAX).unwrap();
+        let promoted = dense().disk(&disk).open().unwrap();
         assert!(promoted.durable_seq() >= confirmed, "after {calls} calls");
         assert_intact(&promoted);
         if confirmed.get() == 12 {
@@ -294,7 +296,7 @@ fn a_memtable_and_its_tables_count_each_record_once_after_any_power_cut() {
         let (mut tables, mut flushed) = (BTreeMap::<u8, u64>::new(), Seq::NONE);
         for _ in 0..8 {
             let mut memtable = Vec::new();
-            let log = dense().segment_bytes(2048).open_sim_restoring(&disk, |step| {
+            let log = dense().segment_bytes(2048).disk(&disk).open_restoring(|step| {
                 if let Restore::Record(record) = step
                     && record.seq() > flushed
                 {
@@ -328,7 +330,7 @@ fn a_memtable_and_its_tables_count_each_record_once_after_any_power_cut() {
 fn no_strategy_turns_off_the_inline_writes_of_a_dense_log() {
     for strategy in ringwal::Strategy::ALL {
         let builder = Log::builder("sim").durability(Written).strategy(Some(strategy));
-        let log = builder.segment_bytes(65_536).open_sim(&SimDisk::new(1)).unwrap();
+        let log = builder.segment_bytes(65_536).disk(&SimDisk::new(1)).open().unwrap();
         log.append("installs the segment").unwrap();
         support::repeat_while(|| log.step());
         log.append("inline").unwrap();

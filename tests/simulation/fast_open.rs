@@ -34,20 +34,21 @@ fn a_fast_open_finds_the_same_log_as_a_full_one() {
     for seed in 0..60 {
         let (mut disk, mut rng) = (SimDisk::new(seed), Rng::new(seed));
         for _ in 0..6 {
-            let full = builder().open_sim(&disk.fork()).unwrap();
+            let full = builder().disk(&disk.fork()).open().unwrap();
             let (expected, found) = (records(&full), full.recovery());
             let mut replayed = Vec::new();
-            let restored = builder().fast_open(true).try_open_sim_restoring(&disk.fork(), |step| {
-                if let Restore::Record(record) = step {
-                    replayed.push(record.seq());
-                }
-                Ok::<_, Error>(())
-            });
+            let restored =
+                builder().fast_open(true).disk(&disk.fork()).try_open_restoring(|step| {
+                    if let Restore::Record(record) = step {
+                        replayed.push(record.seq());
+                    }
+                    Ok::<_, Error>(())
+                });
             let covered = restored.unwrap().last_checkpoint().map(|last| last.seq);
             let after = expected.iter().map(Record::seq).filter(|seq| Some(*seq) > covered);
             assert!(after.eq(replayed), "seed {seed}");
 
-            let log = builder().fast_open(true).open_sim(&disk).unwrap();
+            let log = builder().fast_open(true).disk(&disk).open().unwrap();
             let fast = log.recovery();
             for name in disk.names().iter().filter(|name| name.ends_with(".seg")) {
                 let is_skipped =

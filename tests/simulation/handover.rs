@@ -24,16 +24,16 @@ fn builder() -> Builder {
 }
 
 fn consumers(disk: &SimDisk) -> Consumers {
-    builder().consumers_sim(disk)
+    builder().disk(disk).consumers()
 }
 
 fn replica(disk: &SimDisk) -> Replica {
-    builder().replica_sim(disk).unwrap()
+    builder().disk(disk).replica().unwrap()
 }
 
 /// Appends records, in a segment of their own.
 fn append(disk: &SimDisk, count: u64) {
-    let log = builder().open_sim(disk).unwrap();
+    let log = builder().disk(disk).open().unwrap();
     for _ in 0..count {
         log.append("order").unwrap();
     }
@@ -41,8 +41,8 @@ fn append(disk: &SimDisk, count: u64) {
 }
 
 fn follow(disk: &SimDisk, name: &str, leader: &SimDisk) -> Result<()> {
-    let mut session = WalShipper::new(consumers(leader)).session_sim();
-    let mut follower = Follower::new(builder().replica_sim(disk)?, name)?;
+    let mut session = WalShipper::new(consumers(leader)).stepped_session();
+    let mut follower = Follower::new(builder().disk(disk).replica()?, name)?;
     follower.catch_up(Wire::perfect(|request| session.reply(request))).map(drop)
 }
 
@@ -76,14 +76,14 @@ fn pair(disk: fn(u64) -> SimDisk) -> (SimDisk, SimDisk) {
 
 fn backup_of(disk: &SimDisk) -> SimDisk {
     let backup = SimDisk::new(3);
-    builder().backup_sim(disk, &backup).unwrap();
+    builder().disk(disk).backup_to_disk(&backup).unwrap();
     backup
 }
 
 /// The log that results when `backup` replaces the one on `disk`.
 fn restored(disk: &SimDisk, backup: &SimDisk) -> SimDisk {
     let new = backup.fork();
-    builder().replace_sim(disk, &new).unwrap();
+    builder().disk(disk).replace_by_disk(&new).unwrap();
     new
 }
 
@@ -175,7 +175,7 @@ fn a_promotion_that_is_interrupted_or_lacks_space_uses_the_same_cursors() {
     consume(&standby, NAME, 9, 0);
     consume(&standby, "audit", 1, 1);
     let check = |disk: &SimDisk| {
-        match builder().replica_sim(disk) {
+        match builder().disk(disk).replica() {
             Err(Error::Replication(ReplicationError::NotReplica { .. })) => {}
             replica => assert_eq!(replica.unwrap().promote(u64::MAX).unwrap().get(), 8),
         }
@@ -183,7 +183,8 @@ fn a_promotion_that_is_interrupted_or_lacks_space_uses_the_same_cursors() {
         let seqs: Vec<_> = listed.iter().map(|it| it.committed.unwrap().seq().get()).collect();
         assert_eq!(seqs, [1, 4, 3]);
     };
-    let promote = |disk: &SimDisk| drop(builder().replica_sim(disk).and_then(|it| it.promote(0)));
+    let promote =
+        |disk: &SimDisk| drop(builder().disk(disk).replica().and_then(|it| it.promote(0)));
     at_each_power_cut(&standby, promote, check);
     standby.set_capacity(Some(0));
     check(&standby);
@@ -240,7 +241,7 @@ fn consumers_and_followers_of_the_same_names_survive_repeated_switchovers() {
         consumers(&standby).open_with(NAME, ConsumerOptions::new().start(TailFrom::END)).unwrap();
         follow(&standby, names[0], &leader).unwrap();
         replica(&standby).promote(u64::MAX).unwrap();
-        builder().demote_sim(&leader).unwrap();
+        builder().disk(&leader).demote().unwrap();
         (leader, standby, names) = (standby, leader, [names[1], names[0]]);
         assert_eq!(consume(&leader, NAME, 1, 1).committed().seq().get(), next);
         append(&leader, 1);
@@ -250,9 +251,9 @@ fn consumers_and_followers_of_the_same_names_survive_repeated_switchovers() {
 #[test]
 fn a_repeated_demotion_keeps_the_cursor_that_the_first_gave_up() {
     let (leader, _) = pair(SimDisk::new);
-    builder().demote_sim(&leader).unwrap();
+    builder().disk(&leader).demote().unwrap();
     consume(&leader, NAME, 9, 0);
-    builder().demote_sim(&leader).unwrap().promote(u64::MAX).unwrap();
+    builder().disk(&leader).demote().unwrap().promote(u64::MAX).unwrap();
     assert_eq!(next_of(&leader, NAME).unwrap(), 5);
 }
 
@@ -263,8 +264,8 @@ fn a_standby_keeps_its_name_when_a_switchover_is_undone() {
     append(&first, 1);
     follow(&second, "db2", &first.fork()).unwrap();
     replica(&second).promote(u64::MAX).unwrap();
-    builder().demote_sim(&first).unwrap().promote(u64::MAX).unwrap();
-    builder().demote_sim(&second).unwrap().rewind(Seq::new(9)).unwrap();
+    builder().disk(&first).demote().unwrap().promote(u64::MAX).unwrap();
+    builder().disk(&second).demote().unwrap().rewind(Seq::new(9)).unwrap();
     follow(&second, "db2", &first).unwrap();
 }
 
@@ -286,7 +287,7 @@ fn a_cursor_that_the_replica_never_got_is_damaged_after_a_change_of_roles() {
 
     leader.remove(FILE).unwrap();
     follow(&roomy, "db2", &leader).unwrap();
-    builder().demote_sim(&leader).unwrap();
+    builder().disk(&leader).demote().unwrap();
     for disk in [full, roomy, leader] {
         replica(&disk).promote(u64::MAX).unwrap();
         assert!(is_damaged(&disk));
@@ -304,7 +305,7 @@ fn a_vanished_cursor_holds_its_records_but_a_follower_replaces_its_own() {
         disk.remove(FILE).unwrap();
         assert!(is_damaged(disk));
     }
-    let log = builder().open_sim(&inherited).unwrap();
+    let log = builder().disk(&inherited).open().unwrap();
     assert_eq!(log.truncate_before(Seq::new(9)).unwrap().segments, 0);
     log.consumers().remove(NAME).unwrap();
     assert_eq!(log.truncate_before(Seq::new(9)).unwrap().segments, 1);
@@ -322,7 +323,7 @@ fn no_interruption_and_no_earlier_release_makes_a_cursor_look_vanished() {
     at_each_power_cut(&disk, |disk| drop(consumers(disk).remove(NAME)), opens);
     at_each_power_cut(
         &disk,
-        |disk| drop(builder().demote_sim(disk)),
+        |disk| drop(builder().disk(disk).demote()),
         |disk| match next_of(disk, NAME) {
             Err(Error::Consumer(ConsumerError::OnLeader { .. })) => {}
             next => assert_eq!(next.unwrap(), 1),
@@ -362,13 +363,13 @@ fn a_demotion_changes_nothing_while_an_application_has_a_consumer_open() {
         let (leader, _) = pair(SimDisk::new);
         let _archiver = consumers(&leader).feed("archive", ConsumerOptions::new(), None).unwrap();
         let running = open(&leader);
-        let error = builder().demote_sim(&leader).unwrap_err();
+        let error = builder().disk(&leader).demote().unwrap_err();
         let Error::Consumer(ConsumerError::InUse { name, .. }) = error else { panic!("{error}") };
         assert_eq!(name, running.name());
         assert!(!consumers(&leader).is_replica().unwrap());
         assert!(consumers(&leader).list_of_leader().unwrap().is_empty());
         drop(running);
-        builder().demote_sim(&leader).unwrap();
+        builder().disk(&leader).demote().unwrap();
         let staying = consumers(&leader).list().unwrap();
         assert!(staying.iter().map(|info| &info.name).eq(["archive"]));
     }

@@ -54,10 +54,10 @@ fn append(log: &Log) -> Result<Seq, Error> {
 fn a_log_with_large_segments_opens_whole_and_continues_on_a_full_disk() {
     let disk = load("log");
     assert!(large_files(&disk, "spare") >= 2);
-    let first_seq = builder().verify_sim(&disk).unwrap().first_seq;
+    let first_seq = builder().disk(&disk).verify().unwrap().first_seq;
     assert!(first_seq <= Seq::new(20));
     fill(&disk);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     assert_whole(&log, first_seq, LAST_SEQ);
     log.consumers().remove("replica").unwrap();
     for _ in 0..20 {
@@ -71,11 +71,11 @@ fn a_log_with_large_segments_opens_whole_and_continues_on_a_full_disk() {
 #[test]
 fn a_replica_with_large_segments_is_promoted_whole_on_a_full_disk() {
     let disk = load("replica");
-    let first_seq = builder().verify_sim(&disk).unwrap().first_seq;
+    let first_seq = builder().disk(&disk).verify().unwrap().first_seq;
     assert!(first_seq <= Seq::new(20));
     fill(&disk);
-    builder().replica_sim(&disk).unwrap().promote(u64::MAX).unwrap();
-    assert_whole(&builder().open_sim(&disk).unwrap(), first_seq, LAST_SEQ);
+    builder().disk(&disk).replica().unwrap().promote(u64::MAX).unwrap();
+    assert_whole(&builder().disk(&disk).open().unwrap(), first_seq, LAST_SEQ);
 }
 
 #[test]
@@ -85,11 +85,12 @@ fn a_log_and_its_replica_return_to_the_usual_size() {
         return;
     }
     let disks = [load("log"), load("replica")];
-    let log = builder().open_sim(&disks[0]).unwrap();
-    let mut follower = Follower::new(builder().replica_sim(&disks[1]).unwrap(), "replica").unwrap();
+    let log = builder().disk(&disks[0]).open().unwrap();
+    let mut follower =
+        Follower::new(builder().disk(&disks[1]).replica().unwrap(), "replica").unwrap();
     for _ in 0..20 {
         append(&log).unwrap();
-        let mut session = WalShipper::new(log.consumers()).session_sim();
+        let mut session = WalShipper::new(log.consumers()).stepped_session();
         follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
         log.truncate_before(Seq::new(log.durable_seq().get() - 3)).unwrap();
     }
@@ -97,7 +98,7 @@ fn a_log_and_its_replica_return_to_the_usual_size() {
         assert_eq!(large_files(disk, "wal") + large_files(disk, "spare"), 0);
     }
     follower.into_replica().promote(u64::MAX).unwrap();
-    let promoted = builder().open_sim(&disks[1]).unwrap();
+    let promoted = builder().disk(&disks[1]).open().unwrap();
     assert!(promoted.first_seq() <= log.first_seq());
     assert_whole(&promoted, promoted.first_seq(), LAST_SEQ + 20);
 }

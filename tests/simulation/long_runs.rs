@@ -10,7 +10,7 @@ const SHORT_RUN_BYTES: u64 = 256 << 10;
 /// Opens the log, and leaves its first segment, which is filled in advance.
 fn open(disk: &SimDisk) -> Log {
     let builder = Log::builder("sim").always_long_runs().batch_bytes(1 << 20);
-    let log = builder.segment_bytes(2 << 20).open_sim(disk).unwrap();
+    let log = builder.segment_bytes(2 << 20).disk(disk).open().unwrap();
     append_alone(&log);
     log.rotate().unwrap();
     log

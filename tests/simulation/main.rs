@@ -1,8 +1,7 @@
 //! Every kind of log on a simulated disk, with power cuts and I/O faults, checked against models.
 //!
 //! These features are tested only on real file systems: the detection of deleted or replaced files,
-//! the protection of segments that readers have open, the wake-up of tails, the lock file's
-//! content, and forks.
+//! the protection of segments that readers have open, the lock file's content, and forks.
 //!
 //! In `ci/test.sh`, the slowest tests of I/O faults inject each fault at every fourth call. The
 //! gate sets `RINGWAL_SIM_EVERY_CALL=1`, which injects each fault at every call.
@@ -29,6 +28,7 @@ mod ranges;
 mod recycling_replica;
 mod repair;
 mod returned;
+mod running;
 mod seeds;
 mod shipping;
 mod shown;

@@ -34,7 +34,7 @@ fn append_and_cut(log: &Log, before_cut: impl FnOnce()) -> Result<()> {
 
 fn with_cuts(cuts: usize, level: Durability) -> SimDisk {
     let disk = SimDisk::new(1);
-    let log = builder().durability(level).open_sim(&disk).unwrap();
+    let log = builder().durability(level).disk(&disk).open().unwrap();
     (0..cuts).for_each(|_| append_and_cut(&log, || ()).unwrap());
     log.close().unwrap();
     disk
@@ -42,23 +42,23 @@ fn with_cuts(cuts: usize, level: Durability) -> SimDisk {
 
 /// Loses a segment in a copy of `disk`. Each way to read the log must miss exactly its record.
 fn assert_knows_the_oldest_cut(disk: &SimDisk) {
-    let records = builder().verify_sim(disk).unwrap().records;
+    let records = builder().disk(disk).verify().unwrap().records;
     let disk = disk.fork();
     disk.remove(LOST).unwrap();
-    let damage = builder().verify_sim(&disk).unwrap().corruption.unwrap();
+    let damage = builder().disk(&disk).verify().unwrap().corruption.unwrap();
     assert_eq!((damage.first_seq.get(), damage.last_seq.get()), (2, 2));
-    let backup = builder().backup_sim(&disk, &SimDisk::new(2));
+    let backup = builder().disk(&disk).backup_to_disk(&SimDisk::new(2));
     assert_matches!(backup, Err(Error::Corrupt(_)));
 
-    let mut tail = builder().tail_sim(&disk, TailFrom::First).unwrap();
+    let mut tail = builder().disk(&disk).tail(TailFrom::First).unwrap();
     assert_eq!(tail.next_timeout(Duration::ZERO).unwrap().unwrap().data(), b"kept");
     let second = tail.next_timeout(Duration::ZERO);
     assert!(!matches!(second, Ok(Some(_))), "{second:?}");
 
-    let salvage = builder().salvage_sim(&disk).unwrap();
+    let salvage = builder().disk(&disk).salvage().unwrap();
     assert_eq!((salvage.records(), salvage.records_lost()), (records - 1, 1));
     for is_fast in [false, true] {
-        let opened = builder().fast_open(is_fast).open_sim(&disk.fork());
+        let opened = builder().fast_open(is_fast).disk(&disk.fork()).open();
         assert_matches!(opened, Err(Error::Corrupt(_)));
     }
 }
@@ -70,9 +70,9 @@ fn a_log_and_its_backup_know_every_cut() {
         let disk = with_cuts(CUTS_MAX + 2, level);
         assert_knows_the_oldest_cut(&disk);
         let backup = SimDisk::new(2);
-        builder().backup_sim(&disk, &backup).unwrap();
+        builder().disk(&disk).backup_to_disk(&backup).unwrap();
         assert_knows_the_oldest_cut(&backup.crash());
-        builder().fast_open(true).open_sim(&disk).unwrap().close().unwrap();
+        builder().fast_open(true).disk(&disk).open().unwrap().close().unwrap();
         assert_knows_the_oldest_cut(&disk);
     }
 }
@@ -80,10 +80,10 @@ fn a_log_and_its_backup_know_every_cut() {
 #[test]
 fn a_replica_knows_every_cut_that_it_has_repeated() {
     let (leader, standby) = (SimDisk::new(1), SimDisk::new(2));
-    let log = builder().open_sim(&leader).unwrap();
-    let mut follower = Follower::new(builder().replica_sim(&standby).unwrap(), "db2").unwrap();
+    let log = builder().disk(&leader).open().unwrap();
+    let mut follower = Follower::new(builder().disk(&standby).replica().unwrap(), "db2").unwrap();
     let mut follow = || {
-        let mut session = WalShipper::new(log.consumers()).session_sim();
+        let mut session = WalShipper::new(log.consumers()).stepped_session();
         follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
     };
     for _ in 0..CUTS_MAX + 2 {
@@ -92,7 +92,7 @@ fn a_replica_knows_every_cut_that_it_has_repeated() {
     follow();
     drop(follower);
     assert!(standby.names().iter().any(|name| name == FILE));
-    builder().replica_sim(&standby).unwrap().promote(u64::MAX).unwrap();
+    builder().disk(&standby).replica().unwrap().promote(u64::MAX).unwrap();
     assert_knows_the_oldest_cut(&standby);
 }
 
@@ -103,13 +103,13 @@ fn no_fault_during_a_cut_makes_the_log_forget_an_older_one() {
         for fault in [SimFault::PowerCut, SimFault::Errno(libc::ENOSPC)] {
             for call in support::rounds() {
                 let disk = before.fork();
-                let log = builder().open_sim(&disk).unwrap();
+                let log = builder().disk(&disk).open().unwrap();
                 let _outcome = append_and_cut(&log, || disk.fail_at(call, fault));
                 let is_done = disk.struck().is_empty();
                 let disk = disk.crash();
                 disk.heal();
                 disk.remove(LOST).unwrap();
-                let damage = builder().verify_sim(&disk).unwrap().corruption;
+                let damage = builder().disk(&disk).verify().unwrap().corruption;
                 assert_eq!(damage.map(|it| it.first_seq.get()), Some(2), "call {call}");
                 if is_done {
                     break;
@@ -127,8 +127,8 @@ fn an_open_restores_the_older_cuts_if_their_file_is_lost_or_damaged() {
     for fault in faults {
         let disk = intact.fork();
         fault(&disk);
-        assert_eq!(builder().verify_sim(&disk).unwrap().corruption, None);
-        builder().open_sim(&disk).unwrap().close().unwrap();
+        assert_eq!(builder().disk(&disk).verify().unwrap().corruption, None);
+        builder().disk(&disk).open().unwrap().close().unwrap();
         assert_eq!(disk.content(FILE), intact.content(FILE));
         assert_knows_the_oldest_cut(&disk);
     }
@@ -143,17 +143,17 @@ fn an_open_restores_the_older_cuts_if_their_file_is_lost_or_damaged() {
 fn a_lower_cut_undoes_the_older_ones_above_it() {
     for kept in [1, 5] {
         let disk = with_cuts(CUTS_MAX + 10, Synced);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         log.truncate_after(Seq::new(kept)).unwrap();
         (0..20).for_each(|_| _ = log.append("later").unwrap());
         (0..CUTS_MAX).for_each(|_| append_and_cut(&log, || ()).unwrap());
         let expected = contents(&log);
         log.close().unwrap();
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         assert_eq!(contents(&log), expected);
 
         log.truncate_before(log.durable_seq()).and(log.close()).unwrap();
-        builder().open_sim(&disk).unwrap().close().unwrap();
+        builder().disk(&disk).open().unwrap().close().unwrap();
         assert_eq!(disk.content(FILE), None);
     }
 }

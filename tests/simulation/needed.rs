@@ -11,7 +11,7 @@ fn builder() -> Builder {
 /// Nine records in three segments, a checkpoint at the seventh, and a consumer at record `next`.
 fn log_with_consumer(next: u64) -> SimDisk {
     let disk = SimDisk::new(1);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     for _ in 0..3 {
         (0..3).for_each(|_| _ = log.append("order").unwrap());
         log.rotate().unwrap();
@@ -23,7 +23,7 @@ fn log_with_consumer(next: u64) -> SimDisk {
 
 fn salvage_without_records_4_to_6(disk: &SimDisk) -> Salvage {
     disk.damage("wal-00000000000000000004.seg", 0, &vec![0; 16 << 10]);
-    builder().salvage_sim(disk).unwrap()
+    builder().disk(disk).salvage().unwrap()
 }
 
 fn seqs(ranges: &[LostRecords]) -> Vec<u64> {
@@ -48,8 +48,8 @@ fn only_the_covered_records_that_no_consumer_needs_are_no_loss() {
 #[test]
 fn in_a_replica_the_consumers_of_its_leader_count() {
     let (leader, standby) = (log_with_consumer(5), SimDisk::new(2));
-    let mut session = WalShipper::new(builder().consumers_sim(&leader)).session_sim();
-    let mut follower = Follower::new(builder().replica_sim(&standby).unwrap(), "db2").unwrap();
+    let mut session = WalShipper::new(builder().disk(&leader).consumers()).stepped_session();
+    let mut follower = Follower::new(builder().disk(&standby).replica().unwrap(), "db2").unwrap();
     follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
     drop(follower);
     let found = salvage_without_records_4_to_6(&standby);

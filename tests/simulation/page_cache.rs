@@ -55,14 +55,14 @@ fn a_log_recovers_no_record_that_is_only_in_the_cache() {
             Ok(())
         };
         let check = |disk: &SimDisk| {
-            let log = builder().open_sim(disk).unwrap();
+            let log = builder().disk(disk).open().unwrap();
             let unverified = log.recovery().unverified_before;
             assert!(unverified <= Some(log.durable_seq()), "the last record was not read");
             log.at(Synced).append("later").unwrap();
             let records = contents(&log);
-            assert_eq!(contents(&builder().open_sim(&disk.crash()).unwrap()), records);
+            assert_eq!(contents(&builder().disk(&disk.crash()).open().unwrap()), records);
         };
-        after_each_fault(seed, |disk| builder().open_sim(disk).unwrap(), work, check);
+        after_each_fault(seed, |disk| builder().disk(disk).open().unwrap(), work, check);
     });
 }
 
@@ -70,7 +70,7 @@ fn a_log_recovers_no_record_that_is_only_in_the_cache() {
 fn a_recovery_leaves_no_lost_batch_in_the_cached_rest_of_a_block() {
     seeds::assert_each_seed(4 * SEEDS, |seed| {
         let disk = SimDisk::new(seed);
-        let log = builder().durability(Written).open_sim(&disk).unwrap();
+        let log = builder().durability(Written).disk(&disk).open().unwrap();
         log.append("on the disk").unwrap();
         let segment = disk.open("wal-00000000000000000001.seg", Access::Write).unwrap();
         // As the kernel's own writeback does, this stores a block that has not ended.
@@ -79,8 +79,8 @@ fn a_recovery_leaves_no_lost_batch_in_the_cached_rest_of_a_block() {
         disk.fail_from(0, EIO);
         segment.sync().unwrap_err();
         let disk = disk.kill();
-        let log = builder().open_sim(&disk).unwrap();
-        assert_eq!(builder().verify_sim(&disk).unwrap().last_seq, log.durable_seq());
+        let log = builder().disk(&disk).open().unwrap();
+        assert_eq!(builder().disk(&disk).verify().unwrap().last_seq, log.durable_seq());
     });
 }
 
@@ -90,13 +90,13 @@ fn an_open_that_cannot_read_its_last_segment_advises_a_new_mount() {
     let advised = std::cell::Cell::new(0);
     let prepare = |disk: &SimDisk| {
         for _ in 0..2 {
-            builder().open_sim(disk).unwrap().append("kept").unwrap();
+            builder().disk(disk).open().unwrap().append("kept").unwrap();
         }
         disk.clone()
     };
     for is_fast in [false, true] {
         let work = |disk: &mut SimDisk| {
-            let Err(error) = builder().fast_open(is_fast).open_sim(disk) else { return Ok(()) };
+            let Err(error) = builder().fast_open(is_fast).disk(disk).open() else { return Ok(()) };
             let message = error.to_string();
             let is_read = message.starts_with("read failed");
             assert_eq!(message.contains("mount the file system again"), is_read, "{message}");
@@ -104,7 +104,7 @@ fn an_open_that_cannot_read_its_last_segment_advises_a_new_mount() {
             Err(error)
         };
         let check = |disk: &SimDisk| {
-            assert_eq!(contents(&builder().open_sim(&disk.crash()).unwrap()).len(), 2);
+            assert_eq!(contents(&builder().disk(&disk.crash()).open().unwrap()).len(), 2);
         };
         after_each_fault(1, prepare, work, check);
         // A single failed read of a segment is repeated, so this error has to last.
@@ -120,14 +120,14 @@ fn an_open_that_cannot_read_its_last_segment_advises_a_new_mount() {
 fn a_replica_confirms_no_record_that_is_only_in_the_cache() {
     seeds::assert_each_seed(SEEDS, |seed| {
         let level = [Synced, Written][seed as usize % 2];
-        let log = builder().durability(level).open_sim(&SimDisk::new(seed)).unwrap();
+        let log = builder().durability(level).disk(&SimDisk::new(seed)).open().unwrap();
         let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
         let updates = [1, 2, 3].map(|byte| {
             log.at(Synced).append([byte; 700]).unwrap();
             feed.next(Duration::ZERO).unwrap().batches.unwrap()
         });
         let prepare = |disk: &SimDisk| {
-            let mut replica = builder().replica_sim(disk).unwrap();
+            let mut replica = builder().disk(disk).replica().unwrap();
             replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
             replica
         };
@@ -140,7 +140,7 @@ fn a_replica_confirms_no_record_that_is_only_in_the_cache() {
             replica.rewind(Seq::new(2))
         };
         let found = |disk: &SimDisk| {
-            let replica = builder().replica_sim(disk).unwrap();
+            let replica = builder().disk(disk).replica().unwrap();
             let shown = (replica.position(), replica.consumers().history().unwrap());
             (replica, shown)
         };
@@ -157,7 +157,7 @@ fn a_replica_confirms_no_record_that_is_only_in_the_cache() {
 fn no_record_is_freed_for_a_commit_that_is_only_in_the_cache() {
     seeds::assert_each_seed(SEEDS, |seed| {
         let prepare = |disk: &SimDisk| {
-            let log = builder().open_sim(disk).unwrap();
+            let log = builder().disk(disk).open().unwrap();
             let mut consumer = log.consumer("billing").unwrap();
             log.append("first").unwrap();
             log.rotate().unwrap();
@@ -166,10 +166,10 @@ fn no_record_is_freed_for_a_commit_that_is_only_in_the_cache() {
             (consumer, position, log)
         };
         let committed =
-            |disk: &SimDisk| builder().consumers_sim(disk).open("billing").unwrap().committed();
+            |disk: &SimDisk| builder().disk(disk).consumers().open("billing").unwrap().committed();
         let check = |disk: &SimDisk| {
             let resumed = if seed % 2 == 0 { Some(committed(disk)) } else { None };
-            let log = builder().open_sim(disk).unwrap();
+            let log = builder().disk(disk).open().unwrap();
             if resumed.is_some() {
                 assert_eq!(log.consumers().list().unwrap()[0].committed, resumed);
             }

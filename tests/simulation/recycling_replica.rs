@@ -24,7 +24,7 @@ fn last_segment(disk: &SimDisk) -> Vec<u8> {
 
 fn catch_up(replica: Replica, shipper: &WalShipper, name: &str) -> Replica {
     let mut follower = Follower::new(replica, name).unwrap();
-    let mut session = shipper.session_sim();
+    let mut session = shipper.stepped_session();
     follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
     follower.into_replica()
 }
@@ -50,8 +50,8 @@ impl Pair {
     fn open(log_disk: SimDisk, disk: SimDisk, records: Vec<Vec<u8>>, seed: u64) -> Pair {
         let durability = if seed % 2 == 1 { Durability::Written } else { Durability::Synced };
         let log = builder().segment_bytes(128 << 10).durability(durability);
-        let log = log.open_sim(&log_disk).unwrap();
-        let mut replica = builder().replica_sim(&disk).unwrap();
+        let log = log.disk(&log_disk).open().unwrap();
+        let mut replica = builder().disk(&disk).replica().unwrap();
         let feed =
             log.consumers().feed("copy", ConsumerOptions::new(), replica.position()).unwrap();
         if replica.position().is_none() {
@@ -114,12 +114,12 @@ impl Pair {
     /// Returns the last one.
     fn check(&self, disk: &SimDisk) -> Seq {
         // A shipper reads the files as the crash has left them.
-        let shipper = WalShipper::new(builder().consumers_sim(&disk.fork()));
+        let shipper = WalShipper::new(builder().disk(&disk.fork()).consumers());
         let second_disk = SimDisk::new(0);
-        let second = catch_up(builder().replica_sim(&second_disk).unwrap(), &shipper, "second");
+        let second = catch_up(builder().disk(&second_disk).replica().unwrap(), &shipper, "second");
         let shipped = self.check_promoted(second, &second_disk);
         let disk = disk.fork();
-        let replica = builder().replica_sim(&disk).unwrap();
+        let replica = builder().disk(&disk).replica().unwrap();
         assert_eq!(spares(&disk), [""; 0]);
         let last = self.check_promoted(replica, &disk);
         assert!(last >= self.confirmed && last >= shipped);
@@ -129,7 +129,7 @@ impl Pair {
     fn check_promoted(&self, replica: Replica, disk: &SimDisk) -> Seq {
         let last = replica.position().unwrap().seq();
         assert_eq!(replica.promote(u64::MAX).unwrap(), last);
-        let log = builder().open_sim(disk).unwrap();
+        let log = builder().disk(disk).open().unwrap();
         let found: Vec<_> = log.reader().unwrap().map(|it| it.unwrap().data().to_vec()).collect();
         assert!(found == self.records[log.first_seq().get() as usize - 1..last.get() as usize]);
         last
@@ -179,8 +179,8 @@ fn no_power_cut_rewind_or_demotion_revives_a_stale_batch() {
             consumers.remove(&consumers.list().unwrap()[0].name).unwrap();
             let mut log_disk = pair.log_disk.kill();
             if pair.rng.percent(40) {
-                builder().replica_sim(&disk).unwrap().promote(u64::MAX).unwrap();
-                builder().demote_sim(&log_disk).unwrap().rewind(last).unwrap();
+                builder().disk(&disk).replica().unwrap().promote(u64::MAX).unwrap();
+                builder().disk(&log_disk).demote().unwrap().rewind(last).unwrap();
                 pair.records.truncate(last.get() as usize);
                 std::mem::swap(&mut disk, &mut log_disk);
             }

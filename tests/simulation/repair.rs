@@ -22,13 +22,13 @@ fn has(ranges: &[RangeInclusive<Seq>], seq: Seq) -> bool {
 }
 
 fn is_corrupt(disk: &SimDisk) -> bool {
-    builder().verify_sim(disk).unwrap().verdict == Verdict::Corrupt
+    builder().disk(disk).verify().unwrap().verdict == Verdict::Corrupt
 }
 
 /// The records that a salvage would save, each of which must be an original one.
 fn intact(world: &World, disk: &SimDisk) -> BTreeMap<Seq, RecordRef> {
     let mut found = BTreeMap::new();
-    let salvage = builder().salvage_sim(disk).unwrap();
+    let salvage = builder().disk(disk).salvage().unwrap();
     let mut add = |at: RecordRef, data: &[u8]| {
         let index = at.seq().get() - world.original[0].seq().get();
         assert_eq!(world.original[index as usize].data(), data, "record {}", at.seq());
@@ -49,7 +49,7 @@ fn assert_loses_nothing(world: &World, before: &BTreeMap<Seq, RecordRef>, disk: 
 /// The log has its original records, times and batches, in their places unless they have `moved`.
 #[track_caller]
 fn assert_original(world: &World, disk: &SimDisk, moved: &[RangeInclusive<Seq>]) {
-    assert!(!is_corrupt(disk), "{:?}", builder().verify_sim(disk));
+    assert!(!is_corrupt(disk), "{:?}", builder().disk(disk).verify());
     let now = records(disk);
     assert_eq!(now.len(), world.original.len());
     for (now, old) in now.iter().zip(&world.original) {
@@ -85,7 +85,7 @@ fn a_repair_from_any_copy_gives_exactly_the_original_records_or_refuses() {
         let log = &world.log;
         let was_corrupt = is_corrupt(log);
         let before = intact(&world, log);
-        let islands = builder().salvage_sim(log).unwrap().islands;
+        let islands = builder().disk(log).salvage().unwrap().islands;
         let has_intact_batch = islands.iter().any(|island| !island.is_in_damaged_batch);
         let old_files = files(log);
         let (outcome, done) = match world.repair(log) {
@@ -104,7 +104,7 @@ fn a_repair_from_any_copy_gives_exactly_the_original_records_or_refuses() {
         assert_files(old_files, log, &done);
         assert_loses_nothing(&world, &before, log);
 
-        let rest = builder().repair_sim(log, &world.whole).unwrap();
+        let rest = builder().disk(log).repair_from_disk(&world.whole).unwrap();
         // A batch that is left only at a wrong offset passes for intact, and nothing fits around
         // it.
         if world.is_misdirected && !rest.is_sound() {
@@ -144,8 +144,8 @@ fn a_dry_run_agrees_with_the_repair_even_beside_a_stray_segment() {
             file.write_at(content, 0).and_then(|()| file.sync()).unwrap();
             println!("a stray {name} of {} bytes", content.len());
         }
-        let planned = builder().plan_repair_sim(&world.log, &world.whole);
-        let done = builder().repair_sim(&world.log, &world.whole);
+        let planned = builder().disk(&world.log).plan_repair_from_disk(&world.whole);
+        let done = builder().disk(&world.log).repair_from_disk(&world.whole);
         let is_sound = done.as_ref().is_ok_and(Repair::is_sound);
         assert_eq!(planned.as_ref().is_ok_and(Repair::is_sound), is_sound, "{planned:?} {done:?}");
         assert_eq!(is_sound, !is_corrupt(&world.log), "{done:?}");

@@ -20,11 +20,11 @@ use crate::seeds;
 const NAME: &str = "standby";
 
 fn follower_on(builder: &Builder, disk: &SimDisk) -> Follower {
-    Follower::new(builder.clone().replica_sim(disk).unwrap(), NAME).unwrap()
+    Follower::new(builder.clone().disk(disk).replica().unwrap(), NAME).unwrap()
 }
 
 fn catch_up(follower: &mut Follower, shipper: &WalShipper) -> Result<Progress> {
-    let mut session = shipper.session_sim();
+    let mut session = shipper.stepped_session();
     follower.catch_up(Wire::perfect(|request| session.reply(request)))
 }
 
@@ -39,7 +39,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
     let (mut whole, mut incomplete) = (0, 0);
     seeds::assert_each_seed(6, |seed| {
         let (mut rng, mut disk) = (Rng::new(seed), SimDisk::new(!seed));
-        let store = stores.clone().open_sim(&SimDisk::new(seed)).unwrap();
+        let store = stores.clone().disk(&SimDisk::new(seed)).open().unwrap();
         let (shipper, mut states) = (WalShipper::new(store.consumers()), vec![Map::new()]);
         for round in 0..16 {
             for _ in 0..rng.below(8) {
@@ -55,7 +55,8 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
             if round < 5 {
                 continue;
             }
-            let (mut session, mut follower) = (shipper.session_sim(), follower_on(&builder, &disk));
+            let (mut session, mut follower) =
+                (shipper.stepped_session(), follower_on(&builder, &disk));
             disk.fail_at(rng.below(200), SimFault::PowerCut);
             let wire = Wire::new(rng.next_u64(), 2, rng.between(2, 9), |it| session.reply(it));
             match follower.catch_up(wire) {
@@ -68,7 +69,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
             let copy = disk.fork();
             match follower_on(&builder, &copy).promote(u64::MAX) {
                 Ok(_) => {
-                    let items = stores.clone().open_sim(&copy).unwrap().items().unwrap();
+                    let items = stores.clone().disk(&copy).open().unwrap().items().unwrap();
                     assert!(states.contains(&items.into_iter().collect()));
                     whole += 1;
                 }
@@ -80,7 +81,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
         let mut follower = follower_on(&builder, &disk);
         catch_up(&mut follower, &shipper).unwrap();
         follower.promote(u64::MAX).unwrap();
-        assert_eq!(stores.clone().open_sim(&disk).unwrap().len().unwrap(), store.len().unwrap());
+        assert_eq!(stores.clone().disk(&disk).open().unwrap().len().unwrap(), store.len().unwrap());
     });
     assert!(whole > 0 && incomplete > 0 || seeds::number("RINGWAL_SIM_SEED").is_some());
 }
@@ -88,7 +89,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
 /// A leader with five records, of which a follower has the first `copied`.
 fn pair(copied: u64) -> (SimDisk, Log, Follower, SimDisk) {
     let (builder, disk) = (Log::builder("sim"), SimDisk::new(1));
-    let log = builder.clone().open_sim(&disk).unwrap();
+    let log = builder.clone().disk(&disk).open().unwrap();
     let (mut follower, mut backup) = (follower_on(&builder, &SimDisk::new(2)), disk.fork());
     for seq in 1..=5 {
         log.append(format!("record {seq}")).unwrap();
@@ -127,7 +128,7 @@ fn a_follower_follows_a_truncation_and_its_old_acknowledgement_no_longer_counts(
 #[test]
 fn a_follower_keeps_what_a_restored_leader_lacks_even_after_a_truncation() {
     let (_, _log, mut follower, backup) = pair(5);
-    let log = Log::builder("sim").open_sim(&backup).unwrap();
+    let log = Log::builder("sim").disk(&backup).open().unwrap();
     assert_diverges(&mut follower, &log, 3);
     log.truncate_after(Seq::new(2)).unwrap();
     assert_diverges(&mut follower, &log, 2);
@@ -145,14 +146,15 @@ fn a_follower_keeps_what_its_leader_lost_to_damage() {
             disk.damage(&name, at as u64, b"R");
         }
     }
-    let log = Log::builder("sim").recovery(RecoveryPolicy::TolerateTail).open_sim(&disk).unwrap();
+    let log =
+        Log::builder("sim").recovery(RecoveryPolicy::TolerateTail).disk(&disk).open().unwrap();
     assert_diverges(&mut follower, &log, 4);
 }
 
 #[test]
 fn a_promotion_that_the_history_cannot_record_fails_and_changes_nothing() {
     let (builder, disk) = (Log::builder("sim"), SimDisk::new(2));
-    let log = builder.clone().open_sim(&SimDisk::new(1)).unwrap();
+    let log = builder.clone().disk(&SimDisk::new(1)).open().unwrap();
     log.append("one").unwrap();
     drop(log.consumer("billing").unwrap());
     catch_up(&mut follower_on(&builder, &disk), &WalShipper::new(log.consumers())).unwrap();
@@ -164,7 +166,7 @@ fn a_promotion_that_the_history_cannot_record_fails_and_changes_nothing() {
     assert_eq!(disk.names(), names);
     disk.set_capacity(None);
     follower_on(&builder, &disk).promote(u64::MAX).unwrap();
-    let history = builder.consumers_sim(&disk).history().unwrap();
+    let history = builder.disk(&disk).consumers().history().unwrap();
     assert_eq!(history.epochs()[0].reason, EpochReason::Promote);
 }
 
@@ -175,7 +177,7 @@ fn an_incomplete_replica_that_begins_after_its_new_leader_stops() {
     old.rotate().unwrap();
     old.truncate_before(Seq::new(6)).unwrap();
     // The follower dies before it has applied the first update.
-    let mut replica = Log::builder("sim").replica_sim(&SimDisk::new(3)).unwrap();
+    let mut replica = Log::builder("sim").disk(&SimDisk::new(3)).replica().unwrap();
     replica.create(old.consumers().identity().unwrap(), Seq::new(6)).unwrap();
     let mut late = Follower::new(replica, "late").unwrap();
     let error = catch_up(&mut late, &WalShipper::new(whole.replica().consumers())).unwrap_err();
@@ -191,10 +193,10 @@ fn a_repeated_demotion_finishes_an_interrupted_one() {
     for calls in support::rounds() {
         let disk = disk.fork().kill();
         disk.fail_at(calls, SimFault::PowerCut);
-        let is_done = builder.clone().demote_sim(&disk).is_ok() && !disk.is_off();
+        let is_done = builder.clone().disk(&disk).demote().is_ok() && !disk.is_off();
         let disk = disk.crash();
         disk.heal();
-        let replica = builder.clone().demote_sim(&disk).unwrap();
+        let replica = builder.clone().disk(&disk).demote().unwrap();
         assert!(replica.consumers().list().unwrap().is_empty(), "after {calls} calls");
         if is_done {
             break;

@@ -23,11 +23,11 @@ fn builder() -> Builder {
 }
 
 fn follower_on(disk: &SimDisk) -> Result<Follower> {
-    Follower::new(builder().replica_sim(disk)?, NAME)
+    Follower::new(builder().disk(disk).replica()?, NAME)
 }
 
 fn session_on(disk: &SimDisk) -> SimSession {
-    WalShipper::new(builder().consumers_sim(disk)).session_sim()
+    WalShipper::new(builder().disk(disk).consumers()).stepped_session()
 }
 
 /// Lets the follower send this many requests. The session is left as the last one has found it.
@@ -62,8 +62,8 @@ struct Promises {
 /// One life of the writer, which ends with a power cut of either machine or after its steps.
 fn live(disk: &SimDisk, copy: &SimDisk, rng: &mut Rng, promises: &mut Promises) -> Result<Life> {
     let durability = rng.pick(&[Durability::Synced, Durability::Written]);
-    let log = builder().durability(durability).open_sim(disk)?;
-    let mut life = Life { show: Box::new(log.showing_sim()), session: session_on(disk), log };
+    let log = builder().durability(durability).disk(disk).open()?;
+    let mut life = Life { show: Box::new(log.showing()), session: session_on(disk), log };
     let _cut = life.run(disk, copy, rng, promises).inspect_err(|error| {
         assert!(disk.is_off() || copy.is_off(), "{error}");
     });
@@ -86,7 +86,7 @@ impl Life {
         promises: &mut Promises,
     ) -> Result<()> {
         let log = &self.log;
-        let mut tail = builder().tail_sim(disk, TailFrom::First)?;
+        let mut tail = builder().disk(disk).tail(TailFrom::First)?;
         let mut follower = follower_on(copy)?;
         let waits = WalShipper::new(log.consumers());
         for _ in 0..rng.between(20, 120) {
@@ -122,12 +122,12 @@ impl Life {
 
 /// Checks both machines after the power has returned.
 fn check(disk: &SimDisk, copy: &SimDisk, promises: &Promises) {
-    let report = builder().verify_sim(disk).unwrap();
+    let report = builder().disk(disk).verify().unwrap();
     assert!(report.corruption.is_none(), "{report}");
     // Before recovery, which would remove the file that the power cut has left.
-    let mut tail = builder().tail_sim(disk, TailFrom::First).unwrap();
+    let mut tail = builder().disk(disk).tail(TailFrom::First).unwrap();
     std::iter::from_fn(|| next_seq(&mut tail)).for_each(drop);
-    let log = builder().open_sim(&disk.fork()).unwrap();
+    let log = builder().disk(&disk.fork()).open().unwrap();
     assert!(tail.next_seq() <= log.appended_seq().next());
     let read = |log: &Log| -> BTreeMap<_, _> {
         log.reader().unwrap().map(Result::unwrap).map(|it| (it.seq(), it.into_data())).collect()
@@ -143,7 +143,7 @@ fn check(disk: &SimDisk, copy: &SimDisk, promises: &Promises) {
     if confirmed > Seq::NONE {
         let copy = copy.fork();
         follower_on(&copy).unwrap().promote(u64::MAX).unwrap();
-        let promoted = builder().open_sim(&copy).unwrap();
+        let promoted = builder().disk(&copy).open().unwrap();
         assert!(promoted.durable_seq() >= confirmed, "record {confirmed} was confirmed");
         for (seq, data) in read(&promoted).range(log.first_seq()..) {
             assert_eq!(records.get(seq), Some(data), "the replica has record {seq}");
@@ -159,7 +159,7 @@ fn no_power_cut_undoes_what_a_reader_has_got_or_a_shipper_has_confirmed() {
         let mut rng = Rng::new(seed);
         let (mut disk, mut copy) = (SimDisk::new(seed), SimDisk::new(!seed));
         let mut promises = Promises::default();
-        drop(builder().open_sim(&disk).unwrap());
+        drop(builder().disk(&disk).open().unwrap());
         for _ in 0..4 {
             rng.pick(&[&disk, &disk, &copy]).fail_at(rng.below(6000), SimFault::PowerCut);
             let life = live(&disk, &copy, &mut rng, &mut promises);
@@ -187,8 +187,8 @@ fn no_power_cut_undoes_what_a_reader_has_got_or_a_shipper_has_confirmed() {
 fn a_watermark_says_nothing_about_records_that_reuse_its_numbers() {
     for reopens in [false, true] {
         let disk = SimDisk::new(1);
-        let mut log = builder().open_sim(&disk).unwrap();
-        let mut show = log.showing_sim();
+        let mut log = builder().disk(&disk).open().unwrap();
+        let mut show = log.showing();
         for _ in 0..5 {
             log.append("old").unwrap();
         }
@@ -197,13 +197,13 @@ fn a_watermark_says_nothing_about_records_that_reuse_its_numbers() {
         log.truncate_after(Seq::new(2)).unwrap();
         if reopens {
             log.close().unwrap();
-            log = builder().open_sim(&disk).unwrap();
+            log = builder().disk(&disk).open().unwrap();
             assert_eq!(disk.content(WATERMARK), None, "an open removes a leftover");
         }
         log.append("new").unwrap();
         log.at(Durability::Written).append("not durable").unwrap();
         put_back(&disk, WATERMARK, &shown);
-        let mut tail = builder().tail_sim(&disk, Seq::new(3)).unwrap();
+        let mut tail = builder().disk(&disk).tail(Seq::new(3)).unwrap();
         assert_eq!([next_seq(&mut tail), next_seq(&mut tail)], [Some(3), None]);
     }
 }
@@ -211,8 +211,8 @@ fn a_watermark_says_nothing_about_records_that_reuse_its_numbers() {
 #[test]
 fn a_watermark_that_is_ahead_of_the_segment_or_damaged_is_no_damage() {
     let disk = SimDisk::new(1);
-    let log = builder().open_sim(&disk).unwrap();
-    let mut show = log.showing_sim();
+    let log = builder().disk(&disk).open().unwrap();
+    let mut show = log.showing();
     log.append("one").unwrap();
     let copy = disk.fork();
     log.append("two").unwrap();
@@ -220,8 +220,8 @@ fn a_watermark_that_is_ahead_of_the_segment_or_damaged_is_no_damage() {
     let shown = disk.content(WATERMARK).unwrap();
     let records_with = |content: &[u8]| {
         put_back(&copy, WATERMARK, content);
-        assert!(builder().verify_sim(&copy).unwrap().corruption.is_none());
-        let mut tail = builder().tail_sim(&copy, TailFrom::First).unwrap();
+        assert!(builder().disk(&copy).verify().unwrap().corruption.is_none());
+        let mut tail = builder().disk(&copy).tail(TailFrom::First).unwrap();
         std::iter::from_fn(|| next_seq(&mut tail)).count()
     };
     assert_eq!(records_with(&shown), 1);
@@ -235,9 +235,9 @@ fn a_watermark_that_is_ahead_of_the_segment_or_damaged_is_no_damage() {
 #[test]
 fn a_tail_reads_little_for_a_lone_record() {
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
-    let mut show = log.showing_sim();
-    let mut tail = builder().tail_sim(&disk, TailFrom::First).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
+    let mut show = log.showing();
+    let mut tail = builder().disk(&disk).tail(TailFrom::First).unwrap();
     let mut calls_for_one = || {
         let seq = log.append("record").unwrap().get();
         show();
@@ -260,8 +260,8 @@ struct Acknowledged {
 impl Acknowledged {
     fn new() -> Acknowledged {
         let disk = SimDisk::new(1);
-        let log = builder().open_sim(&disk).unwrap();
-        let mut show = log.showing_sim();
+        let log = builder().disk(&disk).open().unwrap();
+        let mut show = log.showing();
         for _ in 0..3 {
             log.append("record").unwrap();
             log.rotate().unwrap();
@@ -297,8 +297,8 @@ impl Acknowledged {
 fn a_repeated_acknowledgement_writes_nothing() {
     let writes_in = |requests| {
         let disk = SimDisk::new(1);
-        let log = builder().open_sim(&disk).unwrap();
-        let mut show = log.showing_sim();
+        let log = builder().disk(&disk).open().unwrap();
+        let mut show = log.showing();
         log.append("record").unwrap();
         show();
         disk.start_trace();
@@ -313,8 +313,8 @@ fn a_repeated_acknowledgement_writes_nothing() {
 fn an_incomplete_replica_is_not_shown_as_confirmed() {
     let confirmed_after = |requests| {
         let disk = SimDisk::new(1);
-        let log = builder().open_sim(&disk).unwrap();
-        let mut show = log.showing_sim();
+        let log = builder().disk(&disk).open().unwrap();
+        let mut show = log.showing();
         // An update ends with its segment. The replica is incomplete until it has the checkpoint.
         for _ in 0..3 {
             log.append("record").unwrap();

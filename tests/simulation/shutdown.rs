@@ -26,7 +26,7 @@ fn builder(level: Durability) -> WalBuilder {
 /// An open log with two segments, each with one event.
 fn running(disk: &SimDisk, level: Durability) -> WalHandle {
     disk.set_unit(UNIT);
-    let (wal, _, _) = builder(level).open_sim(disk).unwrap();
+    let (wal, _, _) = builder(level).disk(disk).open().unwrap();
     for n in 1..=2 {
         wal.append(event(n)).unwrap();
         wal.flush().unwrap();
@@ -64,7 +64,7 @@ fn a_fault_at_any_call_loses_no_event_and_only_a_power_cut_leaves_the_copy_behin
 
             let disk = disk.crash();
             let bytes = length(&disk, LAST);
-            let (_wal, replayed, report) = builder(level).open_sim(&disk).unwrap();
+            let (_wal, replayed, report) = builder(level).disk(&disk).open().unwrap();
             assert_eq!(replayed, [event(1), event(2)], "{struck:?}");
             assert_eq!(report.recovery.verdict, Verdict::Clean, "{struck:?}");
             assert!(!has_temporary_file(&disk), "{struck:?}");
@@ -88,7 +88,7 @@ fn a_bad_read_of_the_last_segment_is_not_made_durable() {
             // The close also reads headers back, and reports one that is wrong.
             let _may_fail = wal.shutdown();
             let struck = disk.struck();
-            let (_wal, replayed, _) = builder(Synced).open_sim(&disk.crash()).unwrap();
+            let (_wal, replayed, _) = builder(Synced).disk(&disk.crash()).open().unwrap();
             assert_eq!(replayed, [event(1), event(2)], "{struck:?}");
             if struck.is_empty() {
                 return assert!(call > 0, "the shutdown has read nothing");
@@ -107,7 +107,7 @@ fn on_a_full_disk_the_last_segment_keeps_its_block() {
     assert!(!has_temporary_file(&disk));
 
     disk.set_capacity(None);
-    let (wal, replayed, _) = builder(Synced).open_sim(&disk).unwrap();
+    let (wal, replayed, _) = builder(Synced).disk(&disk).open().unwrap();
     assert_eq!(replayed, [event(1), event(2)]);
     wal.shutdown().unwrap();
     assert!(length(&disk, LAST) < UNIT, "the next shutdown makes the copy");
@@ -120,7 +120,7 @@ fn no_other_segment_and_no_other_kind_of_log_is_copied() {
     assert_eq!(length(&disk, "wal-00000000000000000001.seg"), UNIT);
 
     let config = WalConfig { dir: "sim".into(), segment_size: 8 * UNIT, ..WalConfig::default() };
-    let (wal, _, _) = WalHandle::builder(config).open_sim(&disk).unwrap();
+    let (wal, _, _) = WalHandle::builder(config).disk(&disk).open().unwrap();
     for n in 3..=4 {
         wal.append(event(n)).unwrap();
     }
@@ -129,7 +129,7 @@ fn no_other_segment_and_no_other_kind_of_log_is_copied() {
 
     let disk = SimDisk::copying_on_write(1);
     disk.set_unit(UNIT);
-    let log = Log::builder("sim").segment_bytes(UNIT).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(UNIT).disk(&disk).open().unwrap();
     log.append("one").and(log.close()).unwrap();
     assert_eq!(length(&disk, "wal-00000000000000000001.seg"), UNIT);
 }

@@ -70,10 +70,10 @@ fn disk(seed: u64, capacity: Option<u64>) -> SimDisk {
 fn open(disk: &SimDisk, is_kv: bool) -> Store {
     if is_kv {
         let builder = DataWal::builder("sim").segment_bytes(SEGMENT_BYTES);
-        Store::Kv(builder.open_sim_compacting(disk).unwrap())
+        Store::Kv(builder.disk(disk).open().unwrap())
     } else {
         let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES).cache_bytes(0);
-        Store::Streams(builder.open_sim_compacting(disk).unwrap())
+        Store::Streams(builder.disk(disk).open().unwrap())
     }
 }
 
@@ -258,7 +258,7 @@ fn metadata_and_truncations_alone_do_not_fill_the_disk() {
 fn compaction_does_not_chase_the_padding_of_its_own_copies() {
     // One such value fills less than half of a segment, and two do not fit.
     let builder = DataWal::builder("sim").segment_bytes(4096).compact_above_percent(Some(10));
-    let store = builder.open_sim_compacting(&disk(7, None)).unwrap();
+    let store = builder.disk(&disk(7, None)).open().unwrap();
     for key in 0..100_u8 {
         store.put([key], [7; 2010]).unwrap();
     }
@@ -270,7 +270,7 @@ fn compaction_does_not_chase_the_padding_of_its_own_copies() {
 fn compaction_starts_when_a_spare_segment_is_refused_before_any_write_is() {
     let disk = disk(7, Some(24 * SEGMENT_BYTES));
     let builder = DataWal::builder("sim").segment_bytes(SEGMENT_BYTES);
-    let store = builder.compact_above_percent(Some(90)).open_sim_compacting(&disk).unwrap();
+    let store = builder.compact_above_percent(Some(90)).disk(&disk).open().unwrap();
     for key in 0..300_u32 {
         let mut batch = WriteBatch::new();
         batch.put(key.min(100).to_le_bytes(), [7; 4000]).unwrap();

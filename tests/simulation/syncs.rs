@@ -28,7 +28,7 @@ fn count(disk: &SimDisk, words: &str) -> usize {
 #[test]
 fn with_recycled_files_a_rotation_and_a_truncation_cost_one_sync_each() {
     let disk = SimDisk::new(1);
-    let log = builder().recycle_segments(16).open_sim(&disk).unwrap();
+    let log = builder().recycle_segments(16).disk(&disk).open().unwrap();
     for _ in 0..8 {
         append(&log).unwrap();
     }
@@ -50,7 +50,7 @@ fn with_recycled_files_a_rotation_and_a_truncation_cost_one_sync_each() {
 #[test]
 fn a_new_file_and_a_removal_cost_one_more_sync() {
     let disk = SimDisk::new(1);
-    let log = builder().spare_segments(0).recycle_segments(0).open_sim(&disk).unwrap();
+    let log = builder().spare_segments(0).recycle_segments(0).disk(&disk).open().unwrap();
     append(&log).unwrap();
     disk.start_trace();
     for _ in 0..20 {
@@ -67,7 +67,7 @@ fn creating_and_recovering_a_log_take_few_syncs() {
     let disk = SimDisk::new(1);
     for expected in [8, 7] {
         disk.start_trace();
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         assert_eq!(count(&disk, "sync"), expected, "{:#?}", disk.trace());
         append(&log).unwrap();
         log.close().unwrap();
@@ -78,13 +78,13 @@ fn creating_and_recovering_a_log_take_few_syncs() {
 fn a_power_cut_while_files_are_recycled_loses_and_revives_no_record() {
     for seed in 0..1000 {
         let disk = SimDisk::new(seed);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         disk.fail_at(seed % 200, SimFault::PowerCut);
         assert!((0..200).any(|_| append_and_truncate(&log).is_err()), "seed {seed}");
         let first_seq = log.first_seq();
         let durable_seq = log.durable_seq();
 
-        let log = builder().open_sim(&disk.crash()).unwrap();
+        let log = builder().disk(&disk.crash()).open().unwrap();
         assert!(log.first_seq() >= first_seq, "seed {seed}");
         assert!(log.first_seq() <= durable_seq.max(Seq::FIRST), "seed {seed}");
         let mut next_seq = log.first_seq();
@@ -100,12 +100,12 @@ fn a_power_cut_while_files_are_recycled_loses_and_revives_no_record() {
 fn a_closed_log_of_recycled_files_is_clean_after_a_power_cut() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         for _ in 0..10 + seed % 5 {
             append_and_truncate(&log).unwrap();
         }
         log.close().unwrap();
-        let log = builder().open_sim(&disk.crash()).unwrap();
+        let log = builder().disk(&disk.crash()).open().unwrap();
         assert_eq!(log.recovery().verdict, Verdict::Clean, "seed {seed}");
     }
 }

@@ -31,7 +31,7 @@ fn new_disk(seed: u64) -> SimDisk {
 
 /// A log with four durable batches, which share a block if they are dense.
 fn filled(disk: &SimDisk, level: Durability) -> Log {
-    let log = builder(level).open_sim(disk).unwrap();
+    let log = builder(level).disk(disk).open().unwrap();
     for _ in 0..4 {
         log.append(RECORD).unwrap();
     }
@@ -62,7 +62,7 @@ fn survives_each_power_cut<T>(
                 let after = length(&disk);
                 assert!(after == before || after.is_multiple_of(UNIT), "{before} to {after} bytes");
             }
-            let found = builder(level).verify_sim(&disk.crash()).unwrap();
+            let found = builder(level).disk(&disk.crash()).verify().unwrap();
             assert!(found.records >= kept as u64, "call {call}: {found:?}");
             if is_done {
                 return assert_eq!(found.corruption, None);
@@ -96,7 +96,9 @@ fn a_recovery_rewrites_no_durable_block() {
             }
             (disk.kill(), level)
         };
-        survives_each_power_cut(4, killed, |disk, level| builder(*level).open_sim(disk).map(drop));
+        survives_each_power_cut(4, killed, |disk, level| {
+            builder(*level).disk(disk).open().map(drop)
+        });
     }
 }
 
@@ -110,8 +112,8 @@ fn a_cut_rewrites_no_durable_block_of_a_log_a_restored_log_or_a_replica() {
         disk.sync_parent().unwrap();
         let source = new_disk(0);
         filled(&source, level).close().unwrap();
-        builder(level).salvage_sim(&source).unwrap().write_sim(&disk).unwrap();
-        let log = builder(level).open_sim(&disk).unwrap();
+        builder(level).disk(&source).salvage().unwrap().write_to_disk(&disk).unwrap();
+        let log = builder(level).disk(&disk).open().unwrap();
         (disk, log)
     };
     survives_each_power_cut(2, restored, cut);
@@ -119,7 +121,7 @@ fn a_cut_rewrites_no_durable_block_of_a_log_a_restored_log_or_a_replica() {
     let replica = |disk: SimDisk, level| {
         let log = filled(&new_disk(0), level);
         let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
-        let mut replica = builder(level).replica_sim(&disk).unwrap();
+        let mut replica = builder(level).disk(&disk).replica().unwrap();
         replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
         replica.append(&feed.next(Duration::ZERO).unwrap().batches.unwrap()).unwrap();
         assert_eq!(replica.sync().unwrap().seq(), Seq::new(4));
@@ -137,9 +139,9 @@ fn tolerated_damage_costs_no_earlier_record_of_its_block_and_is_saved_once() {
         let disk = disk.kill();
         disk.damage(SEGMENT, 3 * FRAME + 100, b"rot");
         disk.fail_at(call, SimFault::PowerCut);
-        let first = tolerant().open_sim(&disk);
+        let first = tolerant().disk(&disk).open();
         let disk = disk.crash();
-        let log = tolerant().open_sim(&disk).unwrap();
+        let log = tolerant().disk(&disk).open().unwrap();
         assert_eq!((contents(&log).len(), length(&disk)), (3, UNIT), "call {call}");
         assert_eq!(log.recovery().losses.len(), 1, "call {call}");
         if first.is_ok() {
@@ -159,9 +161,9 @@ fn invalid_bytes_are_cut_out_of_a_block_only_if_it_is_not_known_to_be_durable() 
         }
         let disk = disk.kill();
         disk.damage(SEGMENT, 4 * FRAME, b"garbage");
-        let log = builder(Written).open_sim(&disk).unwrap();
+        let log = builder(Written).disk(&disk).open().unwrap();
         assert_eq!((log.recovery().verdict, length(&disk)), expected);
-        assert_eq!(builder(Written).verify_sim(&disk).unwrap().verdict, Verdict::Clean);
+        assert_eq!(builder(Written).disk(&disk).verify().unwrap().verdict, Verdict::Clean);
     }
 }
 
@@ -170,7 +172,7 @@ fn a_segment_that_ends_inside_a_block_is_left_as_it_is() {
     for level in [Synced, Written] {
         let (disk, log) = running(new_disk(1), level);
         log.close().unwrap();
-        let bytes = builder(level).verify_sim(&disk).unwrap().bytes;
+        let bytes = builder(level).disk(&disk).verify().unwrap().bytes;
         assert!(bytes < length(&disk));
         disk.open(SEGMENT, Access::Write).unwrap().set_bytes(bytes).unwrap();
         for _ in 0..2 {
@@ -189,7 +191,7 @@ fn the_batches_that_an_old_cut_has_left_are_neither_records_nor_a_torn_tail() {
         log.truncate_after(Seq::new(cuts as u64)).unwrap();
         assert_eq!(contents(&log).len(), cuts);
     }
-    let salvage = builder(Written).salvage_sim(&disk).unwrap();
+    let salvage = builder(Written).disk(&disk).salvage().unwrap();
     assert_eq!((salvage.records(), salvage.records_lost()), (CUTS_MAX as u64 + 3, 0));
 }
 
@@ -203,8 +205,9 @@ fn the_batches_that_a_cut_has_left_do_not_decide_whether_damage_is_tolerated() {
                 let (disk, log) = running(new_disk(1), Written);
                 log.truncate_after(Seq::new(last)).and(log.close()).unwrap();
                 disk.damage(SEGMENT, (damaged - 1) * FRAME + offset, b"rot");
-                assert!(builder(Written).open_sim(&disk).is_err());
-                let kept = tolerant().open_sim(&disk).ok().map(|log| contents(&log).len() as u64);
+                assert!(builder(Written).disk(&disk).open().is_err());
+                let kept =
+                    tolerant().disk(&disk).open().ok().map(|log| contents(&log).len() as u64);
                 let expected = if damaged == last { Some(last - 1) } else { None };
                 assert_eq!(kept, expected, "record {damaged} of {last}, at {offset}");
             }

@@ -52,7 +52,7 @@ fn used_bytes(disk: &SimDisk) -> u64 {
 /// cut, whether the fault struck, and whether the record was acknowledged.
 fn attempt(disk: &SimDisk, at: u64, fault: SimFault) -> (SimDisk, bool, bool) {
     disk.fail_at(at, fault);
-    let log = builder().open_sim(disk);
+    let log = builder().disk(disk).open();
     let is_acked = log.as_ref().is_ok_and(|log| log.append("new").is_ok());
     let has_struck = !disk.struck().is_empty();
     let after = disk.crash();
@@ -86,7 +86,7 @@ fn a_fault_at_any_call_of_an_upgrade_loses_nothing() {
             let (disk, _, second) = attempt(&disk, seed * 7 % 60, SimFault::PowerCut);
             old.assert_atomic(&disk);
             disk.set_capacity(None);
-            let log = builder().open_sim(&disk).unwrap_or_else(|it| panic!("{what}: {it}"));
+            let log = builder().disk(&disk).open().unwrap_or_else(|it| panic!("{what}: {it}"));
             let all: Vec<_> = log.reader().unwrap().map(Result::unwrap).collect();
             let new = all.strip_prefix(&old.records[..]).unwrap_or_else(|| panic!("{what}"));
             assert!(new.len() >= usize::from(first) + usize::from(second), "{what}");
@@ -107,11 +107,11 @@ fn a_fault_at_any_call_of_an_upgrade_loses_nothing() {
 fn a_log_on_a_full_disk_is_upgraded_and_can_be_truncated() {
     let disk = Old::read("raw").copy_to(SimDisk::new(1));
     disk.set_capacity(Some(used_bytes(&disk)));
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     assert_eq!(disk.content("state").unwrap().len(), 2 * SLOT_BYTES);
     log.truncate_before(15.into()).unwrap();
     assert_eq!(log.append("new").unwrap().get(), 19);
-    let log = builder().open_sim(&disk.crash()).unwrap();
+    let log = builder().disk(&disk.crash()).open().unwrap();
     assert_eq!((log.recovery().format_version, log.recovery().records), (Some(3), 5));
 }
 
@@ -123,12 +123,13 @@ fn a_power_cut_in_a_recycled_old_segment_is_a_torn_tail() {
         let log = builder()
             .segment_bytes(1024)
             .preallocate(Some(Blocks::Written))
-            .open_sim(&disk)
+            .disk(&disk)
+            .open()
             .unwrap();
         log.truncate_before(37.into()).unwrap();
         disk.fail_at(at, SimFault::PowerCut);
         let acked = (0..10).take_while(|_| log.append("new").is_ok()).count();
-        let log = builder().open_sim(&disk.crash()).unwrap();
+        let log = builder().disk(&disk.crash()).open().unwrap();
         let all = support::contents(&log);
         assert!(all.len() >= acked && all.iter().all(|data| data == b"new"), "call {at}");
         stale_tails += u32::from(log.recovery().bytes_cut > 0);
@@ -154,7 +155,7 @@ fn a_truncation_that_the_first_release_left_unfinished_is_completed() {
         cutting[80..96].copy_from_slice(&digest);
         disk.damage("state", (slot * SLOT_BYTES) as u64, &cutting[..]);
         let (disk, has_struck, is_acked) = attempt(&disk, at, SimFault::PowerCut);
-        let all = support::contents(&builder().open_sim(&disk).unwrap());
+        let all = support::contents(&builder().disk(&disk).open().unwrap());
         assert!(all[..8].iter().eq(old.records[..8].iter().map(Record::data)), "call {at}");
         assert!(all[8..] == [b"new"] || all.len() == 8 && !is_acked, "call {at}");
         if !has_struck {

@@ -19,7 +19,7 @@ fn builder() -> Builder {
 
 /// A log with three segments of one record, which has stored the first term.
 fn in_first_term(disk: &SimDisk, store: Store) -> Log {
-    let log = builder().open_sim(disk).unwrap();
+    let log = builder().disk(disk).open().unwrap();
     for _ in 0..3 {
         log.append("entry").and(log.rotate()).unwrap();
     }
@@ -51,7 +51,7 @@ fn a_term_is_in_both_slots_once_its_call_or_the_next_open_has_returned() {
                 assert_eq!(terms_after_damage(&disk), [2, 2]);
                 break;
             }
-            let log = builder().open_sim(&disk).unwrap();
+            let log = builder().disk(&disk).open().unwrap();
             let term = log.last_checkpoint().map_or(log.vote(), |it| it.payload.to_vec())[0];
             assert_eq!(terms_after_damage(&disk.crash()), [term, term], "call {call}");
         }
@@ -84,10 +84,10 @@ fn a_full_disk_refuses_a_term_only_if_it_has_not_taken_effect() {
 fn a_replica_stores_its_leaders_checkpoint_in_both_slots() {
     let (leader, standby) = (SimDisk::new(1), SimDisk::new(2));
     let log = in_first_term(&leader, STORES[1]);
-    let mut follower = Follower::new(builder().replica_sim(&standby).unwrap(), "db2").unwrap();
+    let mut follower = Follower::new(builder().disk(&standby).replica().unwrap(), "db2").unwrap();
     for term in [2, 3] {
         STORES[1](&log, term).unwrap();
-        let mut session = WalShipper::new(log.consumers()).session_sim();
+        let mut session = WalShipper::new(log.consumers()).stepped_session();
         follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
         assert_eq!(terms_after_damage(&standby), [term as u8; 2]);
     }

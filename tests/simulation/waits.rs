@@ -110,7 +110,8 @@ fn run(seed: u64, steps: u64, at: u64) -> Reached {
         .batch_records(rng.pick(&[1, 100]))
         .batch_bytes(4096)
         .queue_bytes(rng.pick(&[8192, 1 << 20]))
-        .open_sim(&disk)
+        .disk(disk.holding_polls())
+        .open()
         .unwrap();
     log.append("sealed").and_then(|_| log.rotate()).unwrap();
     log.at(Synced).append("active").unwrap();
@@ -168,7 +169,8 @@ fn every_wait_has_its_answer_before_a_callback_learns_of_the_failure() {
             .batch_records(1)
             .batch_bytes(4096)
             .queue_bytes(rng.pick(&[16_384, 1 << 20]))
-            .open_sim(&disk)
+            .disk(disk.holding_polls())
+            .open()
             .unwrap();
         log.at(Synced).append("active").unwrap();
         let mut waiters = Waiters::of(&log, &mut rng);

@@ -157,7 +157,8 @@ fn live(seed: u64) {
         .segment_bytes(segment_bytes)
         .first_segment_bytes(segment_bytes.min(4096))
         .spare_segments(rng.below(3) as usize)
-        .open_sim(&disk)
+        .disk(disk.holding_polls())
+        .open()
         .unwrap();
     let steps = rng.between(50, 450);
     let mut life = Life { log: &log, rng, tasks: Vec::new(), permits: Vec::new() };

@@ -85,7 +85,7 @@ fn a_log_emits_its_events() {
     lines.expect("DEBUG", "prepared a spare segment");
 
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").segment_bytes(8192).spare_segments(0).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(8192).spare_segments(0).disk(&disk).open().unwrap();
     log.append([1; 5000]).unwrap();
     disk.set_capacity(Some(0));
     assert!((0..9).any(|_| log.append([1; 5000]).is_err()), "the disk is full");
@@ -118,7 +118,7 @@ fn a_failure_is_answered_while_the_subscriber_is_blocked() {
     let lines = Lines::default();
     tracing::subscriber::set_global_default(lines.clone()).unwrap();
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(65_536).disk(&disk).open().unwrap();
     log.append("healthy").unwrap();
     support::repeat_while(|| log.step());
     let ticket = log.submit("lost").unwrap();
@@ -201,7 +201,7 @@ fn a_follower_emits_the_warnings_of_its_mount_once() {
 /// Delays a commit in the queue and on the disk. Returns it if the metrics list it as slow.
 fn delayed_commit(queued_millis: u64, committed_millis: u64) -> Option<SlowCommit> {
     let pause = |millis| crossbeam_channel::after(Duration::from_millis(millis)).recv().unwrap();
-    let log = Log::builder("sim").segment_bytes(65_536).open_sim(&SimDisk::new(1)).unwrap();
+    let log = Log::builder("sim").segment_bytes(65_536).disk(&SimDisk::new(1)).open().unwrap();
     support::repeat_while(|| log.step());
     log.append("the usual time").unwrap();
     support::repeat_while(|| log.step());

@@ -297,7 +297,7 @@ async fn archive_one_by_one(server: &Server, prefix: &str, count: usize) {
     let (mut header, mut rng) = (entry::Header::decode(1, &begin).unwrap(), Rng::new(1));
     (header.reason, header.previous_begin) = (None, 1);
 
-    let log = Log::builder("sim").segment_bytes(256 << 10).open_sim(&SimDisk::new(1)).unwrap();
+    let log = Log::builder("sim").segment_bytes(256 << 10).disk(&SimDisk::new(1)).open().unwrap();
     let mut feed = log.consumers().feed("archive", ConsumerOptions::new(), None).unwrap();
     let mut unpacked = vec![begin.to_vec()];
     for _ in 0..count {

@@ -267,7 +267,7 @@ impl<'a> Admission<'a> {
                 Attempted::Taken(admitted) => Poll::Ready(Ok(self.submit(admitted))),
                 Attempted::NotYet(queued) => {
                     drop(queued.wake_by(waker));
-                    Poll::Pending
+                    self.at.log().pending(context)
                 }
             }
         })

@@ -145,7 +145,6 @@ impl Log {
             may_block()?;
         }
         let Some(latch) = self.request(target, stage)? else { return Ok(()) };
-        self.step_until_open(&latch, stage);
         latch.wait(stage, None).map(drop)
     }
 
@@ -170,7 +169,7 @@ impl Log {
             return Ok(None);
         }
         shared.require_own_process()?;
-        let latch = shared.watermarks.latch_for(seq.get(), stage);
+        let latch = shared.watermarks.latch_for(seq.get(), stage, shared.stepper.clone());
         // Check after registering: if the log ends from here on, it fails this latch.
         let usable = shared.check();
         let is_truncated = matches!(target, Target::Appended(_)) && self.appended_seq() < seq;
@@ -183,11 +182,6 @@ impl Log {
             Stage::Synced => Control::WantDurable(seq.get()),
         });
         Ok(Some(latch))
-    }
-
-    /// On a simulated disk, does the ring thread's work until the latch opens or fails.
-    fn step_until_open(&self, latch: &Latch, stage: Stage) {
-        self.inner.run_until(|| !matches!(latch.check(stage), Ok(false)));
     }
 }
 
@@ -209,11 +203,6 @@ impl Durable<'_> {
     fn register(&mut self) -> Result<Option<Arc<Latch>>> {
         if self.latch.is_none() {
             self.latch = self.log.request_durable(self.target)?;
-            if let Some(latch) = &self.latch
-                && self.log.appended_seq() >= self.target.seq()
-            {
-                self.log.step_until_open(latch, Stage::Synced);
-            }
         }
         Ok(self.latch.clone())
     }

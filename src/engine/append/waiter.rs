@@ -96,7 +96,7 @@ impl<'a> Waiter<'a> {
             Attempt::Done(result) => Poll::Ready(result),
             Attempt::Wait(queue, waiter_id) => {
                 drop(self.shared.sleep_in_wait_list(queue, waiter_id, waker));
-                Poll::Pending
+                self.shared.stepper.pending(context.waker(), None)
             }
         }
     }

@@ -32,6 +32,7 @@ use std::time::Instant;
 
 use crate::engine::commit::policy::yielding::YieldPolicy;
 use crate::error::{Error, Result};
+use crate::io::Stepper;
 use crate::sync::atomic::{AtomicU32, Ordering};
 use crate::sync::{Futex, Mutex, MutexGuard, now};
 use crate::sys;
@@ -90,6 +91,7 @@ pub(crate) struct Latch {
     /// The process's fork count at creation. In a forked child no thread will raise the latch, and
     /// its lock may be held for ever.
     forks: u32,
+    pub(crate) stepper: Stepper,
 }
 
 /// The state that all latches of a log share.
@@ -100,16 +102,18 @@ pub(crate) struct LatchContext {
     pub(crate) yielding: Arc<YieldPolicy>,
     /// Waker slots of earlier batches, reused to avoid allocations.
     pub(crate) slots: SlotPool,
+    pub(crate) stepper: Stepper,
 }
 
 impl Latch {
-    pub(crate) fn new() -> Arc<Latch> {
-        Arc::new(Latch { forks: sys::forks(), ..Latch::default() })
+    pub(crate) fn new(stepper: Stepper) -> Arc<Latch> {
+        Arc::new(Latch { forks: sys::forks(), stepper, ..Latch::default() })
     }
 
     pub(crate) fn with_context(context: &Arc<LatchContext>) -> Arc<Latch> {
+        let stepper = context.stepper.clone();
         let context = Some(Arc::clone(context));
-        Arc::new(Latch { forks: sys::forks(), context, ..Latch::default() })
+        Arc::new(Latch { forks: sys::forks(), context, stepper, ..Latch::default() })
     }
 
     fn is_forked(&self) -> bool {
@@ -148,6 +152,10 @@ impl Latch {
         }
         self.require_own_process()?;
         may_block()?;
+        if deadline.is_none() {
+            let must_lead = || waiter == Waiter::Appender && self.is_lead_offered();
+            self.stepper.run_until(|| self.word.get() >= stage as u32 || must_lead());
+        }
         if let (Waiter::Appender, Some(context)) = (waiter, &self.context) {
             let is_over = || self.word.get() >= stage as u32 || self.is_lead_offered();
             context.yielding.yield_until(is_over);
@@ -227,17 +235,17 @@ impl Latch {
             return Poll::Ready(Ok(()));
         }
         self.require_own_process()?;
-        let waker = waker.clone();
+        let own = waker.clone();
         let before = {
             let wakers = &mut self.waiting()[index(stage)].wakers;
             if let Some(context) = &self.context {
                 context.slots.supply(wakers);
             }
-            wakers.enter(key, waker)
+            wakers.enter(key, own)
         };
         drop(before);
         // The latch may have been raised between the first check and the registration.
-        if self.check(stage)? { Poll::Ready(Ok(())) } else { Poll::Pending }
+        if self.check(stage)? { Poll::Ready(Ok(())) } else { self.stepper.pending(waker, None) }
     }
 
     /// Removes the waker of a dropped future.

@@ -10,6 +10,7 @@ use std::task::Waker;
 
 use crate::engine::commit::latch::{Latch, Stage};
 use crate::error::Error;
+use crate::io::Stepper;
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::wakers::run_callback;
@@ -146,8 +147,8 @@ impl Watermarks {
     }
 
     /// A latch that reaches `stage` when the watermark of that stage reaches `seq`.
-    pub(crate) fn latch_for(&self, seq: u64, stage: Stage) -> Arc<Latch> {
-        let latch = Latch::new();
+    pub(crate) fn latch_for(&self, seq: u64, stage: Stage, stepper: Stepper) -> Arc<Latch> {
+        let latch = Latch::new(stepper);
         let mut waiters = self.waiters.lock();
         waiters.push(Waiter { seq, stage, latch: Arc::clone(&latch) });
         if self.of(stage) >= seq {
@@ -237,8 +238,10 @@ mod tests {
     #[test]
     fn a_wait_for_a_durable_record_succeeds_although_the_log_fails() {
         let marks = Watermarks::new(0);
-        let (reached, future) =
-            (marks.latch_for(1, Stage::Synced), marks.latch_for(2, Stage::Synced));
+        let (reached, future) = (
+            marks.latch_for(1, Stage::Synced, Default::default()),
+            marks.latch_for(2, Stage::Synced, Default::default()),
+        );
         marks.publish(1, 1);
         marks.fail(&Arc::new(Error::Closed));
         assert!(reached.check(Stage::Synced).unwrap() && future.check(Stage::Synced).is_err());
@@ -247,7 +250,8 @@ mod tests {
     #[test]
     fn a_wait_for_a_write_asks_for_no_sync_and_ends_with_the_write_or_the_log() {
         let marks = Watermarks::new(0);
-        let [first, second] = [1, 2].map(|seq| marks.latch_for(seq, Stage::Written));
+        let [first, second] =
+            [1, 2].map(|seq| marks.latch_for(seq, Stage::Written, Default::default()));
         assert_eq!(marks.awaited_up_to(2), None);
         marks.publish(1, 0);
         marks.wake_reached();
@@ -259,13 +263,17 @@ mod tests {
     #[test]
     fn setting_the_watermarks_back_ends_the_waits_for_what_had_been_durable() {
         let marks = Watermarks::new(0);
-        let (reached, future) =
-            (marks.latch_for(3, Stage::Synced), marks.latch_for(6, Stage::Synced));
+        let (reached, future) = (
+            marks.latch_for(3, Stage::Synced, Default::default()),
+            marks.latch_for(6, Stage::Synced, Default::default()),
+        );
         marks.publish(5, 5);
         marks.reset(2);
         assert!(reached.check(Stage::Synced).unwrap());
         assert!(!future.check(Stage::Synced).unwrap());
-        assert!(!marks.latch_for(3, Stage::Synced).check(Stage::Synced).unwrap());
+        assert!(
+            !marks.latch_for(3, Stage::Synced, Default::default()).check(Stage::Synced).unwrap()
+        );
         assert_eq!((marks.written(), marks.durable()), (2, 2));
     }
 }

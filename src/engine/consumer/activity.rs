@@ -128,13 +128,13 @@ mod tests {
     #[test]
     fn a_consumer_whose_record_is_freed_during_the_look_has_the_lag_of_its_new_position() {
         let disk = SimDisk::new(1);
-        let log = Log::builder("log").open_sim(&disk).unwrap();
+        let log = Log::builder("log").disk(&disk).open().unwrap();
         let mut consumer = log.consumer("sink").unwrap();
         for record in ["one", "two", "three"] {
             log.append(record).unwrap();
             log.rotate().unwrap();
         }
-        let monitor = Log::builder("log").consumers_sim(&disk);
+        let monitor = Log::builder("log").disk(&disk).consumers();
         let views = [(); 3].map(|()| monitor.0.view(TailFrom::First).unwrap());
         for (view, is_caught_up) in views.iter().zip([false, false, true]) {
             let record = consumer.next().unwrap().unwrap();

@@ -17,7 +17,7 @@ use crate::engine::read::stored_log::StoredLog;
 use crate::engine::read::tail::{Span, Tail, TailFrom};
 use crate::error::{ConsumerError, Error, Result};
 use crate::format::{Confirmation, Cursor, KnownCuts, Trail};
-use crate::io::{StdStorage, Storage};
+use crate::io::Storage;
 use crate::seq::Seq;
 use crate::shard::ShardId;
 use crate::sync::Process;
@@ -347,7 +347,7 @@ impl Builder {
 
     /// The named consumers of a log that is closed or that another process writes.
     pub fn consumers(self) -> Consumers {
-        Consumers::of_files(Arc::new(StdStorage::new(&self.options.dir)), self.options.shard)
+        Consumers::of_files(self.options.storage(), self.options.shard)
     }
 
     /// Like [`Log::tail_after`], for a log that is closed or that another process writes.

@@ -41,7 +41,7 @@ use crate::filesystem::encryption::no_log_in;
 use crate::format::consumer_table::ConsumerTable;
 use crate::format::{EpochReason, HEADER_SIZE, History, State};
 use crate::io::bad_blocks::read_range;
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::{Access, Storage};
 use crate::segment::name::{LostName, parse_segment, state_name};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
 use crate::seq::Seq;
@@ -126,7 +126,8 @@ impl Builder {
 
     /// Like [`backup_to`](Self::backup_to), but with `inner` the log goes into that subdirectory.
     pub(crate) fn backup_below(self, target: &Path, inner: Option<&str>) -> Result<BackupReport> {
-        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        self.options.require_real("back up")?;
+        let storage = self.options.storage();
         back_up(&BackupSource { storage, shard: self.options.shard, log: None }, target, inner)
     }
 }
@@ -185,6 +186,7 @@ impl Log {
         let written_seq = self.written_seq();
         let storage = Arc::clone(&self.inner.storage);
         let log = Some(OpenSource { log: self, mark, written_seq });
+        self.options().require_real("back up")?;
         back_up(&BackupSource { storage, shard: self.options().shard, log }, target, inner)
     }
 }

@@ -113,6 +113,15 @@ impl Builder {
         source: Option<&Path>,
         inner: Option<&str>,
     ) -> Result<Rebuild> {
+        #[cfg(any(test, feature = "sim"))]
+        if let (Some(disk), None) = (&self.options.disk, source) {
+            if let Some(found) = disk.list()?.pop() {
+                return Err(Error::NotEmpty { path: self.options.dir, found });
+            }
+            disk.sync_parent()?;
+            return Rebuild::new(Box::new(disk.clone()), &self.options, first_seq);
+        }
+        self.options.require_real("write a copy to")?;
         let dir = NewDir::begin(&self.options.dir, source)?;
         let storage = Box::new(dir.paced(dir.storage(inner)?, self.options.shard));
         Ok(Rebuild { dir: Some(dir), ..Rebuild::new(storage, &self.options, first_seq)? })

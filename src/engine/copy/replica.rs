@@ -163,19 +163,26 @@ impl Builder {
     /// [`open`](Self::open).
     pub fn replica(self) -> Result<Replica> {
         let builder = self.for_replica()?;
-        let storage = Arc::new(StdStorage::new(&builder.options.dir));
-        if exists(&builder.options.dir)? {
+        let mut replica = Replica::new(builder);
+        if replica.is_on_disk {
+            if !exists(replica.dir())? {
+                return Ok(replica);
+            }
             // This only checks for foreign files.
-            make_dir(&builder.options)?;
+            make_dir(&replica.options)?;
         }
-        Replica::open(builder, storage, true)
+        if replica.exists()? {
+            replica.guarded(|it| it.lock().and_then(|()| it.load(it.options.skip)))?;
+            replica.warn_of_mount();
+        }
+        Ok(replica)
     }
 
     /// Descends into the subdirectory of an event log, if there is one.
     fn for_replica(mut self) -> Result<Builder> {
         let inner = self.options.dir.join(EVENTS_DIR);
         let state = self.options.dir.join(state_name(self.options.shard));
-        if is_directory(&inner)? && !exists(&state)? {
+        if !self.options.is_simulated() && is_directory(&inner)? && !exists(&state)? {
             self.options.dir = inner;
         }
         Ok(self)
@@ -183,12 +190,12 @@ impl Builder {
 }
 
 impl Replica {
-    fn new(builder: Builder, storage: Arc<dyn Storage>, is_on_disk: bool) -> Replica {
+    fn new(builder: Builder) -> Replica {
         let options = builder.skipping(Skip::Everything).options;
         Replica {
+            storage: options.storage(),
+            is_on_disk: !options.is_simulated(),
             options,
-            storage,
-            is_on_disk,
             open: None,
             failure: None,
             lock: None,
@@ -197,19 +204,6 @@ impl Replica {
             stored_end: None,
             leader_first_seq: Seq::NONE,
         }
-    }
-
-    pub(crate) fn open(
-        builder: Builder,
-        storage: Arc<dyn Storage>,
-        is_on_disk: bool,
-    ) -> Result<Replica> {
-        let mut replica = Replica::new(builder, storage, is_on_disk);
-        if (!is_on_disk || exists(replica.dir())?) && replica.exists()? {
-            replica.guarded(|it| it.lock().and_then(|()| it.load(it.options.skip)))?;
-            replica.warn_of_mount();
-        }
-        Ok(replica)
     }
 
     fn warn_of_mount(&self) {

@@ -82,6 +82,7 @@ impl Builder {
     ///
     /// As [`Log::restore`].
     pub fn restore_from(self, backup: impl AsRef<Path>) -> Result<Replaced> {
+        self.options.require_real("restore")?;
         restore(backup.as_ref(), &self.options.dir, Some(self.options.shard))
     }
 }

@@ -72,6 +72,16 @@ impl ShownWatermark {
         // On a full disk, each batch would otherwise try to create the file.
         self.is_followed &= self.file.exists();
     }
+
+    /// Shows `watermark` if that is new, and returns whether it is.
+    #[cfg(any(test, feature = "sim"))]
+    pub(crate) fn advance(&mut self, watermark: Shown) -> bool {
+        let is_new = watermark.salt != 0 && watermark != self.shown;
+        if is_new {
+            self.show(watermark);
+        }
+        is_new
+    }
 }
 
 /// The housekeeping thread's part: keeps the [`ShownWatermark`] of an open log current.

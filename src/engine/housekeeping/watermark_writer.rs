@@ -176,7 +176,7 @@ mod tests {
 
     /// A log without threads, and a writer that the test runs.
     fn open(after: Option<Duration>) -> (Log, WatermarkWriter) {
-        let log = Log::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+        let log = Log::builder("sim").disk(&SimDisk::new(1)).open().unwrap();
         let state = Arc::clone(&log.inner.state);
         (log, WatermarkWriter::new(state, after, Waker::noop().clone()))
     }

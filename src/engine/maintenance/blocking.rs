@@ -68,8 +68,7 @@ impl Log {
         call: impl FnOnce(&Log, &mut StateFile) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         self.require_own_process()?;
-        #[cfg(any(test, feature = "sim"))]
-        if self.inner.stepped.is_some() {
+        if self.shared().stepper.is_simulated() {
             return call(self, &mut self.inner.state());
         }
         let log = self.second_handle();

@@ -17,6 +17,9 @@ impl Log {
     /// [`Checkpoint::PAYLOAD_BYTES_MAX`] bytes. After a crash during the call, the log has either
     /// this checkpoint or the previous one. Nothing is truncated. Like a vote, it is stored twice.
     ///
+    /// To include an atomic batch, name its last record, which is
+    /// [`Commit::seq`](crate::Commit::seq). With an earlier one, the next open replays a part of it.
+    ///
     /// # Errors
     ///
     /// These errors change nothing: [`Error::OutOfRange`] if `seq` is not durable yet or is before

@@ -15,7 +15,7 @@ use crate::engine::options::{Builder, LogOptions};
 use crate::engine::read::tail::{Tail, TailFrom};
 use crate::engine::supply::machine::next_segment_bytes;
 use crate::error::{Error, Result};
-use crate::io::{Access, Beacon, StdStorage, Storage, ballast};
+use crate::io::{Access, Beacon, Storage, ballast};
 use crate::kind::Kind;
 use crate::segment::end::Measure;
 use crate::segment::name::{
@@ -70,7 +70,7 @@ impl Builder {
     /// Takes no lock and changes nothing. For the command; not stable.
     #[doc(hidden)]
     pub fn disk_space(self) -> Result<DiskSpace> {
-        let storage: Arc<dyn Storage> = Arc::new(StdStorage::new(&self.options.dir));
+        let storage = self.options.storage();
         let files = Files::list(storage, self.options)?;
         let mut space = files.disk()?;
         space.failure = files.add_log(&mut space).err();

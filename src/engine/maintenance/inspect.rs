@@ -10,7 +10,7 @@ use crate::engine::read::replay::Replayed;
 use crate::engine::recovery::list;
 use crate::engine::recovery::live::read_state;
 use crate::error::{Corruption, Result};
-use crate::io::{Access, StdStorage, Storage};
+use crate::io::Access;
 use crate::segment::name::segments_among;
 use crate::segment::seek::{Boundary, Seek, Shape, first_header};
 use crate::seq::Seq;
@@ -25,9 +25,9 @@ impl Builder {
     /// As [`stats`](Self::stats).
     #[doc(hidden)]
     pub fn locate(self, seq: Seq) -> Result<Option<(PathBuf, u64)>> {
-        let (storage, shard) = (StdStorage::new(&self.options.dir), self.options.shard);
-        let names = list(&storage)?;
-        let StateOnDisk::Valid(state) = read_state(&storage, shard, &names)? else {
+        let (storage, shard) = (self.options.storage(), self.options.shard);
+        let names = list(&*storage)?;
+        let StateOnDisk::Valid(state) = read_state(&*storage, shard, &names)? else {
             return Ok(None);
         };
         let live = live_segments(segments_among(shard, names), Some(state.current()));

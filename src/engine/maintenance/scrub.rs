@@ -45,7 +45,7 @@ impl Builder {
     /// As [`verify`](Self::verify).
     #[doc(alias = "verify_with_progress")]
     pub fn verify_telling(self, on_bytes: impl FnMut(u64)) -> Result<Recovery> {
-        let disk = Disk::evicting(&self.options.dir);
+        let disk = self.options.disk_or(Disk::evicting);
         self.verify_disk(&disk, on_bytes)
     }
 
@@ -79,7 +79,7 @@ impl Builder {
     pub fn scrub(self, bytes_per_second: u64, mut on_bytes: impl FnMut(u64)) -> Result<Recovery> {
         between("rate", bytes_per_second, RATE_MIN..=u64::MAX)?;
         let pace = Arc::new(Mutex::new(Pace { bytes_per_second, due: Instant::now() }));
-        let disk = Disk::evicting(&self.options.dir);
+        let disk = self.options.disk_or(Disk::evicting);
         let storage = PacedStorage { storage: self.log_on(&disk)?, pace };
         self.verify_on(&storage, &mut on_bytes)
     }

@@ -52,6 +52,12 @@ macro_rules! engine_setters {
             label(label: [u8; $crate::LABEL_BYTES]);
         }
 
+        /// Selects a simulated disk. See [`Builder::disk`](crate::Builder::disk).
+        #[cfg(any(test, feature = "sim"))]
+        pub fn disk(self, disk: &$crate::SimDisk) -> Self {
+            self.engine(|engine| engine.disk(disk))
+        }
+
         /// Reports a stall. See [`Builder::on_stall`](crate::Builder::on_stall).
         pub fn on_stall(
             self,

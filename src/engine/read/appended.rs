@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn a_record_is_read_at_every_step_of_its_way_and_a_failure_is_told() {
         let disk = SimDisk::new(7);
-        let log = Log::builder("sim").open_sim(&disk).unwrap();
+        let log = Log::builder("sim").disk(&disk).open().unwrap();
         log.keep_recent(0);
         let long: Vec<u8> = (0..3 * PIECE_BYTES).map(|at| (at % 251) as u8).collect();
         let read = |place| log.read_appended(place).map(Record::into_data);

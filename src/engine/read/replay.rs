@@ -24,8 +24,8 @@ use crate::engine::recovery::snapshot::DirSnapshot;
 use crate::engine::recovery::{self, OnBatch, Recovered, RecoveredBatch, Recovery};
 use crate::error::{Error, Result};
 use crate::format::{LogTime, State};
+use crate::io::Storage;
 use crate::io::paced::Pacer;
-use crate::io::{StdStorage, Storage};
 use crate::seq::Seq;
 
 /// A record replayed while the log opens; see
@@ -240,7 +240,7 @@ impl Builder {
         self,
         mut replay: impl FnMut(Replayed<'_>) -> Result<()>,
     ) -> Result<Log> {
-        self.open_std(&mut records_only(&mut replay))
+        self.open_showing(&mut records_only(&mut replay))
     }
 
     /// Opens the log like [`open`](Self::open), and restores a state machine during recovery:
@@ -257,7 +257,7 @@ impl Builder {
     /// does not begin at record 1. A [`retention`](Self::retention) with
     /// [`beyond_checkpoint`](crate::Retention::beyond_checkpoint) allows such a gap.
     pub fn open_restoring(self, mut restore: impl FnMut(Restore<'_>) -> Result<()>) -> Result<Log> {
-        self.restoring().open_std(&mut after_checkpoint(&mut restore))
+        self.restoring().open_showing(&mut after_checkpoint(&mut restore))
     }
 
     /// Opens the log like [`read_only`](Self::read_only), and passes every record to `replay`, in
@@ -319,7 +319,7 @@ impl Builder {
         begin: &mut dyn FnMut(),
         replay: &mut dyn FnMut(RecordRef, &[u8]) -> Result<()>,
     ) -> Result<Reader> {
-        retry_until_stable(&StdStorage::new(&self.options.dir), self.options.shard, || {
+        retry_until_stable(&*self.options.storage(), self.options.shard, || {
             begin();
             let reader = self.clone().read_snapshot(&mut *replay)?;
             let damage = reader.recovery().and_then(Recovery::damage);
@@ -335,7 +335,7 @@ impl Builder {
         begin: &mut dyn FnMut(),
         replay: &mut OnRecord<'_>,
     ) -> Result<Reader> {
-        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        let storage = self.options.storage();
         let replay = &mut records_only(replay);
         let on_batch: &mut OnBatch<'_> = &mut |batch| emit(replay, &batch, &LogTime::default());
         self.read_only_on(storage, Mode::ReadOnly, begin, on_batch)

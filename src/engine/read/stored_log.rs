@@ -97,6 +97,10 @@ impl StoredLog {
         Ok(paths)
     }
 
+    pub(crate) fn stepper(&self) -> crate::io::Stepper {
+        self.storage.stepper(self.shard)
+    }
+
     /// Whether the log is on a simulated disk, which only its owner's thread may use.
     pub(crate) fn is_simulated(&self) -> bool {
         // Under a model checker, such a log has threads.

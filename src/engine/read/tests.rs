@@ -27,7 +27,7 @@ fn assert_healthy(hook: impl Fn(Log) -> Hook) {
     for policy in [RecoveryPolicy::Strict, RecoveryPolicy::TolerateTail] {
         for verifies in [true, false] {
             let disk = SimDisk::new(1);
-            let log = Log::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+            let log = Log::builder("sim").segment_bytes(64 << 10).disk(&disk).open().unwrap();
             for word in ["first", "second", "third"] {
                 log.append(word).unwrap();
             }
@@ -126,7 +126,7 @@ fn a_state_slot_that_is_read_while_it_is_written_is_not_reported_as_torn() {
 /// two segments, of which that listing shows only the later one.
 fn missing_a_new_segment(nth: usize) -> (Log, Arc<Hooked>) {
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(64 << 10).disk(&disk).open().unwrap();
     let grow = |log: &Log| {
         log.rotate().unwrap();
         segment_filename(ShardId::SINGLE, log.append("record").unwrap().get())

@@ -74,7 +74,7 @@ impl Counted {
 fn filled(segments: u64) -> SimDisk {
     let disk = SimDisk::new(1);
     let builder = Log::builder("sim").segment_bytes(record().len() as u64);
-    let mut rebuild = builder.rebuild_sim(Seq::FIRST, &disk).unwrap();
+    let mut rebuild = builder.disk(&disk).rebuild(Seq::FIRST).unwrap();
     (0..segments).for_each(|_| _ = rebuild.push(Clock::start().now_nanos(), [record()]).unwrap());
     rebuild.finish().unwrap();
     disk

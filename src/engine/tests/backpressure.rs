@@ -30,7 +30,7 @@ fn poll<F: Future>(future: std::pin::Pin<&mut F>, task: &Arc<Task>) -> Poll<F::O
 // Checks promise 20.
 #[test]
 fn a_future_that_is_dropped_leaves_no_waker_behind() {
-    let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+    let log = Log::builder("log").disk(SimDisk::new(1).holding_polls()).open().unwrap();
     // No segment is prepared, because the ring thread is never stepped.
     assert!(matches!(log.try_submit("one"), Err(Error::QueueFull)));
     let tasks = [(); 3].map(|()| Arc::new(Task));
@@ -50,7 +50,7 @@ fn a_future_that_is_dropped_leaves_no_waker_behind() {
 
 #[test]
 fn a_submit_that_is_dropped_before_it_resolves_appends_nothing() {
-    let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+    let log = Log::builder("log").disk(SimDisk::new(1).holding_polls()).open().unwrap();
     let task = Arc::new(Task);
     let assert_cancelled = |record: &[u8]| {
         assert!(poll(pin!(log.submit_async(record)), &task).is_pending());
@@ -155,7 +155,7 @@ fn a_leaving_waiter_wakes_many_only_if_capacity_is_ample() {
     {
         let builder = Log::builder("log").queue_bytes(queue_bytes);
         let builder = builder.segment_bytes(segment_bytes).first_segment_bytes(segment_bytes);
-        let log = builder.open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+        let log = builder.disk(SimDisk::new(1).holding_polls()).open().unwrap();
         log.append("begins a segment").unwrap();
         let (shared, task) = (log.shared(), Arc::new(Task));
         shared.queue().freeze();
@@ -170,7 +170,7 @@ fn a_leaving_waiter_wakes_many_only_if_capacity_is_ample() {
 
 #[test]
 fn an_append_ignores_the_error_of_an_earlier_spare() {
-    let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+    let log = Log::builder("log").disk(SimDisk::new(1).holding_polls()).open().unwrap();
     let prepare = || log.shared().queue().supply.start_if_due(true).expect("somebody asks for one");
     let refuse = || log.shared().queue().supply.run_out_of_space();
     assert!(matches!(log.try_submit("one"), Err(Error::QueueFull)));
@@ -188,7 +188,7 @@ fn an_append_ignores_the_error_of_an_earlier_spare() {
 fn backpressure_cancels_the_batch_delay() {
     let builder = Log::builder("log").batch_delay(Duration::from_secs(1));
     let builder = builder.batch_bytes(4096).queue_bytes(4096);
-    let log = builder.open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+    let log = builder.disk(SimDisk::new(1).holding_polls()).open().unwrap();
     drop(log.submit("begins a segment").unwrap());
     log.flush().unwrap();
     let first = log.submit([0; 3000]).unwrap();
@@ -202,7 +202,7 @@ fn backpressure_cancels_the_batch_delay() {
 
 #[test]
 fn try_submit_ignores_the_error_of_a_spare_prepared_ahead() {
-    let log = Log::builder("log").open_stepped(&SimDisk::new(1), &mut |_| Ok(())).unwrap();
+    let log = Log::builder("log").disk(SimDisk::new(1).holding_polls()).open().unwrap();
     log.append("begins a segment").unwrap();
     let supply = &mut log.shared().queue().supply;
     supply.take_all();

@@ -52,7 +52,7 @@ pub(super) fn fill(disk: &SimDisk) {
 
 /// A log with a spare and 32 recycled files.
 fn busy_log(disk: &SimDisk) -> Log {
-    let log = builder().open_sim(disk).unwrap();
+    let log = builder().disk(disk).open().unwrap();
     for _ in 0..2 {
         append(&log, 44).unwrap();
         log.truncate_before(log.durable_seq()).unwrap();
@@ -79,7 +79,7 @@ fn a_log_with_default_options_keeps_more_files_while_it_fills_them() {
         }
         supply.files_max()
     };
-    let open = |builder: Builder| builder.open_sim(&SimDisk::new(1)).unwrap();
+    let open = |builder: Builder| builder.disk(&SimDisk::new(1)).open().unwrap();
     let default = || Log::builder("sim");
     assert_eq!(files_after(&open(default()), &[]), 2);
     assert_eq!(files_after(&open(default()), &[9999]), 32);
@@ -132,7 +132,7 @@ fn a_busy_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
     for is_idle in [false, true] {
         let disk = SimDisk::new(1);
         let start = Instant::now();
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         for records in [40, 30] {
             append(&log, records).unwrap();
             log.truncate_before(log.durable_seq()).unwrap();
@@ -153,7 +153,7 @@ fn a_busy_log_reuses_what_it_frees_until_it_is_idle_or_the_disk_fills() {
 #[test]
 fn the_segment_of_a_large_record_is_recycled_but_never_as_an_extra_file() {
     let disk = SimDisk::new(1);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     for _ in 0..6 {
         log.append([7; 3 * SEGMENT_BYTES as usize]).unwrap();
     }
@@ -206,7 +206,7 @@ fn a_busy_spool_stays_within_its_limit_and_can_use_all_of_it() {
     let disk = SimDisk::new(1);
     disk.set_capacity(Some(limit));
     let spool = Retention::new().bytes(limit).refuse_when_full(true);
-    let log = builder().retention(spool).open_sim(&disk).unwrap();
+    let log = builder().retention(spool).disk(&disk).open().unwrap();
     for record_bytes in [3900, 40_000, 3900] {
         let fill = |_| log.apply_retention().and_then(|_| log.append(vec![7; record_bytes])).err();
         assert!(matches!((0..300).find_map(fill), Some(Error::LogFull { .. })));
@@ -244,7 +244,7 @@ fn a_busy_log_on_a_real_disk_keeps_its_byte_limit_and_can_be_backed_up() {
 fn a_power_cut_at_any_call_on_a_disk_that_fills_loses_no_acknowledged_record() {
     for cut_at in 0..5000 {
         let disk = SimDisk::new(cut_at);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         disk.set_capacity(Some(used_bytes(&disk) + 18 * SEGMENT_BYTES));
         disk.fail_at(cut_at, SimFault::PowerCut);
         let mut kept_from = Seq::FIRST;
@@ -267,7 +267,7 @@ fn a_power_cut_at_any_call_on_a_disk_that_fills_loses_no_acknowledged_record() {
         if !disk.is_off() {
             return disk.heal();
         }
-        let reopened = builder().open_sim(&disk.crash()).unwrap();
+        let reopened = builder().disk(&disk.crash()).open().unwrap();
         assert!(reopened.first_seq() <= kept_from, "cut at {cut_at}");
         assert!(reopened.durable_seq() >= log.durable_seq(), "cut at {cut_at}");
         for found in reopened.reader().unwrap().map(Result::unwrap) {

@@ -84,7 +84,8 @@ fn a_drive_that_returns_a_block_of_a_former_segment_with_the_same_number_is_foun
 #[test]
 fn a_cut_changes_nothing_if_its_segment_cannot_be_opened_to_read_or_to_write() {
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").segment_bytes(1 << 16).spare_segments(0).open_sim(&disk).unwrap();
+    let log =
+        Log::builder("sim").segment_bytes(1 << 16).spare_segments(0).disk(&disk).open().unwrap();
     batch(&log, 8);
     log.rotate().unwrap();
     for opening in 0..2 {
@@ -98,7 +99,7 @@ fn a_cut_changes_nothing_if_its_segment_cannot_be_opened_to_read_or_to_write() {
 /// A reader rejects such frames by their salt, but they would hide the new ones from the search.
 #[test]
 fn a_cut_removes_the_frames_that_were_kept_for_a_tail() {
-    let log = Log::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+    let log = Log::builder("sim").disk(&SimDisk::new(1)).open().unwrap();
     let mut tail = log.tail(crate::TailFrom::First).unwrap();
     assert_eq!(tail.next_timeout(std::time::Duration::ZERO).unwrap(), None);
     log.append("cut").unwrap();

@@ -47,7 +47,7 @@ fn a_spare_may_be_deleted_at_any_step_and_acknowledged_records_survive_a_power_c
         let builder = builder.direct_io(seed % 2 == 0);
         let levels = [Durability::Synced, Durability::Written];
         let builder = builder.durability(levels[seed as usize / 2 % 2]);
-        let log = builder.clone().open_sim(&disk).unwrap();
+        let log = builder.clone().disk(&disk).open().unwrap();
         for n in 0..24 {
             drop(log.at(levels[usize::from(n / 5 % 2)]).submit(record(n)).unwrap());
             for step in 0..3 {
@@ -59,7 +59,7 @@ fn a_spare_may_be_deleted_at_any_step_and_acknowledged_records_survive_a_power_c
         }
         log.flush().unwrap();
         assert_eq!(log.metrics().queued_bytes, 0, "seed {seed}");
-        let after = builder.open_sim(&disk.crash()).unwrap();
+        let after = builder.disk(&disk.crash()).open().unwrap();
         assert_eq!(content(&after), (0..24).map(record).collect::<Vec<_>>(), "seed {seed}");
     }
     assert!(deleted > 200, "{deleted} files");
@@ -68,7 +68,7 @@ fn a_spare_may_be_deleted_at_any_step_and_acknowledged_records_survive_a_power_c
 #[test]
 fn a_replacement_needs_no_more_disk_space_than_the_deleted_spare() {
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").segment_bytes(16_384).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(16_384).disk(&disk).open().unwrap();
     log.append("one").unwrap();
     log.rotate().unwrap();
     repeat_while!(log.step());
@@ -85,7 +85,7 @@ fn deleted_recycled_segments_fail_neither_an_append_nor_the_close() {
     for appends_after in [0, 20] {
         let disk = SimDisk::new(1);
         let builder = Log::builder("sim").segment_bytes(16_384).recycle_segments(4);
-        let log = builder.open_sim(&disk).unwrap();
+        let log = builder.disk(&disk).open().unwrap();
         (0..20).for_each(|n| _ = log.append(record(n)).unwrap());
         repeat_while!(log.step());
         log.truncate_before(log.durable_seq()).unwrap();

@@ -46,7 +46,7 @@ fn deliver(sink: &mut Consumer, last: Seq) {
 fn a_spool_warns_before_it_is_full_and_counts_what_it_refuses() {
     let (disk, log, mut sink) = open(spool(LIMIT), None);
     let used = || log.consumers().list().unwrap()[0].limit_used;
-    let used_elsewhere = || spool(LIMIT).consumers_sim(&disk).list().unwrap()[0].limit_used;
+    let used_elsewhere = || spool(LIMIT).disk(&disk).consumers().list().unwrap()[0].limit_used;
     assert!((0..100).any(|_| log.append(RECORD).is_ok() && used() > 0.75));
     log.append(RECORD).unwrap();
     assert_eq!(log.metrics().appends_refused, 0);
@@ -59,7 +59,7 @@ fn a_spool_warns_before_it_is_full_and_counts_what_it_refuses() {
     assert!((0.4..0.6).contains(&used()));
     drop((sink, log));
     for (limit, expected) in [(10 * LIMIT, 0.04..0.06), (LIMIT, 0.4..0.6)] {
-        spool(limit).open_sim(&disk).unwrap();
+        spool(limit).disk(&disk).open().unwrap();
         assert!(expected.contains(&used_elsewhere()));
     }
 }

@@ -7,7 +7,7 @@ use crate::io::{SimDisk, SimFault, Strategy};
 
 /// Opens a log in which each `[_; 3000]` fills a batch.
 fn open(disk: &SimDisk, options: fn(Builder) -> Builder) -> Log {
-    let log = options(Log::builder("sim").batch_bytes(4096)).open_sim(disk).unwrap();
+    let log = options(Log::builder("sim").batch_bytes(4096)).disk(disk).open().unwrap();
     log.append([0; 3000]).unwrap();
     log
 }
@@ -85,7 +85,7 @@ fn acknowledged_before(fault: SimFault, at: u64, options: fn(Builder) -> Builder
     let flushed = log.flush();
     let done = commits.iter().filter(|commit| commit.is_done()).count();
     assert!(flushed.is_err() || done == 40);
-    let log = Log::builder("sim").open_sim(&disk.crash()).unwrap();
+    let log = Log::builder("sim").disk(&disk.crash()).open().unwrap();
     let found: Vec<_> = log.reader().unwrap().map(|it| it.unwrap().into_data()).collect();
     assert!(found.len() > done && (0..).zip(&found).all(|(nth, it)| *it == [nth; 3000]));
     done

@@ -39,7 +39,7 @@ fn other_appends_complete_while_a_large_record_is_copied() {
 
 #[test]
 fn a_record_that_is_being_copied_counts_against_the_capacity() {
-    let log = Log::builder("log").queue_bytes(LARGE).open_sim(&SimDisk::new(1)).unwrap();
+    let log = Log::builder("log").queue_bytes(LARGE).disk(&SimDisk::new(1)).open().unwrap();
     log.append("first").unwrap();
     let other = log.clone();
     let is_full = move || assert!(matches!(other.try_submit("x"), Err(Error::QueueFull)));

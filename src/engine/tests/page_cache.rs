@@ -16,7 +16,7 @@ fn a_failed_writeback_through_the_page_cache_fails_the_batch_that_it_hit() {
             let builder = Log::builder("sim").segment_bytes(65_536).queue_depth(4);
             let switches = seed % 2 == 1;
             let builder = builder.strategy(Some(strategy)).direct_io(switches);
-            let log = builder.clone().open_sim(&disk).unwrap();
+            let log = builder.clone().disk(&disk).open().unwrap();
             if switches {
                 log.inner.shared.control(Control::Cache(true));
             }
@@ -37,7 +37,7 @@ fn a_failed_writeback_through_the_page_cache_fails_the_batch_that_it_hit() {
             struck += disk.struck().len();
             let after = disk.crash();
             drop(log);
-            let log = builder.open_sim(&after).unwrap();
+            let log = builder.disk(&after).open().unwrap();
             let left = log.appended_seq().get();
             assert!(left >= durable, "seed {seed}, {strategy}, {at}: {left} of {durable}");
         }
@@ -54,7 +54,7 @@ fn a_switch_leaves_written_records_unsynced_until_a_sync_is_due() {
     ];
     for seed in 0..30 {
         let builder = Log::builder("sim").segment_bytes(65_536).sync_after(None).direct_io(true);
-        let log = builder.open_sim(&SimDisk::new(seed)).unwrap();
+        let log = builder.disk(&SimDisk::new(seed)).open().unwrap();
         let (shared, unsynced) = (&log.inner.shared, log.at(Durability::Written));
         for is_cached in [true, false] {
             let durable = log.append("first").unwrap();

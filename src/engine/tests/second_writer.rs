@@ -155,6 +155,6 @@ fn a_writer_whose_write_has_found_no_space_still_notices_a_second_one() {
     assert!(matches!(vote(&mut file, "refused"), Err(Error::NoSpace { .. })));
     drop(file.take_lock());
     // An open overwrites both slots.
-    crate::Log::builder("sim").open_sim(&disk).unwrap();
+    crate::Log::builder("sim").disk(&disk).open().unwrap();
     assert!(file.require_sole_writer().is_err());
 }

@@ -48,7 +48,7 @@ fn first_refused(seed: u64, freed_by: FreedBy, is_busy: bool) -> u64 {
         builder = builder.retention(limit.refuse_when_full(freed_by == FreedBy::Spool));
     }
     let disk = SimDisk::new(seed);
-    let log = builder.open_sim(&disk).unwrap();
+    let log = builder.disk(&disk).open().unwrap();
     let mut sink = log.consumer("sink").unwrap();
     let mut committed = 0;
 

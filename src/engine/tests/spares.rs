@@ -63,7 +63,7 @@ fn no_spare_is_prepared_until_the_active_segment_has_its_name() {
 fn spares_are_replenished_at_once_and_zero_filled_only_during_the_first_segment() {
     for blocks in [None, Some(Blocks::Written), Some(Blocks::Reserved), Some(Blocks::AsTheyCome)] {
         let builder = three_spares(Log::builder("sim")).preallocate(blocks);
-        let log = builder.open_sim(&SimDisk::new(1)).unwrap();
+        let log = builder.disk(&SimDisk::new(1)).open().unwrap();
         let reserved_at_first = match blocks {
             None | Some(Blocks::Reserved) => 3,
             Some(Blocks::Written | Blocks::AsTheyCome) => 0,
@@ -78,7 +78,8 @@ fn spares_are_replenished_at_once_and_zero_filled_only_during_the_first_segment(
 
 #[test]
 fn only_a_batch_that_comes_to_new_blocks_writes_zeros() {
-    let log = Log::builder("sim").first_segment_bytes(65_536).open_sim(&SimDisk::new(1)).unwrap();
+    let log =
+        Log::builder("sim").first_segment_bytes(65_536).disk(&SimDisk::new(1)).open().unwrap();
     let unit = log.backend().unit_bytes;
     let zeros = || log.metrics().zero_bytes;
     append_when_idle(&log, 1, 65_000);
@@ -95,7 +96,7 @@ fn only_a_batch_that_comes_to_new_blocks_writes_zeros() {
 fn a_refused_spare_was_not_reserved() {
     let disk = SimDisk::new(1);
     let builder = Log::builder("sim").preallocate(Some(Blocks::Reserved));
-    let log = builder.segment_bytes(65_536).open_sim(&disk).unwrap();
+    let log = builder.segment_bytes(65_536).disk(&disk).open().unwrap();
     disk.set_capacity(Some(16_384));
     assert!(matches!(log.append("one"), Err(Error::NoSpace { .. })));
     let metrics = log.metrics();
@@ -110,7 +111,7 @@ fn a_refused_spare_was_not_reserved() {
 fn on_a_full_disk_recovery_frees_spares_to_save_lost_records() {
     let disk = SimDisk::new(7);
     // A simulated log prepares spares only while appenders run the ring thread's loop.
-    let log = Log::builder("sim").segment_bytes(65_536).inline(false).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(65_536).inline(false).disk(&disk).open().unwrap();
     for _ in 0..9 {
         log.append([7; 5000]).unwrap();
     }
@@ -126,14 +127,15 @@ fn on_a_full_disk_recovery_frees_spares_to_save_lost_records() {
     disk.set_capacity(Some(
         names.iter().map(|name| disk.content(name).unwrap().len() as u64).sum(),
     ));
-    let log = Log::builder("sim").recovery(RecoveryPolicy::TolerateTail).open_sim(&disk).unwrap();
+    let log =
+        Log::builder("sim").recovery(RecoveryPolicy::TolerateTail).disk(&disk).open().unwrap();
     assert_eq!((log.durable_seq(), log.recovery().losses.len()), (Seq::new(8), 1));
 }
 
 #[test]
 fn a_cancelled_append_that_can_never_fit_does_not_fail_the_next_one() {
     let disk = crate::io::SimDisk::new(1);
-    let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(65_536).disk(&disk).open().unwrap();
     disk.set_capacity(Some(1 << 20));
     let mut cancelled = Box::pin(log.append_async(vec![7; 2 << 20]));
     assert!(crate::wakers::poll_once(&mut cancelled).is_pending());

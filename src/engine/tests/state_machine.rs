@@ -138,7 +138,7 @@ fn a_restart_completes_waits_for_skipped_records() {
 fn a_reader_that_begins_anywhere_yields_the_same_also_after_cuts_and_reopening() {
     let disk = SimDisk::new(7);
     let builder = || Log::builder("sim").segment_bytes(65_536);
-    let mut log = builder().open_sim(&disk).unwrap();
+    let mut log = builder().disk(&disk).open().unwrap();
     let data = |log: &Log, count: u8| {
         for n in 0..count {
             log.append(vec![n; 10 + usize::from(n) * 7]).unwrap();
@@ -160,7 +160,7 @@ fn a_reader_that_begins_anywhere_yields_the_same_also_after_cuts_and_reopening()
     data(&log, 100);
     assert_eq!(check(&log), 250);
     log.close().unwrap();
-    log = builder().open_sim(&disk).unwrap();
+    log = builder().disk(&disk).open().unwrap();
     assert_eq!(check(&log), 250);
 }
 

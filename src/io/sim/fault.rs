@@ -16,7 +16,7 @@ use crate::sys::NO_DESCRIPTOR;
 /// use ringwal::{Error, Log, SimDisk, SimFault};
 ///
 /// let disk = SimDisk::new(1);
-/// let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk)?;
+/// let log = Log::builder("sim").segment_bytes(65_536).disk(&disk).open()?;
 /// disk.fail_at(0, SimFault::CutChain);
 /// let error = log.append("written, and its sync never ran").unwrap_err();
 /// assert!(matches!(error, Error::Poisoned(_)));

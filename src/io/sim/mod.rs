@@ -48,10 +48,12 @@
 
 use crate::sync::plain::{Mutex, MutexGuard};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use crate::error::{Error, Result};
 use crate::io::BallastLock;
+use crate::io::stepper::{Logs, Rounds, Stepper};
+use crate::shard::ShardId;
 
 use fault::{Call, Struck};
 use rng::Rng;
@@ -77,48 +79,15 @@ const BALLAST_BYTES: u64 = 192 << 10;
 
 /// A simulated disk for fault injection. Clones share the same disk.
 ///
-/// To test how a service uses a log, run it repeatedly, each time injecting a fault one call later,
-/// until no fault triggers:
-///
-/// ```
-/// use ringwal::{Error, Log, SimDisk, SimFault};
-///
-/// const EIO: i32 = 5;
-/// // The disk is in memory, so small segments are faster.
-/// let open = |disk: &SimDisk| Log::builder("sim").segment_bytes(65_536).open_sim(disk);
-/// for (at, fault) in (0..).flat_map(|n| [(n, SimFault::PowerCut), (n, SimFault::Errno(EIO))]) {
-///     let disk = SimDisk::new(at);
-///     let log = open(&disk)?;
-///     log.append("first")?;
-///     disk.fail_at(at, fault);
-///     let second = log.append("second");
-///     if let Err(error) = &second {
-///         // The log has stopped; the error says which operation failed, and on which file.
-///         assert!(matches!(error.root_cause(), Error::Io { .. }), "{error}");
-///     }
-///     let nothing_failed = disk.struck().is_empty();
-///     let disk = disk.crash();
-///     drop(log);
-///
-///     let log = open(&disk)?;
-///     let mut records = log.reader()?;
-///     assert_eq!(records.next().expect("it was acknowledged")?.data(), b"first");
-///     match records.next() {
-///         Some(record) => assert_eq!(record?.data(), b"second"),
-///         None => assert!(second.is_err(), "it was acknowledged"),
-///     }
-///     if nothing_failed {
-///         break;
-///     }
-/// }
-/// # Ok::<(), Error>(())
-/// ```
+/// Select it with [`Builder::disk`](crate::Builder::disk). [Testing your
+/// service](crate::manual::testing) has an example.
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     state: Arc<Mutex<DiskState>>,
     dir: Arc<Path>,
     /// `Some` if the disk copies on write.
     ballast_lock: Option<Arc<BallastLock>>,
+    logs: Arc<Mutex<Logs>>,
 }
 
 impl SimDisk {
@@ -130,7 +99,23 @@ impl SimDisk {
     fn of(state: DiskState) -> SimDisk {
         let dir = Arc::from(state.dir.as_path());
         let ballast_lock = state.copies_on_write.then(|| Arc::new(BallastLock::new(BALLAST_BYTES)));
-        SimDisk { state: Arc::new(Mutex::new(state)), dir, ballast_lock }
+        SimDisk { state: Arc::new(Mutex::new(state)), dir, ballast_lock, logs: Arc::default() }
+    }
+
+    /// Lets the waits for a shard run `log`.
+    pub(crate) fn attach(&self, shard: ShardId, log: Weak<dyn Rounds>) {
+        self.logs.lock().open.insert(shard, log);
+    }
+
+    pub(crate) fn stepper_of(&self, shard: ShardId) -> Stepper {
+        Stepper { log: Some((Arc::clone(&self.logs), shard)) }
+    }
+
+    /// From now on, polling a future does not run a log of this disk. Unstable.
+    #[doc(hidden)]
+    pub fn holding_polls(&self) -> &SimDisk {
+        self.logs.lock().holds_polls = true;
+        self
     }
 
     /// An empty disk whose files behave as on Windows:

@@ -18,6 +18,7 @@ use crate::error::{Error, Result, calls};
 use crate::io::backend::fills;
 use crate::io::file_worker::{Done, Shorten, execute};
 use crate::io::portable::queue::not_open;
+use crate::io::stepper::{Logs, wake_tasks};
 use crate::io::{
     Access, AlignedBuf, Backend, BackendKind, CommitFile, Completion, FileId, FileOp, IoQueue, Op,
     QueueOptions, Storage, Strategy, Wake, timed,
@@ -95,7 +96,7 @@ impl SimQueue {
         let files = HashMap::new();
         let in_flight = Vec::new();
         let disk = disk.clone();
-        let wake = Arc::default();
+        let wake = Arc::new(SimWake { logs: Arc::clone(&disk.logs), ..SimWake::default() });
         let unit_bytes = disk.state().unit_bytes;
         let copy_on_write = disk.state().copies_on_write;
         let direct_io = options.direct_io;
@@ -468,6 +469,7 @@ impl Drop for SimQueue {
 pub(crate) struct SimWake {
     woken: AtomicBool,
     asleep: AtomicBool,
+    logs: Arc<Mutex<Logs>>,
 }
 
 impl SimWake {
@@ -480,5 +482,6 @@ impl SimWake {
 impl Wake for SimWake {
     fn wake(&self) {
         self.woken.store(true, Ordering::SeqCst);
+        wake_tasks(&self.logs);
     }
 }

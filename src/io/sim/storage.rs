@@ -1,5 +1,6 @@
 //! The [`Storage`] of a simulated disk.
 
+use std::mem::DropGuard;
 use std::path::Path;
 
 use super::SimDisk;
@@ -9,12 +10,19 @@ use super::rng::Rng;
 use super::state::DiskState;
 use crate::error::{Error, Result, calls};
 use crate::io::file_worker::Shorten;
+use crate::io::stepper::{Stepper, wake_tasks};
 use crate::io::writable::WritableFile;
 use crate::io::{Access, BallastLock, LockGuard, Storage, StorageFile};
+use crate::shard::ShardId;
 
 impl Storage for SimDisk {
     fn dir(&self) -> &Path {
         &self.dir
+    }
+
+    fn stepper(&self, shard: ShardId) -> Stepper {
+        // Under a model checker, the logs have threads.
+        if cfg!(ringwal_model) { Stepper::default() } else { self.stepper_of(shard) }
     }
 
     fn list(&self) -> Result<Vec<String>> {
@@ -330,6 +338,7 @@ impl StorageFile for SimFile {
 
     fn write_at(&self, data: &[u8], offset: u64) -> Result<()> {
         let end = offset as usize + data.len();
+        let _wake = DropGuard::new(&*self.disk.logs, wake_tasks);
         self.change("write", Change::write(offset as usize, data.to_vec()), end)
     }
 
@@ -360,6 +369,7 @@ impl StorageFile for SimFile {
     }
 
     fn sync(&self) -> Result<()> {
+        let _wake = DropGuard::new(&*self.disk.logs, wake_tasks);
         match self.disk.call(calls::SYNC, &self.name, Call::Other) {
             Ok(mut state) => {
                 state.inodes[self.inode].sync(|_| true);

@@ -327,7 +327,7 @@ fn a_task_gets_a_ticket_when_there_is_room_and_writes_nothing_if_it_gives_up_bef
 #[cfg(feature = "sim")]
 fn a_submitted_write_enters_the_index_although_nobody_reads() {
     let builder = DataWal::builder("sim").segment_bytes(4096);
-    let store = builder.open_sim(&crate::SimDisk::new(1)).unwrap();
+    let store = builder.disk(crate::SimDisk::new(1).holding_polls()).open().unwrap();
     drop(store.submit(&put_of("a", "1")).unwrap());
     store.store().log.flush().unwrap();
     assert_eq!(crate::kv::Stats::of(&store.store().index).keys, 1);
@@ -356,7 +356,8 @@ fn readers_see_a_write_from_the_moment_it_is_acknowledged_and_no_sooner() {
     for durability in [Durability::Written, Durability::Synced] {
         for sees in looks {
             let builder = DataWal::builder("sim").segment_bytes(4096).durability(durability);
-            let store = Arc::new(builder.open_sim(&crate::SimDisk::new(1)).unwrap());
+            let store =
+                Arc::new(builder.disk(crate::SimDisk::new(1).holding_polls()).open().unwrap());
             let (reader, (tell, told)) = (Arc::clone(&store), std::sync::mpsc::channel());
             // This callback runs before the one that publishes the second write of the same batch.
             let first = store.submit(&put_of("a", "1")).unwrap();

@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn a_session_stores_a_cursor_again_that_is_only_in_the_cache() {
         let builder = || Log::builder("sim").segment_bytes(64 << 10);
-        let log = builder().open_sim(&SimDisk::new(0)).unwrap();
+        let log = builder().disk(&SimDisk::new(0)).open().unwrap();
         log.append("one").unwrap();
         let mut consumer = log.consumer("billing").unwrap();
         let old = log.consumers().cursors_for("copy").unwrap();
@@ -138,14 +138,14 @@ mod tests {
         };
         for seed in 0..400 {
             let disk = SimDisk::new(seed);
-            let mut replica = builder().replica_sim(&disk).unwrap();
+            let mut replica = builder().disk(&disk).replica().unwrap();
             replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
             session(&mut replica, &old).unwrap();
             disk.fail_at(seed % 50, SimFault::Errno(5));
             let _may_fail = session(&mut replica, &new);
             disk.heal();
             session(&mut replica, &new).unwrap();
-            let stored = builder().consumers_sim(&disk.crash()).cursors_for("other").unwrap();
+            let stored = builder().disk(&disk.crash()).consumers().cursors_for("other").unwrap();
             assert_eq!(stored["billing"].unwrap().seq, 1, "seed {seed}");
         }
     }

@@ -109,7 +109,7 @@ impl Case {
     /// if it has fewer.
     fn free_at(self, point: usize) -> Option<Outcome> {
         let disk = SimDisk::new(1);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         for _ in 0..=self.first_seq {
             log.append("old").unwrap();
             log.rotate().unwrap();
@@ -136,7 +136,7 @@ impl Case {
         let options = ConsumerOptions::new().lag_bytes_max(Some(self.lag_bytes_max));
         let shipper = WalShipper::new(consumers).options(options);
         let replica_disk = SimDisk::new(2);
-        let replica = builder().replica_sim(&replica_disk).unwrap();
+        let replica = builder().disk(&replica_disk).replica().unwrap();
         let mut follower = Follower::new(replica, "standby").unwrap();
 
         let outcome = match self.catch_up(&mut follower, &shipper) {

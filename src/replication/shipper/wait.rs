@@ -184,7 +184,7 @@ impl WalShipper {
             if !is_simulated {
                 wait.watch()?;
             }
-            Poll::Pending
+            self.consumers.stored().stepper().pending(context.waker(), None)
         })
         .await
     }

@@ -27,7 +27,7 @@ fn append(wal: &WalHandle, numbers: impl IntoIterator<Item = u64>) {
 
 #[test]
 fn the_default_window_refuses_beyond_its_limit() {
-    let (wal, _, _) = builder().open_sim(&SimDisk::new(1)).unwrap();
+    let (wal, _, _) = builder().disk(&SimDisk::new(1)).open().unwrap();
     let window = wal.window.as_ref().unwrap().lock();
     window.require_room(1 << 24).unwrap();
     let message = window.require_room(ENTRIES_DEFAULT + 1).unwrap_err().to_string();
@@ -40,7 +40,7 @@ fn the_default_window_refuses_beyond_its_limit() {
 fn a_full_window_answers_duplicates_and_refuses_new_events_until_old_ones_expire() {
     let config = WalConfig { dir: "sim".into(), segment_size: 1 << 20, ..WalConfig::default() };
     let builder = WalHandle::builder(config).refusing_beyond(4);
-    let (wal, _, _) = builder.open_sim(&SimDisk::new(1)).unwrap();
+    let (wal, _, _) = builder.disk(&SimDisk::new(1)).open().unwrap();
     append(&wal, 1..=2);
     set_time(30);
     append(&wal, [3]);
@@ -66,13 +66,13 @@ fn a_full_window_answers_duplicates_and_refuses_new_events_until_old_ones_expire
 #[test]
 fn a_log_with_too_many_recent_events_opens_and_a_bound_of_its_own_ends_the_refusals() {
     let disk = SimDisk::new(1);
-    append(&builder().open_sim(&disk).unwrap().0, 1..=6);
-    let (wal, events, report) = builder().refusing_beyond(4).open_sim(&disk).unwrap();
+    append(&builder().disk(&disk).open().unwrap().0, 1..=6);
+    let (wal, events, report) = builder().refusing_beyond(4).disk(&disk).open().unwrap();
     assert_eq!((events.len(), report.events_remembered, wal.dedup_forgotten_early()), (6, 4, 2));
     assert_eq!(wal.append(event(3)).unwrap(), 0);
     assert!(matches!(wal.append(event(7)), Err(Error::DedupWindowFull { .. })));
     drop(wal);
-    append(&builder().dedup_entries(4).open_sim(&disk).unwrap().0, 7..=9);
+    append(&builder().dedup_entries(4).disk(&disk).open().unwrap().0, 7..=9);
 }
 
 #[test]
@@ -92,7 +92,7 @@ fn every_truncation_holds_the_segments_of_the_window_until_their_events_expire()
         start += 100;
         set_time(start);
         let disk = SimDisk::new(1);
-        let (wal, _, _) = builder().open_sim(&disk).unwrap();
+        let (wal, _, _) = builder().disk(&disk).open().unwrap();
         append(&wal, 1..=2);
         set_time(start + 30);
         append(&wal, 3..=6);
@@ -100,7 +100,7 @@ fn every_truncation_holds_the_segments_of_the_window_until_their_events_expire()
         set_time(start + 61);
         assert_eq!(outcome(&wal), (2, 3, 3));
 
-        let (wal, events, _) = builder().fast_open(is_fast).open_sim(&disk.crash()).unwrap();
+        let (wal, events, _) = builder().fast_open(is_fast).disk(&disk.crash()).open().unwrap();
         assert_eq!(events, [event(6)]);
         assert_eq!(wal.append(&[3, 4, 5, 6].map(event)).unwrap(), [0; 4]);
         assert_eq!(outcome(&wal), (0, 3, 3));
@@ -111,7 +111,7 @@ fn every_truncation_holds_the_segments_of_the_window_until_their_events_expire()
 
 #[test]
 fn events_that_a_bound_has_evicted_hold_no_segment() {
-    let (wal, _, _) = builder().dedup_entries(2).open_sim(&SimDisk::new(1)).unwrap();
+    let (wal, _, _) = builder().dedup_entries(2).disk(&SimDisk::new(1)).open().unwrap();
     append(&wal, 1..=6);
     let freed = wal.checkpoint_and_truncate(5).unwrap();
     assert_eq!((freed.first_seq.get(), freed.held_segments), (5, 1));
@@ -120,7 +120,7 @@ fn events_that_a_bound_has_evicted_hold_no_segment() {
 #[test]
 fn an_explicit_order_takes_the_segments_of_the_window() {
     let retention = Retention::new().age(Duration::from_secs(10));
-    let (wal, _, _) = builder().retention(retention).open_sim(&SimDisk::new(1)).unwrap();
+    let (wal, _, _) = builder().retention(retention).disk(&SimDisk::new(1)).open().unwrap();
     append(&wal, 1..=6);
     assert_eq!(wal.discard_before(3).unwrap().first_seq.get(), 3);
     wal.checkpoint(4).unwrap();
@@ -132,7 +132,7 @@ fn an_explicit_order_takes_the_segments_of_the_window() {
 #[test]
 fn a_full_disk_takes_the_segments_of_the_window() {
     let disk = SimDisk::new(1);
-    let (wal, _, _) = builder().open_sim(&disk).unwrap();
+    let (wal, _, _) = builder().disk(&disk).open().unwrap();
     append(&wal, 1..=6);
     disk.set_capacity(Some(disk.used_bytes()));
     let refused = (7..100).find(|&n| matches!(wal.append(event(n)), Err(Error::NoSpace { .. })));

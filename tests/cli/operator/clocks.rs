@@ -17,7 +17,7 @@ fn stepped_log(dir: &Path, error_hours: [i64; 3]) {
     let set = |hours: i64| SimClock { wall_seconds: hours * 3600, ..SimClock::default() }.set();
     set(error_hours[0]);
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(64 << 10).disk(&disk).open().unwrap();
     for (record, hours) in ["a", "b", "c"].into_iter().zip(error_hours) {
         set(hours);
         log.append(record).unwrap();

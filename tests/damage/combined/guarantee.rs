@@ -36,14 +36,14 @@ pub(super) fn check(original: &Original, files: &Files) -> Check<Outcome> {
     let disk = disk_of(files);
     if files.keys().all(|name| name == "history") {
         // An empty directory is a new log.
-        ensure(builder().open_sim(&disk).is_ok() == files.is_empty(), || "no log".to_owned())?;
+        ensure(builder().disk(&disk).open().is_ok() == files.is_empty(), || "no log".to_owned())?;
         return Ok(if files.is_empty() { Outcome::Cut } else { Outcome::Reported });
     }
-    let verified = builder().verify_sim(&disk).map_err(|error| format!("verify: {error}"))?;
+    let verified = builder().disk(&disk).verify().map_err(|error| format!("verify: {error}"))?;
     trial.check_tail(&disk)?;
     trial.check_salvage(&disk)?;
     trial.check_own_kind(&verified)?;
-    match builder().open_sim(&disk) {
+    match builder().disk(&disk).open() {
         Ok(log) => {
             let agrees = verified.corruption.is_none() && verified.last_seq == log.durable_seq();
             ensure(agrees, || format!("it opens, but verify says {verified}"))?;
@@ -132,7 +132,7 @@ impl Trial<'_> {
     /// A tail in another process returns every proven record, or an error.
     fn check_tail(&self, disk: &SimDisk) -> Check<()> {
         let mut shown = Records::new();
-        let followed = builder().tail_sim(disk, TailFrom::First).and_then(|mut tail| {
+        let followed = builder().disk(disk).tail(TailFrom::First).and_then(|mut tail| {
             for _ in support::rounds() {
                 let Some(record) = tail.next_timeout(Duration::ZERO)? else { break };
                 shown.push((record.seq().get(), record.into_data()));
@@ -159,7 +159,7 @@ impl Trial<'_> {
 
     /// Salvage saves every proven record whose batch is intact, and lists the others.
     fn check_salvage(&self, disk: &SimDisk) -> Check<()> {
-        let found = builder().salvage_sim(disk).map_err(|error| format!("salvage: {error}"))?;
+        let found = builder().disk(disk).salvage().map_err(|error| format!("salvage: {error}"))?;
         if found.is_state_lost {
             return ensure(state_of(self.files).is_none(), || "salvage lacks state".to_owned());
         }
@@ -181,7 +181,7 @@ impl Trial<'_> {
         let mut files = self.files.clone();
         let opened = if self.original.is_replica {
             files.insert("replica".to_owned(), Arc::default());
-            builder().replica_sim(&disk_of(&files)).map(|it| it.position().unwrap().seq())
+            builder().disk(&disk_of(&files)).replica().map(|it| it.position().unwrap().seq())
         } else {
             Writer::open(self.original.kind, &disk_of(&files), 16 << 10).and_then(|(_, report)| {
                 match report.tolerated {

@@ -75,7 +75,7 @@ impl Original {
             writer.close().unwrap();
         }
         let mut files = files_of(&disk);
-        let records = read(&builder().open_sim(&disk_of(&files)).unwrap()).unwrap();
+        let records = read(&builder().disk(&disk_of(&files)).open().unwrap()).unwrap();
         let last_seq = records.last().unwrap().0;
         assert!(!is_closed || state_of(&files).unwrap().last_seq == last_seq, "seed {seed}");
         let is_replica = is_closed && rng.percent(30);

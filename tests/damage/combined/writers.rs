@@ -59,7 +59,7 @@ impl Writer {
     pub(super) fn open(kind: Kind, disk: &SimDisk, bytes: u64) -> Result<(Writer, Recovery)> {
         Ok(match kind {
             Kind::Raw => {
-                let log = Log::builder("sim").segment_bytes(bytes).open_sim(disk)?;
+                let log = Log::builder("sim").segment_bytes(bytes).disk(disk).open()?;
                 (Writer::Raw(log.clone()), log.recovery().clone())
             }
             Kind::Events => {
@@ -67,24 +67,25 @@ impl Writer {
                     WalConfig { dir: "sim".into(), segment_size: bytes, ..WalConfig::default() };
                 // A larger window would keep the truncations from freeing segments.
                 let (wal, _, report) =
-                    WalHandle::builder(config).dedup_entries(1).open_sim(disk)?;
+                    WalHandle::builder(config).dedup_entries(1).disk(disk).open()?;
                 (Writer::Events(wal), report.recovery)
             }
             Kind::Store => {
                 let store = DataWal::builder("sim")
                     .durability(Durability::Written)
                     .segment_bytes(bytes)
-                    .open_sim(disk)?;
+                    .disk(disk)
+                    .open()?;
                 let report = store.recovery().clone();
                 (Writer::Store(store), report)
             }
             Kind::Streams => {
-                let streams = Streams::builder("sim").segment_bytes(bytes).open_sim(disk)?;
+                let streams = Streams::builder("sim").segment_bytes(bytes).disk(disk).open()?;
                 (Writer::Streams(streams.clone()), streams.recovery().clone())
             }
             #[cfg(feature = "machine")]
             Kind::Machine => {
-                let machine = Durable::builder("sim").segment_bytes(bytes).open_sim(disk)?;
+                let machine = Durable::builder("sim").segment_bytes(bytes).disk(disk).open()?;
                 (Writer::Machine(machine.clone()), machine.recovery().clone())
             }
         })
@@ -176,10 +177,10 @@ impl Writer {
 
 /// The disk of a replica of this closed log, whose follower is killed after its last sync.
 pub(super) fn killed_replica(leader: &SimDisk, last_seq: Seq) -> Result<SimDisk> {
-    let consumers = Log::builder("sim").consumers_sim(leader);
+    let consumers = Log::builder("sim").disk(leader).consumers();
     let mut feed = consumers.feed("copy", ConsumerOptions::new(), None)?;
     let disk = SimDisk::new(0);
-    let mut replica = Log::builder("sim").replica_sim(&disk)?;
+    let mut replica = Log::builder("sim").disk(&disk).replica()?;
     replica.create(consumers.identity()?, feed.position().seq().next())?;
     for _ in support::rounds() {
         let update = feed.next(Duration::ZERO)?;

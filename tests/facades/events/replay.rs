@@ -28,7 +28,7 @@ const NUMBERS: u64 = 24;
 
 fn by_a_second_reading(disk: &SimDisk, window: Duration) -> Result<Found> {
     let engine = Log::builder("sim").kind(None);
-    let log = engine.recovery(RecoveryPolicy::TolerateTail).open_sim(disk)?;
+    let log = engine.recovery(RecoveryPolicy::TolerateTail).disk(disk).open()?;
     let checkpoint_seq = log.last_checkpoint().map_or(0, |last| last.seq.get());
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap();
     let since = (now - window).as_nanos() as u64;
@@ -51,7 +51,7 @@ fn by_a_second_reading(disk: &SimDisk, window: Duration) -> Result<Found> {
 fn by_opening(disk: &SimDisk, config: WalConfig) -> Result<Found> {
     let config = WalConfig { dir: "sim".into(), ..config };
     let builder = WalHandle::builder(config).recovery(RecoveryPolicy::TolerateTail);
-    let (wal, after_checkpoint, report) = builder.open_sim(disk)?;
+    let (wal, after_checkpoint, report) = builder.disk(disk).open()?;
     let last_seq = wal.durable_seq();
     assert_eq!(report.events_replayed, after_checkpoint.len() as u64);
     let count = wal.dedup_entries() as u64;
@@ -253,7 +253,7 @@ mod reads {
         let there: Vec<_> =
             segments(disk).into_iter().map(|name| (disk.content(&name), name)).collect();
         let config = WalConfig { dedup_window: window, ..config(Path::new("sim")) };
-        let (_wal, events, _) = WalHandle::builder(config).open_sim(disk).unwrap();
+        let (_wal, events, _) = WalHandle::builder(config).disk(disk).open().unwrap();
         let count = |(content, name): (Option<Vec<u8>>, String)| {
             (content.unwrap().len() as u64, disk.bytes_read(&name))
         };
@@ -269,7 +269,7 @@ mod reads {
             let disk = SimDisk::new(1);
             let batch_size = batch as usize;
             let config = WalConfig { segment_size, batch_size, ..config(Path::new("sim")) };
-            let (wal, _, _) = WalHandle::builder(config).open_sim(&disk).unwrap();
+            let (wal, _, _) = WalHandle::builder(config).disk(&disk).open().unwrap();
             for n in 0..batches {
                 wal.append(&events(n * batch..(n + 1) * batch)).unwrap();
             }
@@ -291,7 +291,7 @@ mod reads {
     fn of_a_torn_tail_only_the_last_segment_is_looked_at_again() {
         let disk = SimDisk::new(1);
         let config = WalConfig { segment_size: 8192, ..config(Path::new("sim")) };
-        let (wal, _, _) = WalHandle::builder(config).open_sim(&disk).unwrap();
+        let (wal, _, _) = WalHandle::builder(config).disk(&disk).open().unwrap();
         for n in 0..50 {
             wal.append(event(n)).unwrap();
         }

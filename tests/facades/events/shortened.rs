@@ -24,7 +24,7 @@ fn builder() -> WalBuilder {
 fn closed(durability: Durability) -> (SimDisk, u64) {
     let disk = SimDisk::new(1);
     for first in [0, 2] {
-        let (wal, _, _) = builder().durability(durability).open_sim(&disk).unwrap();
+        let (wal, _, _) = builder().durability(durability).disk(&disk).open().unwrap();
         for n in first..first + 2 {
             wal.append(event(n)).unwrap();
         }
@@ -40,7 +40,8 @@ fn shorten(disk: &SimDisk, bytes: u64) {
 }
 
 fn commit(disk: &SimDisk, count: usize) {
-    let mut consumer = Log::builder("sim").kind(None).consumers_sim(disk).open("billing").unwrap();
+    let mut consumer =
+        Log::builder("sim").kind(None).disk(disk).consumers().open("billing").unwrap();
     for _ in 0..count {
         let record = consumer.next_timeout(Duration::ZERO).unwrap().unwrap();
         consumer.commit(record.position()).unwrap();
@@ -51,7 +52,7 @@ fn commit(disk: &SimDisk, count: usize) {
 #[track_caller]
 fn assert_refused(disk: &SimDisk, copy: &SimDisk, what: &str) {
     let before = disk.content(LAST);
-    let refused = builder().open_sim(disk).map(drop);
+    let refused = builder().disk(disk).open().map(drop);
     let Err(Error::Corrupt(damage)) = refused else { panic!("{what}: {refused:?}") };
     assert!(disk.content(LAST) == before, "{what}");
     let said = damage.to_string();
@@ -59,9 +60,12 @@ fn assert_refused(disk: &SimDisk, copy: &SimDisk, what: &str) {
     assert!(said[repair..].contains("once with `RecoveryPolicy::TolerateTail`"), "{said}");
 
     let tolerant = builder().recovery(RecoveryPolicy::TolerateTail);
-    assert!(tolerant.open_sim(&disk.fork()).unwrap().2.events_lost > 0, "{what}");
-    assert!(Log::builder("sim").kind(None).repair_sim(disk, copy).unwrap().is_sound(), "{what}");
-    assert_eq!(builder().open_sim(disk).unwrap().1, events(0..4), "{what}");
+    assert!(tolerant.disk(&disk.fork()).open().unwrap().2.events_lost > 0, "{what}");
+    assert!(
+        Log::builder("sim").kind(None).disk(disk).repair_from_disk(copy).unwrap().is_sound(),
+        "{what}"
+    );
+    assert_eq!(builder().disk(disk).open().unwrap().1, events(0..4), "{what}");
 }
 
 #[test]
@@ -95,7 +99,7 @@ fn a_shortened_segment_is_tolerated_unless_a_consumer_is_past_its_end() {
             let disk = whole.fork();
             commit(&disk, left);
             shorten(&disk, bytes);
-            let (_wal, replayed, report) = builder().open_sim(&disk).unwrap();
+            let (_wal, replayed, report) = builder().disk(&disk).open().unwrap();
             assert_eq!((replayed.len(), report.events_lost), (left, 4 - left as u64), "{bytes}");
 
             // A commit counts even if the log was opened again since.
@@ -103,7 +107,14 @@ fn a_shortened_segment_is_tolerated_unless_a_consumer_is_past_its_end() {
                 let disk = whole.fork();
                 commit(&disk, left + 1);
                 for _ in 0..opens {
-                    builder().durability(durability).open_sim(&disk).unwrap().0.shutdown().unwrap();
+                    builder()
+                        .durability(durability)
+                        .disk(&disk)
+                        .open()
+                        .unwrap()
+                        .0
+                        .shutdown()
+                        .unwrap();
                 }
                 shorten(&disk, bytes);
                 assert_refused(&disk, &whole, &format!("{bytes} bytes, {opens} opens"));
@@ -116,13 +127,13 @@ fn a_shortened_segment_is_tolerated_unless_a_consumer_is_past_its_end() {
 fn a_full_segment_whose_successor_is_missing_does_not_pass_for_a_shortened_one() {
     let disk = SimDisk::new(1);
     disk.set_unit(4096);
-    let (wal, _, _) = builder().first_segment_bytes(8192).open_sim(&disk).unwrap();
+    let (wal, _, _) = builder().first_segment_bytes(8192).disk(&disk).open().unwrap();
     for n in 0..4 {
         wal.append(event(n)).unwrap();
     }
     wal.shutdown().unwrap();
     disk.remove(LAST).and_then(|()| disk.sync_dir()).unwrap();
-    let refused = builder().first_segment_bytes(8192).open_sim(&disk).map(drop);
+    let refused = builder().first_segment_bytes(8192).disk(&disk).open().map(drop);
     assert_matches!(refused, Err(Error::Corrupt(_)));
 }
 
@@ -145,12 +156,12 @@ fn a_power_cut_during_the_open_of_a_shortened_log_is_harmless() {
         shorten(&shortened, bytes);
         let trial = shortened.fork();
         let before = trial.calls();
-        let _opened = builder().open_sim(&trial).unwrap();
+        let _opened = builder().disk(&trial).open().unwrap();
         for call in 0..trial.calls() - before {
             let disk = shortened.fork();
             disk.fail_at(call, SimFault::PowerCut);
-            let _interrupted = builder().open_sim(&disk);
-            let (_wal, replayed, report) = builder().open_sim(&disk.crash()).unwrap();
+            let _interrupted = builder().disk(&disk).open();
+            let (_wal, replayed, report) = builder().disk(&disk.crash()).open().unwrap();
             assert_eq!(
                 (replayed.len(), report.events_lost),
                 (left, 4 - left as u64),

@@ -32,7 +32,7 @@ pub(super) fn open<R: Row>(
     disk: &SimDisk,
     checks_shapes: bool,
 ) -> ringwal::Result<Durable<Rows<R>>> {
-    small(Path::new("sim")).check_shapes(checks_shapes).open_sim(disk)
+    small(Path::new("sim")).check_shapes(checks_shapes).disk(disk).open()
 }
 
 /// The disks of a service that has stored `row`, after a kill and after a close.
@@ -47,7 +47,7 @@ pub(super) fn killed_and_closed<R: Row>(row: &R, checks_shapes: bool) -> [SimDis
 
 fn has_encoding_2(disk: &SimDisk) -> bool {
     use ringwal::format::machine::{Body, Entry};
-    let log = Log::builder("sim").kind(None).open_sim(&disk.fork()).unwrap();
+    let log = Log::builder("sim").kind(None).disk(&disk.fork()).open().unwrap();
     log.reader().unwrap().map(Result::unwrap).any(|record| {
         let body = Entry::parse(record.data()).unwrap().body;
         matches!(
@@ -95,7 +95,7 @@ fn only_the_replay_check_compares_numbers_strings_and_bytes() {
     for disk in killed_and_closed(&secret, true) {
         assert!(!has_encoding_2(&disk));
         let builder = small::<Rows<Secret>>(Path::new("sim")).check_replay(true);
-        let rows = builder.open_sim(&disk).unwrap();
+        let rows = builder.disk(&disk).open().unwrap();
         assert_eq!(state(&rows).0[0].0, 42);
         rows.execute(&secret).unwrap();
         assert_fails(rows.close(), "serializes equal values in several ways");

@@ -254,7 +254,7 @@ fn a_snapshot_that_fails_is_reported_and_frees_nothing() {
 #[cfg(all(feature = "metrics", feature = "sim"))]
 fn a_gauge_is_set_while_snapshots_fail() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
-    let open = || small::<Fragile>(Path::new("sim")).open_sim(&ringwal::SimDisk::new(1));
+    let open = || small::<Fragile>(Path::new("sim")).disk(&ringwal::SimDisk::new(1)).open();
     let fragile = metrics::with_local_recorder(&recorder, open).unwrap();
     for (variant, gauge) in [(0, 0), (2, 1), (3, 1), (0, 0)] {
         fragile.execute(&variant).unwrap();
@@ -271,7 +271,7 @@ fn the_gauge_of_failing_snapshots_ends_with_its_own_open() {
     let recorder = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
     let disk = ringwal::SimDisk::new(1);
     let open_failing = || {
-        let open = || small::<Fragile>(Path::new("sim")).open_sim(&disk).unwrap();
+        let open = || small::<Fragile>(Path::new("sim")).disk(&disk).open().unwrap();
         let fragile = metrics::with_local_recorder(&recorder, open);
         fragile.execute(&2).unwrap();
         assert!(fragile.snapshot().is_err());

@@ -78,7 +78,7 @@ fn tasks_finish_in_their_own_order_while_others_are_not_polled() {
     for seed in 0..u64::from(support::cases(32)) {
         let mut rng = support::rng::Rng::new(seed);
         let builder = small::<Diary>(Path::new("sim")).batch_bytes(4096).queue_bytes(4096);
-        let diary = builder.open_sim(&SimDisk::new(seed)).unwrap();
+        let diary = builder.disk(SimDisk::new(seed).holding_polls()).open().unwrap();
         let mut tasks = [false, false, true, false, true].map(Task::new);
         // The last two tasks stall after a while, until the others have finished.
         for (running, steps) in [(5, rng.below(300)), (3, 100_000), (5, 100_000)] {
@@ -104,7 +104,8 @@ fn tasks_finish_in_their_own_order_while_others_are_not_polled() {
 #[test]
 fn tasks_share_a_sync() {
     // A simulated disk syncs only when it is stepped, so it cannot overtake the commands.
-    let diary = Durable::<Diary>::builder("sim").open_sim(&SimDisk::new(1)).unwrap();
+    let diary =
+        Durable::<Diary>::builder("sim").disk(SimDisk::new(1).holding_polls()).open().unwrap();
     write(&diary, "prepares the first segment");
     let before = diary.metrics().synced_batches;
     let line = "x".to_owned();

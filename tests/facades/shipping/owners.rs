@@ -177,7 +177,7 @@ fn a_session_has_the_marks_that_a_peer_of_the_last_release_expects() {
     log.append("one").unwrap();
     replicate(log.consumers(), &replica).unwrap();
     drop(Log::builder(&replica).consumer("billing").unwrap());
-    let mut session = WalShipper::new(log.consumers()).session_sim();
+    let mut session = WalShipper::new(log.consumers()).stepped_session();
     let wire = support::wire::Wire::perfect(|request: &[u8]| {
         let reply = session.reply(request)?;
         let is_greeting = request[1] == 1;

@@ -11,21 +11,21 @@ use support::wire::Wire;
 use super::NAME;
 
 fn open(disk: &SimDisk) -> Log {
-    Log::builder("sim").segment_bytes(65_536).open_sim(disk).unwrap()
+    Log::builder("sim").segment_bytes(65_536).disk(disk).open().unwrap()
 }
 
 fn follower_on(disk: &SimDisk, name: &str) -> Follower {
-    Follower::new(Log::builder("sim").replica_sim(disk).unwrap(), name).unwrap()
+    Follower::new(Log::builder("sim").disk(disk).replica().unwrap(), name).unwrap()
 }
 
 fn catch_up(follower: &mut Follower, log: &Log) -> Result<Progress> {
-    let mut session = WalShipper::new(log.consumers()).session_sim();
+    let mut session = WalShipper::new(log.consumers()).stepped_session();
     follower.catch_up(Wire::perfect(|request| session.reply(request)))
 }
 
 /// Calls `step` with `0..rounds`, each time the follower has caught up. Every update has cursors.
 fn follow(disk: &SimDisk, log: &Log, rounds: u32, mut step: impl FnMut(u32)) {
-    let mut session = WalShipper::new(log.consumers()).session_sim();
+    let mut session = WalShipper::new(log.consumers()).stepped_session();
     let wire = Wire::perfect(|request| {
         session.commit().unwrap();
         session.reply(request)
@@ -75,7 +75,7 @@ fn a_follower_writes_no_more_for_more_followers_and_an_idle_pair_writes_nothing(
             }
         });
         // The end of the session has stored the newest positions.
-        let stored = Log::builder("sim").consumers_sim(&standby).list_of_leader().unwrap();
+        let stored = Log::builder("sim").disk(&standby).consumers().list_of_leader().unwrap();
         let seqs: Vec<_> = stored.iter().map(|it| it.committed.unwrap().seq().get()).collect();
         assert_eq!(seqs, vec![10; others]);
         assert!(writes > 0, "{:?}", standby.trace());
@@ -139,10 +139,10 @@ fn a_lack_of_descriptors_at_any_call_of_either_end_ends_only_the_connection() {
             for calls in support::rounds() {
                 let leader = leader.fork();
                 let standby = standby.fork();
-                let shipper = WalShipper::new(Log::builder("sim").consumers_sim(&leader));
+                let shipper = WalShipper::new(Log::builder("sim").disk(&leader).consumers());
                 let mut follower = follower_on(&standby, NAME);
                 let mut connect = || {
-                    let mut session = shipper.session_sim();
+                    let mut session = shipper.stepped_session();
                     follower.catch_up(Wire::perfect(|request| session.reply(request)))
                 };
                 let short = if is_leader { &leader } else { &standby };

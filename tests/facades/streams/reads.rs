@@ -18,7 +18,7 @@ const READS: [Read; 3] = [
 ];
 
 fn open(disk: &SimDisk, level: Durability) -> Streams {
-    Streams::builder("sim").durability(level).segment_bytes(16 << 10).open_sim(disk).unwrap()
+    Streams::builder("sim").durability(level).segment_bytes(16 << 10).disk(disk).open().unwrap()
 }
 
 fn jobs(streams: &Streams, level: Durability) -> Stream {

@@ -177,7 +177,7 @@ fn decoded<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 fn disk_of(records: &[Vec<u8>], first_seq: u64) -> SimDisk {
     let disk = SimDisk::new(1);
     let builder = Log::builder("sim").kind(Some(Kind::Machine));
-    let mut rebuild = builder.rebuild_sim(Seq::new(first_seq), &disk).expect("an empty disk");
+    let mut rebuild = builder.disk(&disk).rebuild(Seq::new(first_seq)).expect("an empty disk");
     if !records.is_empty() {
         rebuild.push(1, records).expect("room");
     }
@@ -187,7 +187,12 @@ fn disk_of(records: &[Vec<u8>], first_seq: u64) -> SimDisk {
 
 fn open(disk: &SimDisk) -> ringwal::Result<Durable<Journal>> {
     // Small buffers: to clear large ones would take most of the time.
-    Durable::builder("sim").segment_bytes(4096).batch_bytes(4096).queue_bytes(65536).open_sim(disk)
+    Durable::builder("sim")
+        .segment_bytes(4096)
+        .batch_bytes(4096)
+        .queue_bytes(65536)
+        .disk(disk)
+        .open()
 }
 
 fn state(journal: &Durable<Journal>) -> Journal {

@@ -13,7 +13,7 @@ const RECORDS: [&str; 3] = ["one", "two", "three"];
 
 /// A log with three records in two segments, and a checkpoint.
 pub fn leader() -> Log {
-    let log = Log::builder("sim").segment_bytes(8192).open_sim(&SimDisk::new(0)).unwrap();
+    let log = Log::builder("sim").segment_bytes(8192).disk(&SimDisk::new(0)).open().unwrap();
     let seqs = RECORDS.map(|record| log.append(record).unwrap());
     log.checkpoint(seqs[1], "state").unwrap();
     log
@@ -21,7 +21,7 @@ pub fn leader() -> Log {
 
 /// A follower with a new replica.
 pub fn follower(disk: &SimDisk) -> Follower {
-    Follower::new(Log::builder("sim").replica_sim(disk).unwrap(), "standby").unwrap()
+    Follower::new(Log::builder("sim").disk(disk).replica().unwrap(), "standby").unwrap()
 }
 
 fn crc32c(bytes: &[u8]) -> u32 {
@@ -53,7 +53,7 @@ pub fn shipping(input: &[u8]) {
 
 fn serve(mut peer: StreamTransport) {
     let log = leader();
-    let mut session = WalShipper::new(log.consumers()).session_sim();
+    let mut session = WalShipper::new(log.consumers()).stepped_session();
     while let Ok(request) = peer.receive(256, Duration::MAX) {
         session.reply(&request);
     }
@@ -76,11 +76,11 @@ fn follow(peer: StreamTransport) {
     let Some(position) = first.position() else { return assert!(disk.names().is_empty()) };
     let disk = disk.crash();
     assert_eq!(follower(&disk).position(), Some(position));
-    match Log::builder("sim").verify_sim(&disk) {
+    match Log::builder("sim").disk(&disk).verify() {
         Err(Error::Replication(ReplicationError::Incomplete { .. })) => {}
         verified => assert_ne!(verified.unwrap().verdict, Verdict::Corrupt),
     }
-    let mut tail = Log::builder("sim").tail_sim(&disk, TailFrom::First).unwrap();
+    let mut tail = Log::builder("sim").disk(&disk).tail(TailFrom::First).unwrap();
     while tail.next_timeout(Duration::ZERO).unwrap().is_some() {}
     assert_eq!(tail.next_seq(), position.seq().next());
 }

@@ -126,7 +126,7 @@ pub fn segment(input: &[u8]) {
     });
     let state = STATE.clone();
     let files = Files::from([("state".to_owned(), state), (SEGMENT.to_owned(), bytes.clone())]);
-    let report = Log::builder("sim").verify_sim(&disk_of(&files));
+    let report = Log::builder("sim").disk(&disk_of(&files)).verify();
     match open(&files, RecoveryPolicy::Strict) {
         Ok(records) => {
             let cut = report.expect("a log that opens").verdict != Verdict::Clean;
@@ -185,7 +185,7 @@ pub fn directory(input: &[u8]) {
 /// Recovers these files in every way, and returns the records of a strict opening.
 pub fn check_directory(files: &Files) -> ringwal::Result<Records> {
     let valid = valid_records(files);
-    let seen = Log::builder("sim").verify_sim(&disk_of(files));
+    let seen = Log::builder("sim").disk(&disk_of(files)).verify();
     let strict = open(files, RecoveryPolicy::Strict);
     match (&seen, &strict) {
         (Ok(seen), Ok(records)) => {
@@ -234,7 +234,7 @@ fn open(files: &Files, policy: RecoveryPolicy) -> ringwal::Result<Records> {
         let small = Log::builder("sim").segment_bytes(4096).batch_bytes(4096).queue_bytes(65536);
         small.record_bytes_max(4096).kind(None).recovery(policy)
     };
-    let log = match builder().open_sim(&disk) {
+    let log = match builder().disk(&disk).open() {
         Ok(log) => log,
         Err(error) => {
             assert!(files_of(&disk) == *files, "a refusal changed something: {error}");
@@ -245,12 +245,12 @@ fn open(files: &Files, policy: RecoveryPolicy) -> ringwal::Result<Records> {
     let next_seq = log.durable_seq().next();
     let disk = disk.crash();
     drop(log);
-    let log = builder().open_sim(&disk).expect("a log that was recovered");
+    let log = builder().disk(&disk).open().expect("a log that was recovered");
     assert!(read(&log) == records, "a second recovery shows something else");
     if next_seq.get() < u64::MAX {
         assert_eq!(log.append("more").expect("a record"), next_seq);
         log.close().expect("a log that can be closed");
-        let log = builder().open_sim(&disk).expect("a log that was closed");
+        let log = builder().disk(&disk).open().expect("a log that was closed");
         let mut expected = records.clone();
         expected.push((next_seq.get(), b"more".to_vec()));
         assert!(read(&log) == expected, "a closed log shows something else");

@@ -155,7 +155,7 @@ fn sessions() -> Vec<(String, Vec<u8>)> {
         let log = leader();
         log.truncate_before(Seq::new(first)).unwrap();
         let (reply, requests, replies) = Default::default();
-        let session = WalShipper::new(log.consumers()).session_sim();
+        let session = WalShipper::new(log.consumers()).stepped_session();
         let mut recorder = Recorder { session, reply, requests, replies };
         follower(&SimDisk::new(0)).catch_up(&mut recorder).unwrap();
         [(1, recorder.replies), (3, recorder.requests)]

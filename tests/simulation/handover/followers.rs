@@ -23,7 +23,7 @@ fn leader_and_replica() -> (SimDisk, SimDisk) {
 fn append_and_free(disk: &SimDisk) -> u64 {
     append(disk, 2);
     append(disk, 2);
-    let log = builder().open_sim(disk).unwrap();
+    let log = builder().disk(disk).open().unwrap();
     log.checkpoint_and_truncate(log.durable_seq(), "").unwrap();
     let first_seq = log.first_seq().get();
     log.close().unwrap();
@@ -34,7 +34,7 @@ fn append_and_free(disk: &SimDisk) -> u64 {
 fn every_copy_holds_its_records_for_such_a_follower_and_for_no_other() {
     let (leader, standby) = leader_and_replica();
     let salvaged = SimDisk::new(4);
-    builder().salvage_sim(&leader).unwrap().write_sim(&salvaged).unwrap();
+    builder().disk(&leader).salvage().unwrap().write_to_disk(&salvaged).unwrap();
     let without = leader.fork();
     consumers(&without).remove("db2").unwrap();
     let in_place = restored(&leader, &backup_of(&without));

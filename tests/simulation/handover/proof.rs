@@ -9,7 +9,7 @@ fn another_process_places_nothing_after_a_record_that_is_not_proven_durable() {
     let disk = SimDisk::new(1);
     append(&disk, 2);
     consume(&disk, NAME, 1, 1);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     let unsynced = log.at(Durability::Written).append("order").unwrap();
     let other = consumers(&disk);
     let options = ConsumerOptions::new().start(unsynced.next());
@@ -54,7 +54,7 @@ fn killed(last: impl FnOnce(&Log, &SimDisk)) -> SimDisk {
     let disk = SimDisk::new(1);
     // `state` keeps the mark of a clean close until the next watermark.
     append(&disk, 0);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     for order in ["one", "two", "three"] {
         log.append(order).unwrap();
     }
@@ -96,21 +96,21 @@ fn the_loss_of_a_committed_record_is_damage_with_three_exits() {
     for (commit, is_zeroed) in commits.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let disk = killed(commit);
         lose_last(&disk, is_zeroed);
-        assert_eq!(builder().verify_sim(&disk).unwrap().rule, "R-C9");
-        let Err(Error::Corrupt(damage)) = builder().open_sim(&disk) else { panic!("it opens") };
+        assert_eq!(builder().disk(&disk).verify().unwrap().rule, "R-C9");
+        let Err(Error::Corrupt(damage)) = builder().disk(&disk).open() else { panic!("it opens") };
         assert_eq!((damage.first_seq, damage.last_seq), (lost, lost));
         assert_eq!(damage.witness, Witness::Consumer);
-        assert_matches!(builder().demote_sim(&disk), Err(Error::Corrupt(_)));
-        assert_eq!(builder().salvage_sim(&disk).unwrap().lost[0].first_seq, lost);
+        assert_matches!(builder().disk(&disk).demote(), Err(Error::Corrupt(_)));
+        assert_eq!(builder().disk(&disk).salvage().unwrap().lost[0].first_seq, lost);
 
         let tolerated = disk.fork();
         let tolerant = builder().recovery(RecoveryPolicy::TolerateTail);
-        assert!(tolerant.open_sim(&tolerated).unwrap().recovery().tolerated.is_some());
+        assert!(tolerant.disk(&tolerated).open().unwrap().recovery().tolerated.is_some());
         let [reset, removed] = [disk.fork(), disk.fork()];
         consumers(&reset).reset(NAME, lost).unwrap();
         consumers(&removed).remove(NAME).unwrap();
         for disk in [tolerated, reset, removed] {
-            assert_eq!(builder().open_sim(&disk).unwrap().append("new").unwrap(), lost);
+            assert_eq!(builder().disk(&disk).open().unwrap().append("new").unwrap(), lost);
         }
     }
 }
@@ -140,7 +140,7 @@ fn a_cursor_that_was_only_placed_or_cannot_be_read_stops_no_open() {
     for place in places {
         let disk = killed(place);
         lose_last(&disk, false);
-        assert_eq!(builder().open_sim(&disk).unwrap().recovery().verdict, Verdict::TornTail);
+        assert_eq!(builder().disk(&disk).open().unwrap().recovery().verdict, Verdict::TornTail);
     }
 }
 
@@ -151,15 +151,15 @@ fn a_cursor_that_is_ahead_because_of_a_cut_or_a_restore_stops_no_open() {
         log.truncate_after(Seq::new(2)).unwrap();
     });
     let disk = SimDisk::new(1);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     log.append("one").unwrap();
     log.append("two").unwrap();
     let backup = backup_of(&disk);
     log.append("three").unwrap();
     commit_all(&log);
     for disk in [cut, restored(&disk.kill(), &backup)] {
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         assert_matches!(log.consumer(NAME), Err(Error::Diverged { .. }));
-        builder().open_sim(&disk.kill()).unwrap();
+        builder().disk(&disk.kill()).open().unwrap();
     }
 }

@@ -55,12 +55,12 @@ fn salvaged(disk: &SimDisk) -> SimDisk {
     names.retain(|name| name.ends_with(".seg"));
     disk.remove(&names[1]).unwrap();
     let new = SimDisk::new(2);
-    builder().salvage_sim(disk).unwrap().write_sim(&new).unwrap();
+    builder().disk(disk).salvage().unwrap().write_to_disk(&new).unwrap();
     new
 }
 
 fn cut(disk: &SimDisk, seq: u64) {
-    let log = builder().open_sim(disk).unwrap();
+    let log = builder().disk(disk).open().unwrap();
     log.truncate_after(Seq::new(seq)).unwrap();
     log.close().unwrap();
 }
@@ -78,7 +78,7 @@ fn no_undo_is_advised_among_records_that_a_salvage_has_renumbered() {
     let bookmark = deliver(&disk, &bookmark).unwrap();
     for (seq, undo) in [(2, None), (7, None), (10, Some(10)), (12, Some(12))] {
         let disk = disk.fork();
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         let mut running = log.consumer("running").unwrap();
         assert_eq!(running.by_ref().take(12).count(), 12);
         log.truncate_after(Seq::new(seq)).unwrap();

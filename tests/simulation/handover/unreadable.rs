@@ -58,16 +58,16 @@ fn one_failed_read_of_a_cursor_changes_no_backup_restore_or_promotion() {
     let (disk, backup) = log_and_backup();
     at_each_failed_call(&disk, 7, |old| {
         let new = backup.fork();
-        builder().replace_sim(old, &new).map(|()| new)
+        builder().disk(old).replace_by_disk(&new).map(|()| new)
     });
     at_each_failed_call(&disk, 7, |source| {
         let new = SimDisk::new(2);
-        builder().backup_sim(source, &new).map(|_| new)
+        builder().disk(source).backup_to_disk(&new).map(|_| new)
     });
     let (_, standby) = pair(SimDisk::new);
     consume(&standby, NAME, 1, 2);
     at_each_failed_call(&standby, 3, |standby| {
-        builder().replica_sim(standby)?.promote(u64::MAX).map(|_| standby.clone())
+        builder().disk(standby).replica()?.promote(u64::MAX).map(|_| standby.clone())
     });
 }
 
@@ -86,7 +86,7 @@ fn the_position_that_replaces_a_damaged_one_survives_every_copy() {
             harm(&disk);
             repair(&consumers(&disk), Seq::new(next));
             let salvaged = SimDisk::new(4);
-            builder().salvage_sim(&disk).unwrap().write_sim(&salvaged).unwrap();
+            builder().disk(&disk).salvage().unwrap().write_to_disk(&salvaged).unwrap();
             let standby = SimDisk::new(5);
             follow(&standby, "db2", &disk).unwrap();
             replica(&standby).promote(u64::MAX).unwrap();

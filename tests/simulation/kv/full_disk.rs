@@ -12,7 +12,7 @@ const CAPACITY_BYTES: u64 = 1 << 20;
 
 fn open(disk: &SimDisk, segment_bytes: u64, count: usize) -> DataWal {
     let builder = DataWal::builder("sim").segment_bytes(segment_bytes).reserve_segments(count);
-    builder.open_sim(disk).unwrap()
+    builder.disk(disk).open().unwrap()
 }
 
 fn key(n: usize) -> Vec<u8> {
@@ -213,7 +213,7 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_emergency_segments(
     disk.set_unit(4096);
     // The file `history` has 32 KiB.
     disk.set_capacity(Some((2 << 20) + (32 << 10)));
-    let store = DataWal::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+    let store = DataWal::builder("sim").segment_bytes(64 << 10).disk(&disk).open().unwrap();
     for first in support::rounds().map(|round| round as usize * BATCH_KEYS) {
         let mut batch = WriteBatch::new();
         for key in first..first + BATCH_KEYS {
@@ -239,7 +239,7 @@ fn a_mass_delete_fits_on_the_smallest_disk_once_its_view_is_dropped() {
     let disk = SimDisk::new(1);
     disk.set_unit(4096);
     let builder = DataWal::builder("sim").compact_above_percent(Some(50));
-    let store = builder.segment_bytes(SEGMENT_BYTES).open_sim_compacting(&disk).unwrap();
+    let store = builder.segment_bytes(SEGMENT_BYTES).disk(&disk).open().unwrap();
     for n in 0..500 {
         // The sorted keys come from all segments in turn, so compaction has to copy.
         store.put(key(n * 37 % 500), [7; 16_000]).unwrap();

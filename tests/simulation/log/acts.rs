@@ -95,7 +95,7 @@ impl World {
         }
         let removed = self.disk.remove("lock");
         ensure!(removed.is_ok() != self.like_windows, "removing the lock: {removed:?}");
-        match Log::builder("sim").open_sim(&self.disk) {
+        match Log::builder("sim").disk(&self.disk).open() {
             Err(Error::Locked { .. }) => Ok(()),
             other => Err(format!("a second writer: {other:?}")),
         }

@@ -67,7 +67,7 @@ impl Clocks {
         (self.has_unstored_step, self.was_set, self.was_set_back, self.has_rebooted) =
             Default::default();
         let Some((seq, written)) = last.filter(|_| may_lose) else { return Ok(()) };
-        let (log, seq) = (Log::builder("sim").consumers_sim(disk), Seq::new(seq));
+        let (log, seq) = (Log::builder("sim").disk(disk).consumers(), Seq::new(seq));
         let time_nanos = log.position(seq).unwrap().unwrap().time_nanos();
         let age = log.history().unwrap().age_of(seq, time_nanos);
         let now = written + (age + TICK / 2).as_secs() / TICK.as_secs();

@@ -12,7 +12,7 @@ fn without_descriptors_a_log_goes_on_as_far_as_it_is_prepared_and_heals() {
                 [Blocks::Written, Blocks::Reserved, Blocks::AsTheyCome][seed as usize % 3],
             ))
         };
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         log.append([7; 1000]).unwrap();
         support::repeat_while(|| log.step());
         disk.fail_from(0, SimFault::NoDescriptor);
@@ -33,7 +33,7 @@ fn without_descriptors_a_log_goes_on_as_far_as_it_is_prepared_and_heals() {
         assert_eq!(log.append("all is well again").unwrap().get(), durable + 1, "seed {seed}");
         disk = disk.crash();
         drop(log);
-        assert_eq!(builder().open_sim(&disk).unwrap().durable_seq().get(), durable + 1);
+        assert_eq!(builder().disk(&disk).open().unwrap().durable_seq().get(), durable + 1);
     }
     assert!(appended > 60 * 4 && refused > 0, "{appended} appended, {refused} refused");
 }

@@ -203,7 +203,7 @@ impl Events {
                 self.disk.fail_at(self.rng.below(40), SimFault::PowerCut);
                 self.faulty = true;
             }
-            match builder.open_sim(&self.disk) {
+            match builder.disk(self.disk.holding_polls()).open() {
                 Ok((wal, events, report)) => {
                     self.disk.heal();
                     self.faulty = false;
@@ -462,7 +462,9 @@ fn answer(mut ticket: EventCommit) -> Option<ringwal::Result<u64>> {
 fn tell_everybody(at: u64, fault: SimFault, for_good: bool) -> bool {
     let disk = SimDisk::new(at);
     let config = WalConfig { dir: "sim".into(), segment_size: 600, ..WalConfig::default() };
-    let open = |disk: &SimDisk| WalHandle::builder(config.clone()).queue_depth(2).open_sim(disk);
+    let open = |disk: &SimDisk| {
+        WalHandle::builder(config.clone()).queue_depth(2).disk(disk.holding_polls()).open()
+    };
     let (wal, _, _) = open(&disk).unwrap();
     wal.append(event(0)).unwrap();
     // Until the next segment is prepared.

@@ -165,7 +165,7 @@ impl World {
         }
         self.rng = self.path.must();
         let builder = self.builder();
-        self.log = Some(builder.open_sim(&self.disk).map_err(|error| error.to_string())?);
+        self.log = Some(builder.disk(&self.disk).open().map_err(|error| error.to_string())?);
         self.take(&PREPARATION)?;
         if before == Before::Closed {
             self.close()?;
@@ -226,7 +226,7 @@ impl World {
     fn open_in_trouble(&mut self) -> Result<bool, Broken> {
         self.rng = self.path.must();
         let builder = self.builder();
-        match builder.clone().open_sim(&self.disk) {
+        match builder.clone().disk(&self.disk).open() {
             Ok(log) => {
                 self.log = Some(log);
                 Ok(false)
@@ -240,7 +240,7 @@ impl World {
                     self.disk = self.disk.crash();
                     (self.unclean, self.killed) = (false, false);
                 }
-                let opened = builder.open_sim(&self.disk);
+                let opened = builder.disk(&self.disk).open();
                 self.log = Some(opened.map_err(|error| format!("all is well again: {error}"))?);
                 Ok(true)
             }
@@ -251,7 +251,8 @@ impl World {
     fn check_afterwards(&mut self) -> Result<(), Broken> {
         self.rng = self.path.must();
         let builder = self.builder();
-        let log = builder.open_sim(&self.disk).map_err(|error| format!("afterwards: {error}"))?;
+        let log =
+            builder.disk(&self.disk).open().map_err(|error| format!("afterwards: {error}"))?;
         let ended = self.model.check_reopened(&log, self.killed && !self.unclean)?;
         ensure!(ended.is_none(), "afterwards: {ended:?}");
         let saved = log.recovery().torn_tails.clone();

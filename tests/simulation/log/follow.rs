@@ -43,7 +43,7 @@ impl World {
                 };
                 self.tell(|| format!("follow from {from:?}, elsewhere: {is_elsewhere}"));
                 let began = match is_elsewhere {
-                    true => Log::builder("sim").tail_sim(&self.disk, from),
+                    true => Log::builder("sim").disk(&self.disk).tail(from),
                     false => log.tail(from),
                 };
                 match began {

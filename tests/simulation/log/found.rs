@@ -10,7 +10,7 @@ fn builder() -> Builder {
 
 /// A log with three sealed segments of one record each.
 fn three_segments(disk: &SimDisk) -> Log {
-    let log = builder().open_sim(disk).unwrap();
+    let log = builder().disk(disk).open().unwrap();
     for record in ["one", "two", "three"] {
         log.append(record).unwrap();
         log.rotate().unwrap();
@@ -30,7 +30,7 @@ fn records_whose_truncation_counts_are_not_shown_after_a_power_cut() {
         drop(log);
         let mut first = Seq::FIRST;
         for _ in 0..3 {
-            let log = builder().open_sim(&disk).unwrap();
+            let log = builder().disk(&disk).open().unwrap();
             let is_truncated = log.first_seq() == Seq::new(4);
             assert!(is_truncated || log.first_seq() == Seq::FIRST, "at {at}: {log:?}");
             assert!(log.first_seq() >= first, "at {at}: what was gone is there again");
@@ -63,7 +63,7 @@ fn the_first_record_is_the_first_one_although_it_is_on_its_way() {
 fn a_log_whose_queue_failed_closes_although_it_has_a_spare() {
     for at in 0..60 {
         let disk = SimDisk::new(at);
-        let log = builder().spare_segments(2).open_sim(&disk).unwrap();
+        let log = builder().spare_segments(2).disk(&disk).open().unwrap();
         log.append("one").unwrap();
         support::repeat_while(|| log.step());
         disk.fail_at(at % 3, SimFault::Enter(libc::EBADF));

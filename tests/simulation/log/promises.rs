@@ -26,7 +26,8 @@ impl Wake for Looks {
 fn whoever_is_woken_finds_the_watermark_published() {
     for seed in 0..20 {
         let disk = SimDisk::new(seed);
-        let log = Log::builder("sim").segment_bytes(65_536).open_sim(&disk).unwrap();
+        let log =
+            Log::builder("sim").segment_bytes(65_536).disk(disk.holding_polls()).open().unwrap();
         for n in 0..10 {
             let mut commit = log.at(Durability::Synced).submit([7; 100]).unwrap();
             let looks = Arc::new(Looks { log: Mutex::new(Some(log.clone())), seen: 0.into() });
@@ -50,7 +51,8 @@ fn every_life_of_a_segment_has_a_salt_of_its_own() {
             .segment_bytes(4096)
             .recycle_segments(4)
             .preallocate(Some(Blocks::Written))
-            .open_sim(&disk)
+            .disk(disk.holding_polls())
+            .open()
             .unwrap();
         for _ in 0..20 {
             log.append([7; 1000]).unwrap();
@@ -80,7 +82,7 @@ fn every_life_of_a_segment_has_a_salt_of_its_own() {
 fn what_a_log_has_shown_after_a_kill_survives_the_next_power_cut() {
     let open = |disk: &SimDisk| {
         let builder = Log::builder("sim").segment_bytes(8192).preallocate(Some(Blocks::AsTheyCome));
-        builder.open_sim(disk).unwrap()
+        builder.disk(disk.holding_polls()).open().unwrap()
     };
     for seed in 0..100 {
         let disk = SimDisk::new(seed);

@@ -99,7 +99,7 @@ impl World {
         }
         let last_segment = LastSegment::of(&copy);
         let builder = || Log::builder("sim").recovery(RecoveryPolicy::Strict);
-        let opened = builder().open_sim(&copy);
+        let opened = builder().disk(&copy).open();
         let Some(struck) = copy.struck().pop() else { return Ok(Seen::Nothing) };
         self.figures.wrong_reads += 1;
         if struck.contains("state") {
@@ -121,7 +121,7 @@ impl World {
                 ensure!(!range.is_empty(), "{struck}: {error}");
                 // Nothing was changed: with correct reads, the log is whole.
                 copy.heal();
-                let log = builder().open_sim(&copy);
+                let log = builder().disk(&copy).open();
                 let log = log.map_err(|error| format!("{struck}, then healed: {error}"))?;
                 let mut model = self.model.clone();
                 let ended = model.check_reopened(&log, self.killed && !self.unclean)?;

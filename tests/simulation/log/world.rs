@@ -311,14 +311,14 @@ impl World {
                 self.trouble();
             }
             if !self.faulty && !self.unclean && self.rng.percent(30) {
-                let report = Log::builder("sim").verify_sim(&self.disk);
+                let report = Log::builder("sim").disk(&self.disk).verify();
                 let report = report.map_err(|error| format!("verify: {error}"))?;
                 ensure!(report.corruption.is_none(), "verify: {report}");
             }
             if self.telling {
                 self.disk.start_trace();
             }
-            match builder.open_sim(&self.disk) {
+            match builder.disk(&self.disk).open() {
                 Ok(log) => self.opened(log)?,
                 Err(error) => self.not_opened(&error)?,
             }

@@ -30,7 +30,7 @@ fn stored(disk: &SimDisk) -> Stored {
     let mut survey = Survey::default();
     let mut later_chunks = 0;
     let builder = Log::builder("sim").kind(None).segment_bytes(SEGMENT_BYTES).batch_bytes(8192);
-    let log = builder.open_sim_replaying(&disk.fork(), |at, record| {
+    let log = builder.disk(&disk.fork()).open_replaying(|at, record| {
         let entry = Entry::parse(record).unwrap();
         survey.add(at.seq(), entry);
         match entry.body {

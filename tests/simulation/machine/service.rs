@@ -169,7 +169,8 @@ impl Service {
     pub(super) fn open(disk: &SimDisk, promise: &Promise, seed: u64) -> Result<Service> {
         let builder = Durable::<Book>::builder("sim").segment_bytes(SEGMENT_BYTES);
         // Small buffers: to clear large ones would take most of the time.
-        let machine = builder.batch_bytes(8192).queue_bytes(64 << 10).open_sim(disk)?;
+        let machine =
+            builder.batch_bytes(8192).queue_bytes(64 << 10).disk(disk.holding_polls()).open()?;
         let book = machine.read(Book::clone)?;
         promise.assert_kept_by(&book);
         let clients = Clients {

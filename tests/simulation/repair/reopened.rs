@@ -56,13 +56,13 @@ fn an_unreadable_end_is_repaired_or_reported_after_a_short_run_and_with_a_damage
             _ => {}
         }
 
-        let salvage = builder().salvage_sim(&log).unwrap();
+        let salvage = builder().disk(&log).salvage().unwrap();
         let mut missing = salvage.lost.iter().chain(&salvage.covered);
         let is_listed = missing.any(|it| it.last_seq == last.seq());
         assert!(is_listed || salvage.is_end_hidden, "{kind:?}: {salvage:?}");
 
-        let planned = builder().plan_repair_sim(&log, &copy).unwrap();
-        let done = builder().repair_sim(&log, &copy).unwrap();
+        let planned = builder().disk(&log).plan_repair_from_disk(&copy).unwrap();
+        let done = builder().disk(&log).repair_from_disk(&copy).unwrap();
         assert_eq!(planned.repaired, done.repaired);
         assert_eq!(done.repaired.last().map(|it| *it.end()), Some(last.seq()), "{done:?}");
         // The older slot may lack a truncation, whose records no copy has.
@@ -79,13 +79,13 @@ fn an_unreadable_end_is_repaired_or_reported_after_a_short_run_and_with_a_damage
 #[test]
 fn an_unreadable_newest_segment_is_repaired_although_the_records_before_it_are_lost_too() {
     let disk = SimDisk::new(1);
-    builder().open_sim(&disk).unwrap().append("old").unwrap();
-    let log = builder().open_sim(&disk).unwrap();
+    builder().disk(&disk).open().unwrap().append("old").unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     log.append("new").unwrap();
     let killed = disk.fork();
     let copy = backup(&disk.fork());
     records(&copy).iter().for_each(|record| hide(&killed, record));
-    let done = builder().repair_sim(&killed, &copy).unwrap();
+    let done = builder().disk(&killed).repair_from_disk(&copy).unwrap();
     assert!(done.is_sound(), "{done:?}");
     assert_eq!(records(&backup(&killed)).len(), 2);
 }
@@ -93,16 +93,16 @@ fn an_unreadable_newest_segment_is_repaired_although_the_records_before_it_are_l
 #[test]
 fn a_writer_or_a_follower_removes_the_mark_of_the_last_close_before_it_appends() {
     let disk = SimDisk::new(1);
-    let log = builder().open_sim(&disk).unwrap();
+    let log = builder().disk(&disk).open().unwrap();
     log.append("one").unwrap();
     log.close().unwrap();
     assert!(state(&disk).clean);
 
     let replica = disk.fork();
-    drop(builder().demote_sim(&replica).unwrap());
+    drop(builder().disk(&replica).demote().unwrap());
     follow(&disk, &replica);
     assert!(!state(&replica).clean);
 
-    let _log = builder().open_sim(&disk).unwrap();
+    let _log = builder().disk(&disk).open().unwrap();
     assert!(!state(&disk).clean);
 }

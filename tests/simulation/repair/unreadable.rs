@@ -20,7 +20,7 @@ const BLOCK_BYTES: usize = 4096;
 fn opened(disk: &SimDisk) -> Option<Seq> {
     let found = [RecoveryPolicy::Strict, RecoveryPolicy::TolerateTail].map(|policy| {
         let trial = disk.fork();
-        match builder().recovery(policy).open_sim(&trial) {
+        match builder().recovery(policy).disk(&trial).open() {
             Ok(log) => Some(log.durable_seq()),
             Err(error) => {
                 assert_matches!(error, Error::Io { .. });
@@ -63,10 +63,10 @@ fn unreadable_blocks_in_any_kind_of_log_cost_only_their_own_records() {
         assert!(found.is_none_or(|seq| seq == last.seq()));
         *outcomes.entry(found.is_some()).or_default() += 1;
         assert_eq!(intact(&world, &log), intact(&world, &zeroed));
-        assert!(!builder().salvage_sim(&log).unwrap().is_end_hidden);
+        assert!(!builder().disk(&log).salvage().unwrap().is_end_hidden);
 
-        let planned = builder().plan_repair_sim(&log, &copy).unwrap();
-        let done = builder().repair_sim(&log, &copy).unwrap();
+        let planned = builder().disk(&log).plan_repair_from_disk(&copy).unwrap();
+        let done = builder().disk(&log).repair_from_disk(&copy).unwrap();
         assert!(done.is_sound() && planned.is_sound(), "{done:?} {planned:?}");
         assert_eq!(planned.segments, done.segments);
         assert_original(&world, &log, &done.moved);
@@ -81,7 +81,7 @@ fn unreadable_blocks_in_any_kind_of_log_cost_only_their_own_records() {
 /// first three, and one of all.
 fn killed(durability: Durability, record: &[u8]) -> [SimDisk; 3] {
     let disk = SimDisk::new(1);
-    let log = builder().segment_bytes(256 << 10).durability(durability).open_sim(&disk).unwrap();
+    let log = builder().segment_bytes(256 << 10).durability(durability).disk(&disk).open().unwrap();
     let append = |count| {
         for _ in 0..count {
             log.append(record).unwrap();
@@ -115,16 +115,16 @@ fn after_a_crash_no_unreadable_block_passes_for_the_end_of_the_log() {
                     assert_eq!(records(&backup(&disk.fork())).len(), 5, "block {offset}");
                 }
 
-                let salvage = builder().salvage_sim(&disk).unwrap();
+                let salvage = builder().disk(&disk).salvage().unwrap();
                 assert_eq!(salvage.is_unreadable, found.is_none(), "block {offset}");
                 let counted = salvage.records() + salvage.records_lost();
                 assert!(counted == 5 || salvage.is_end_hidden, "block {offset}: {salvage:?}");
 
                 let trial = disk.fork();
-                let done = builder().repair_sim(&trial, &older).unwrap();
+                let done = builder().disk(&trial).repair_from_disk(&older).unwrap();
                 assert!(!done.is_sound() || opened(&trial).is_some(), "block {offset}: {done:?}");
 
-                let done = builder().repair_sim(&disk, &whole).unwrap();
+                let done = builder().disk(&disk).repair_from_disk(&whole).unwrap();
                 if done.is_sound() {
                     assert_eq!(opened(&disk), all, "block {offset}: {done:?}");
                 } else {
@@ -132,7 +132,7 @@ fn after_a_crash_no_unreadable_block_passes_for_the_end_of_the_log() {
                     assert!(done.remaining.is_empty() && done.segments.is_empty(), "{done:?}");
                     assert!(done.corruption.unwrap().to_string().contains("salvage the log"));
                     let new = SimDisk::new(2);
-                    assert_eq!(salvage.write_sim(&new).unwrap().records, 5);
+                    assert_eq!(salvage.write_to_disk(&new).unwrap().records, 5);
                     assert_eq!(opened(&new), all);
                 }
             }
@@ -144,7 +144,7 @@ fn after_a_crash_no_unreadable_block_passes_for_the_end_of_the_log() {
 #[test]
 fn an_unreadable_slot_of_state_stops_an_open_until_a_repair_has_cleared_it() {
     let whole = SimDisk::new(1);
-    let log = builder().open_sim(&whole).unwrap();
+    let log = builder().disk(&whole).open().unwrap();
     log.append("one").unwrap();
     log.checkpoint(Seq::FIRST, "kept").unwrap();
     log.close().unwrap();
@@ -154,16 +154,16 @@ fn an_unreadable_slot_of_state_stops_an_open_until_a_repair_has_cleared_it() {
         disk.make_unreadable("state", offset);
         copy.make_unreadable("state", offset);
         assert_eq!(opened(&disk).is_none(), is_slot, "block {offset}");
-        assert_eq!(builder().verify_sim(&disk).is_err(), is_slot, "block {offset}");
-        let salvage = builder().salvage_sim(&disk).unwrap();
+        assert_eq!(builder().disk(&disk).verify().is_err(), is_slot, "block {offset}");
+        let salvage = builder().disk(&disk).salvage().unwrap();
         assert_eq!((salvage.records(), salvage.is_unreadable), (1, is_slot), "block {offset}");
 
         disk.make_unreadable(&segments(&disk)[0], 0);
-        let planned = builder().plan_repair_sim(&disk, &copy).unwrap();
-        let done = builder().repair_sim(&disk, &copy).unwrap();
+        let planned = builder().disk(&disk).plan_repair_from_disk(&copy).unwrap();
+        let done = builder().disk(&disk).repair_from_disk(&copy).unwrap();
         assert!(done.is_sound(), "block {offset}: {done:?}");
         assert_eq!((planned.state_slot_cleared, done.state_slot_cleared), (is_slot, is_slot));
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         assert_eq!(log.durable_seq(), Seq::FIRST);
         assert_eq!(log.last_checkpoint().unwrap().payload, b"kept");
     }

@@ -28,7 +28,7 @@ pub(super) fn builder() -> Builder {
 
 /// The records of a sound log that is closed.
 pub(super) fn records(disk: &SimDisk) -> Vec<Record> {
-    let mut tail = builder().tail_sim(disk, TailFrom::First).unwrap();
+    let mut tail = builder().disk(disk).tail(TailFrom::First).unwrap();
     std::iter::from_fn(|| tail.next_timeout(Duration::ZERO).unwrap()).collect()
 }
 
@@ -42,25 +42,25 @@ pub(super) fn segments(disk: &SimDisk) -> Vec<String> {
 }
 
 pub(super) fn follow(leader: &SimDisk, replica: &SimDisk) {
-    let mut follower = Follower::new(builder().replica_sim(replica).unwrap(), "db2").unwrap();
-    let mut session = WalShipper::new(builder().consumers_sim(leader)).session_sim();
+    let mut follower = Follower::new(builder().disk(replica).replica().unwrap(), "db2").unwrap();
+    let mut session = WalShipper::new(builder().disk(leader).consumers()).stepped_session();
     follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
 }
 
 pub(super) fn backup(disk: &SimDisk) -> SimDisk {
     let backup = SimDisk::new(0);
-    builder().backup_sim(disk, &backup).unwrap();
+    builder().disk(disk).backup_to_disk(&backup).unwrap();
     backup
 }
 
 /// Rebuilds the log as a restore from the archive does: with another id, and without padding.
 pub(super) fn restore(disk: &SimDisk) -> SimDisk {
-    let source = builder().consumers_sim(disk);
+    let source = builder().disk(disk).consumers();
     let identity = source.identity().unwrap();
     let first_seq = Seq::new(source.state().unwrap().first_seq);
     let restored = SimDisk::new(0);
     let new = builder().kind(identity.kind).segment_bytes(8192);
-    let mut new = new.rebuild_sim(first_seq, &restored).unwrap();
+    let mut new = new.disk(&restored).rebuild(first_seq).unwrap();
     new.restores(identity, source.history().unwrap());
     for batch in records(disk).chunk_by(is_one_batch) {
         new.push(batch[0].time_nanos(), batch.iter().map(Record::data)).unwrap();
@@ -71,8 +71,8 @@ pub(super) fn restore(disk: &SimDisk) -> SimDisk {
 
 /// Repairs `disk` from these consecutive records of `copy`, as from an export of them.
 fn repair_from_export(disk: &SimDisk, copy: &SimDisk, part: (usize, usize)) -> Result<Repair> {
-    let source = builder().consumers_sim(copy);
-    let mut repair = builder().begin_repair_sim(disk)?;
+    let source = builder().disk(copy).consumers();
+    let mut repair = builder().disk(disk).begin_repair(false, &|_, _| ())?;
     repair.use_copy(Path::new("export"), source.identity()?.id, source.history()?)?;
     let all = records(copy);
     for (at, record) in all.iter().enumerate().take(part.1).skip(part.0) {
@@ -124,7 +124,7 @@ pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mu
                 segment_size: SEGMENT_BYTES,
                 ..WalConfig::default()
             };
-            let (wal, _, _) = WalHandle::builder(config).open_sim(disk).unwrap();
+            let (wal, _, _) = WalHandle::builder(config).disk(disk).open().unwrap();
             for _ in 0..steps {
                 let entity_id = rng.next_u64();
                 let event =
@@ -136,7 +136,7 @@ pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mu
         }
         Kind::Kv => {
             let store = DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).durability(durability);
-            let store = store.open_sim(disk).unwrap();
+            let store = store.disk(disk).open().unwrap();
             for _ in 0..steps {
                 store.put(rng.below(20).to_string(), text(rng)).unwrap();
             }
@@ -148,7 +148,7 @@ pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mu
         }
         Kind::Streams => {
             let streams = Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
-            let streams = streams.durability(durability).open_sim(disk).unwrap();
+            let streams = streams.durability(durability).disk(disk).open().unwrap();
             for _ in 0..steps {
                 streams.stream(rng.below(3)).unwrap().append(text(rng)).unwrap();
             }
@@ -158,7 +158,7 @@ pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mu
         #[cfg(feature = "machine")]
         Kind::Machine => {
             let machine = ringwal::machine::Durable::<Lengths>::builder("sim");
-            let machine = machine.segment_bytes(SEGMENT_BYTES).open_sim(disk).unwrap();
+            let machine = machine.segment_bytes(SEGMENT_BYTES).disk(disk).open().unwrap();
             for _ in 0..steps {
                 machine.execute(&text(rng)).unwrap();
             }
@@ -171,7 +171,7 @@ pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mu
 }
 
 fn write_raw(disk: &SimDisk, durability: Durability, steps: u64, rng: &mut Rng) -> Run {
-    let log = builder().kind(Some(Kind::Raw)).durability(durability).open_sim(disk).unwrap();
+    let log = builder().kind(Some(Kind::Raw)).durability(durability).disk(disk).open().unwrap();
     let mut has_cut = false;
     for _ in 0..steps {
         let last_seq = log.appended_seq().get();
@@ -260,7 +260,7 @@ impl World {
         }
         if rng.percent(if is_complete { 15 } else { 60 }) {
             if copy_kind == Replica {
-                builder().replica_sim(&copy).unwrap().promote(u64::MAX).unwrap();
+                builder().disk(&copy).replica().unwrap().promote(u64::MAX).unwrap();
             }
             write(&copy, kind, durability, rng);
             may_differ = true;
@@ -279,7 +279,7 @@ impl World {
         }
         let original = records(&log);
         // Each of the two frees its segments by itself.
-        let first_seq = |disk| builder().consumers_sim(disk).state().unwrap().first_seq;
+        let first_seq = |disk| builder().disk(disk).consumers().state().unwrap().first_seq;
         is_complete &= first_seq(&copy) <= first_seq(&log);
         let whole = backup(&log);
         println!("{kind:?}, {copy_kind:?}, export {export:?}, segments {:?}", segments(&log));
@@ -304,7 +304,7 @@ impl World {
     pub(super) fn repair(&self, disk: &SimDisk) -> Result<Repair> {
         match self.export {
             Some(part) => repair_from_export(disk, &self.copy, part),
-            None => builder().repair_sim(disk, &self.copy),
+            None => builder().disk(disk).repair_from_disk(&self.copy),
         }
     }
 }

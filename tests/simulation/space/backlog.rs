@@ -47,7 +47,7 @@ impl World {
 fn a_store_that_opens_far_above_its_bound_is_throttled_only_for_new_garbage() {
     let disk = disk(7, None);
     let builder = DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).compact_above_percent(None);
-    let store = Store::Kv(builder.open_sim_compacting(&disk).unwrap());
+    let store = Store::Kv(builder.disk(&disk).open().unwrap());
     let mut world = World { is_kv: true, disk, store, values: BTreeMap::new(), writes: 0 };
     world.overwrite(SLOTS, 10 * SLOTS);
     assert!(world.log_bytes() > 10 * world.live_bytes());

@@ -31,10 +31,10 @@ fn open(disk: &SimDisk, Options { is_kv, is_manual, segment_bytes, blocks }: Opt
     if is_kv {
         let builder = DataWal::builder("sim").segment_bytes(segment_bytes);
         let builder = builder.compact_above_percent((!is_manual).then_some(50));
-        Store::Kv(builder.preallocate(blocks).open_sim_compacting(disk).unwrap())
+        Store::Kv(builder.preallocate(blocks).disk(disk).open().unwrap())
     } else {
         let builder = Streams::builder("sim").segment_bytes(segment_bytes).cache_bytes(0);
-        Store::Streams(builder.preallocate(blocks).open_sim_compacting(disk).unwrap())
+        Store::Streams(builder.preallocate(blocks).disk(disk).open().unwrap())
     }
 }
 

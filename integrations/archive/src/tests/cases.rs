@@ -16,7 +16,7 @@ use crate::writer::Writer;
 use crate::{Archive, Error, Reason, Target, entry};
 
 pub(super) fn sim_log() -> Log {
-    Log::builder("sim").segment_bytes(2048).open_sim(&SimDisk::new(1)).unwrap()
+    Log::builder("sim").segment_bytes(2048).disk(&SimDisk::new(1)).open().unwrap()
 }
 
 pub(super) async fn start(store: &Faulty, log: &Log, name: &str) -> crate::Result<Writer> {
@@ -53,13 +53,13 @@ async fn advance_and_prune(store: &Faulty, log: &Log, writer: &mut Writer) {
 
 /// A second log with the same id and records.
 fn clone_of(disk: &SimDisk) -> Log {
-    Log::builder("sim").segment_bytes(2048).open_sim(&disk.fork().kill()).unwrap()
+    Log::builder("sim").segment_bytes(2048).disk(&disk.fork().kill()).open().unwrap()
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_replaced_writer_is_refused_even_after_its_successors_entries_are_pruned() {
     let (store, disk) = (Faulty::new(0), SimDisk::new(1));
-    let log = Log::builder("sim").segment_bytes(2048).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(2048).disk(&disk).open().unwrap();
     log.append("one").unwrap();
     let mut old = start(&store, &log, "archive").await.unwrap();
     upload(&mut old).await.unwrap();
@@ -73,7 +73,7 @@ async fn a_replaced_writer_is_refused_even_after_its_successors_entries_are_prun
 #[tokio::test(start_paused = true)]
 async fn a_cloned_writer_is_refused_after_its_next_number_was_used_and_pruned() {
     let (store, disk) = (Faulty::new(0), SimDisk::new(1));
-    let log = Log::builder("sim").segment_bytes(2048).open_sim(&disk).unwrap();
+    let log = Log::builder("sim").segment_bytes(2048).disk(&disk).open().unwrap();
     let other = clone_of(&disk);
     let mut twin = start(&Faulty::new(0), &other, "archive").await.unwrap();
     let mut writer = start(&store, &log, "archive").await.unwrap();
@@ -89,7 +89,7 @@ async fn a_starter_that_pauses_at_any_request_never_takes_a_pruned_number() {
     use futures_util::FutureExt;
     for polls in 0..20 {
         let (store, disk) = (Faulty::new(0), SimDisk::new(1));
-        let log = Log::builder("sim").segment_bytes(2048).open_sim(&disk).unwrap();
+        let log = Log::builder("sim").segment_bytes(2048).disk(&disk).open().unwrap();
         log.append("one").unwrap();
         let mut writer = start(&store, &log, "archive").await.unwrap();
         upload(&mut writer).await.unwrap();
@@ -236,7 +236,7 @@ async fn an_archiver_reports_deleted_entries_and_uploads_their_records_again() {
 #[tokio::test]
 async fn a_standby_follows_a_truncation_and_the_old_timeline_keeps_its_records() {
     let (store, log) = (Faulty::new(0), sim_log());
-    let replica = Log::builder("sim").replica_sim(&SimDisk::new(2)).unwrap();
+    let replica = Log::builder("sim").disk(&SimDisk::new(2)).replica().unwrap();
     let (archive, mut writer) = (store.direct(), start(&store, &log, "archive").await.unwrap());
     let mut standby = archive.standby(replica);
     let mut times = Vec::new();

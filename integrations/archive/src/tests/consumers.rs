@@ -24,8 +24,8 @@ pub(super) fn consume(log: &Log, name: &str, seq: u64) {
 pub(super) async fn restored(restore: Restore) -> Log {
     let (plan, disk) = (restore.plan().await.unwrap(), SimDisk::new(2));
     let builder = || Log::builder("sim").segment_bytes(2048);
-    plan.write(builder().rebuild_sim(plan.first_seq, &disk).unwrap(), |_, _| ()).await.unwrap();
-    builder().open_sim(&disk).unwrap()
+    plan.write(builder().disk(&disk).rebuild(plan.first_seq).unwrap(), |_, _| ()).await.unwrap();
+    builder().disk(&disk).open().unwrap()
 }
 
 #[track_caller]
@@ -61,7 +61,7 @@ async fn with_billing() -> Sample {
 }
 
 fn replica() -> Replica {
-    Log::builder("sim").segment_bytes(2048).replica_sim(&SimDisk::new(3)).unwrap()
+    Log::builder("sim").segment_bytes(2048).disk(&SimDisk::new(3)).replica().unwrap()
 }
 
 #[tokio::test]
@@ -176,7 +176,7 @@ async fn a_damaged_table_gives_way_to_the_one_before_it() {
 async fn a_directory_that_is_being_deleted_removes_no_consumer_from_the_archive() {
     use ringwal::io::Storage;
     let (store, disk) = (Faulty::new(0), SimDisk::new(1));
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     drop(log.consumer("billing").unwrap());
     let mut writer = start(&store, &log, "archive").await.unwrap();
     upload(&mut writer).await.unwrap();
@@ -214,7 +214,7 @@ async fn a_standby_renews_its_leaders_consumers_and_frees_what_the_leader_has_fr
 fn cut_off(it: &Sample) -> crate::Standby {
     let shipper = WalShipper::new(it.log.consumers());
     let (mut session, mut follower) =
-        (shipper.session_sim(), Follower::new(replica(), "db2").unwrap());
+        (shipper.stepped_session(), Follower::new(replica(), "db2").unwrap());
     follower.catch_up(Wire::perfect(|request: &[u8]| session.reply(request))).unwrap();
     it.store.direct().standby(follower.into_replica())
 }
@@ -316,7 +316,8 @@ async fn an_older_table_takes_nothing_from_a_replica_that_a_follower_has_written
     );
     let shipper = WalShipper::new(it.log.consumers());
     let follow = |name| {
-        let (mut session, mut follower) = (shipper.session_sim(), Follower::new(replica(), name)?);
+        let (mut session, mut follower) =
+            (shipper.stepped_session(), Follower::new(replica(), name)?);
         follower.catch_up(Wire::perfect(|request: &[u8]| session.reply(request)))?;
         Ok::<_, ringwal::Error>(follower.into_replica())
     };

@@ -16,11 +16,11 @@ use crate::writer::Writer;
 use crate::{Error, Standby};
 
 fn replica_on(disk: &SimDisk) -> Replica {
-    Log::builder("sim").replica_sim(disk).unwrap()
+    Log::builder("sim").disk(disk).replica().unwrap()
 }
 
 fn follow(log: &Log, disk: &SimDisk, name: &str) -> ringwal::Result<()> {
-    let mut session = WalShipper::new(log.consumers()).session_sim();
+    let mut session = WalShipper::new(log.consumers()).stepped_session();
     let mut follower = Follower::new(replica_on(disk), name)?;
     follower.catch_up(Wire::perfect(|request| session.reply(request))).map(drop)
 }
@@ -44,7 +44,7 @@ async fn a_standby_refuses_the_archive_of_a_superseded_leader_until_it_is_rewoun
     old.append("common").unwrap();
     follow(&old, &promoted, "new").unwrap();
     replica_on(&promoted).promote(u64::MAX).unwrap();
-    follow(&Log::builder("sim").open_sim(&promoted).unwrap(), &disk, "standby").unwrap();
+    follow(&Log::builder("sim").disk(&promoted).open().unwrap(), &disk, "standby").unwrap();
     old.append("stray").unwrap();
     let archive = archive_of(&old).await.direct();
     let mut standby = archive.standby(replica_on(&disk));
@@ -70,9 +70,9 @@ async fn a_follower_that_a_restored_log_has_left_behind_reports_a_gap() {
     log.append("one").unwrap();
     follow(&log, &replica, "standby").unwrap();
     let plan = archive_of(&log).await.direct().restore().plan().await.unwrap();
-    let rebuild = Log::builder("sim").rebuild_sim(plan.first_seq, &disk).unwrap();
+    let rebuild = Log::builder("sim").disk(&disk).rebuild(plan.first_seq).unwrap();
     plan.write(rebuild, |_, _| ()).await.unwrap();
-    let (restored, other) = (Log::builder("sim").open_sim(&disk).unwrap(), sim_log());
+    let (restored, other) = (Log::builder("sim").disk(&disk).open().unwrap(), sim_log());
     restored.consumers().remove("archive").unwrap();
     let gap = ReplicationError::Gap { next_seq: Seq::new(2), first_seq: Seq::new(9) };
     for (log, expected) in [(restored, gap), (other, ReplicationError::OtherLog)] {
@@ -122,11 +122,11 @@ async fn a_displaced_archiver_starts_again_only_if_its_log_was_promoted_since() 
 #[tokio::test]
 async fn an_original_is_refused_once_its_backup_has_taken_over() {
     let (disk, backup) = (SimDisk::new(1), SimDisk::new(2));
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     log.append("one").unwrap();
     let store = archive_of(&log).await;
-    Log::builder("sim").backup_sim(&disk, &backup).unwrap();
-    let consumers = Log::builder("sim").consumers_sim(&backup);
+    Log::builder("sim").disk(&disk).backup_to_disk(&backup).unwrap();
+    let consumers = Log::builder("sim").disk(&backup).consumers();
     let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
     Writer::start(store.archive(), source, true).await.unwrap();
     assert!(matches!(start(&store, &log, "archive").await, Err(Error::Fenced)));
@@ -135,11 +135,11 @@ async fn an_original_is_refused_once_its_backup_has_taken_over() {
 #[tokio::test]
 async fn without_a_history_the_records_tell_where_a_log_and_its_archive_differ() {
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     let common = log.append("common").unwrap();
     let copy = disk.fork().kill();
     copy.remove("history").unwrap();
-    let other = Log::builder("sim").open_sim(&copy).unwrap();
+    let other = Log::builder("sim").disk(&copy).open().unwrap();
     for _ in 0..3 {
         log.append("archived").unwrap();
         other.append("other").unwrap();
@@ -153,11 +153,11 @@ async fn without_a_history_the_records_tell_where_a_log_and_its_archive_differ()
 #[tokio::test]
 async fn a_leader_that_may_be_superseded_begins_no_timeline_after_a_gap() {
     let (disk, promoted) = (SimDisk::new(1), SimDisk::new(2));
-    let old = Log::builder("sim").open_sim(&disk).unwrap();
+    let old = Log::builder("sim").disk(&disk).open().unwrap();
     old.append("common").unwrap();
     follow(&old, &promoted, "new").unwrap();
     replica_on(&promoted).promote(u64::MAX).unwrap();
-    let new = Log::builder("sim").open_sim(&promoted).unwrap();
+    let new = Log::builder("sim").disk(&promoted).open().unwrap();
     new.append("archived").unwrap();
     let store = archive_of(&new).await;
 
@@ -165,7 +165,7 @@ async fn a_leader_that_may_be_superseded_begins_no_timeline_after_a_gap() {
     old.restart_at(Seq::new(9), "").unwrap();
     old.close().unwrap();
     disk.remove("history").unwrap();
-    let old = Log::builder("sim").open_sim(&disk).unwrap();
+    let old = Log::builder("sim").disk(&disk).open().unwrap();
     let refusal = start(&store, &old, "archive").await.map(drop);
     assert_matches!(refusal, Err(Error::Diverged { last_common: None, .. }));
     let consumers = old.consumers();

@@ -141,7 +141,7 @@ async fn every_reader_ends_beside_an_archiver_that_is_faster() {
             "verify" => assert_eq!(archive.verify(|_, _| ()).await.unwrap().problem_count, 0),
             "prune" => _ = archive.prune_before(0, false, |_, _| ()).await.unwrap(),
             _ => {
-                let replica = Log::builder("sim").replica_sim(&SimDisk::new(2)).unwrap();
+                let replica = Log::builder("sim").disk(&SimDisk::new(2)).replica().unwrap();
                 archive.standby(replica).catch_up().await.unwrap();
             }
         }

@@ -14,7 +14,7 @@ use crate::store::LOG;
 use crate::{Reason, Standby};
 
 fn new_standby(store: &Faulty) -> Standby {
-    store.archive().standby(Log::builder("sim").replica_sim(&SimDisk::new(2)).unwrap())
+    store.archive().standby(Log::builder("sim").disk(&SimDisk::new(2)).replica().unwrap())
 }
 
 #[tokio::test(start_paused = true)]

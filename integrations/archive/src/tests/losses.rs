@@ -38,7 +38,7 @@ async fn assert_unharmed(it: &Sample, store: &Faulty, expected: &Records) {
         let timed = restore.clone().to(Target::TimeNanos(plan.last_time_nanos));
         assert!(records_of(timed).await.unwrap().last() == it.records.get(*seq as usize - 1));
     }
-    let replica = Log::builder("sim").replica_sim(&SimDisk::new(2)).unwrap();
+    let replica = Log::builder("sim").disk(&SimDisk::new(2)).replica().unwrap();
     assert_eq!(archive.standby(replica).catch_up().await.unwrap(), last_seq);
     assert_eq!(archive.status().await.unwrap().last.seq(), last_seq);
     archive.pack().await.unwrap();

@@ -18,7 +18,7 @@ async fn run(operation: &str, archive: &Archive, it: &Sample) -> Result<()> {
     match operation {
         "restore" => assert!(records_of(archive.restore()).await? == it.retained()),
         "follow" => {
-            let replica = Log::builder("sim").replica_sim(&SimDisk::new(2))?;
+            let replica = Log::builder("sim").disk(&SimDisk::new(2)).replica()?;
             assert_eq!(archive.standby(replica).catch_up().await?, it.log.durable_seq());
         }
         "status" => assert_eq!(archive.status().await?.timelines.len(), 2),
@@ -127,10 +127,10 @@ async fn a_store_that_ignores_ranges_serves_every_operation() {
 #[tokio::test]
 async fn an_archiver_outlasts_a_lack_of_descriptors_or_threads_in_its_log() {
     let (store, disk) = (super::faulty::Faulty::new(0), SimDisk::new(1));
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     let seq = log.append("one").unwrap();
     log.close().unwrap();
-    let consumers = Log::builder("sim").consumers_sim(&disk);
+    let consumers = Log::builder("sim").disk(&disk).consumers();
     let archiver = store.archive().archiver(consumers).start().await.unwrap();
     let mut shortages = vec![(24, "ulimit -n")];
     if cfg!(target_os = "linux") {

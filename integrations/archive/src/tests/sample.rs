@@ -39,7 +39,8 @@ impl Sample {
 
     pub(super) async fn on(store: Faulty) -> Sample {
         store.state().pack_entries = PACK_ENTRIES;
-        let log = Log::builder("sim").segment_bytes(256 << 10).open_sim(&SimDisk::new(1)).unwrap();
+        let log =
+            Log::builder("sim").segment_bytes(256 << 10).disk(&SimDisk::new(1)).open().unwrap();
         let writer = start(&store, &log, "archive").await.unwrap();
         Sample { store, log, writer, records: Vec::new() }
     }

@@ -35,7 +35,7 @@ fn task(name: &'static str, it: &Sample, all: &Rc<RefCell<Records>>) -> Task {
                 assert_eq!(verified.problem_count, 0, "{verified:?}");
             }
             "follow" => {
-                let replica = Log::builder("sim").replica_sim(&SimDisk::new(2))?;
+                let replica = Log::builder("sim").disk(&SimDisk::new(2)).replica()?;
                 assert!(archive.standby(replica).catch_up().await?.get() >= confirmed);
             }
             _ => {

@@ -12,7 +12,7 @@ async fn stop_at_each_request(is_running: bool, prepare: impl AsyncFn(&mut Sampl
         let mut it = Sample::empty().await;
         it.add(2).await;
         let disk = SimDisk::new(2);
-        let open = || Log::builder("sim").segment_bytes(64 << 10).replica_sim(&disk).unwrap();
+        let open = || Log::builder("sim").segment_bytes(64 << 10).disk(&disk).replica().unwrap();
         let mut standby = it.store.archive().standby(open());
         standby.catch_up().await.unwrap();
         if !is_running {
@@ -65,7 +65,7 @@ async fn the_note_covers_the_entries_after_a_restart_of_the_archiver() {
 async fn records_that_a_cut_has_removed_are_not_missing() {
     let mut it = Sample::empty().await;
     it.add(1).await;
-    let replica = Log::builder("sim").replica_sim(&SimDisk::new(2)).unwrap();
+    let replica = Log::builder("sim").disk(&SimDisk::new(2)).replica().unwrap();
     let mut standby = it.store.archive().standby(replica);
     standby.catch_up().await.unwrap();
     it.add(4).await;

@@ -143,7 +143,7 @@ fn no_archiver_or_follower_takes_an_excerpt_for_the_log() {
 
 #[track_caller]
 fn assert_other_log(it: &Fixture, leader: &str, replica: &str) {
-    let mut session = WalShipper::new(it.log(leader).consumers()).session_sim();
+    let mut session = WalShipper::new(it.log(leader).consumers()).stepped_session();
     let mut follower = Follower::new(it.log(replica).replica().unwrap(), replica).unwrap();
     let error = follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap_err();
     assert_matches!(error, LogError::Replication(ReplicationError::OtherLog));

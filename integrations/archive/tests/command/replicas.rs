@@ -21,7 +21,7 @@ impl Fixture {
     }
 
     pub fn follow_into(&self, leader: &str, dir: &Path, name: &str) {
-        let mut session = WalShipper::new(self.log(leader).consumers()).session_sim();
+        let mut session = WalShipper::new(self.log(leader).consumers()).stepped_session();
         let mut follower = Follower::new(Log::builder(dir).replica().unwrap(), name).unwrap();
         follower.catch_up(Wire::perfect(|request| session.reply(request))).unwrap();
     }

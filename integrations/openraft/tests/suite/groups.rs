@@ -41,7 +41,7 @@ async fn a_vote_never_goes_back() {
 #[tokio::test]
 async fn reading_the_hard_state_never_waits_for_the_disk() {
     let disk = SimDisk::new(1);
-    let logs = RaftLogs::new(Streams::builder("sim").open_sim(&disk).unwrap());
+    let logs = RaftLogs::new(Streams::builder("sim").disk(&disk).open().unwrap());
     let mut group: Group = logs.group(1).unwrap();
     // After this, a write needs no new segment.
     logs.streams().stream("other").unwrap().append("record").unwrap();
@@ -94,7 +94,7 @@ async fn a_group_has_one_store_and_goes_when_it_is_deleted() {
 #[tokio::test]
 async fn groups_share_syncs_and_a_log_with_streams_of_the_users_own() {
     // A simulated disk syncs only while a caller waits, so it cannot overtake the appends.
-    let streams = Streams::builder("raft").open_sim(&SimDisk::new(1)).unwrap();
+    let streams = Streams::builder("raft").disk(&SimDisk::new(1)).open().unwrap();
     streams.stream("mine").unwrap().append("hello").unwrap();
     let logs = RaftLogs::new(streams);
     let before = logs.streams().metrics().synced_batches;

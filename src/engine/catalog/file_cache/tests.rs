@@ -15,7 +15,8 @@ fn log(disk: &SimDisk) -> Log {
         .spare_segments(1)
         .recycle_segments(4)
         .preallocate(Some(Blocks::Written))
-        .open_sim(disk)
+        .disk(disk)
+        .open()
         .unwrap()
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 // Checks promise 14.
 #[test]
 fn every_sleeper_is_woken_at_its_level() {
-    let latch = &Latch::new();
+    let latch = &Latch::new(Default::default());
     std::thread::scope(|scope| {
         let waiters: Vec<_> = (0..8)
             .map(|n| {
@@ -25,7 +25,7 @@ fn every_sleeper_is_woken_at_its_level() {
 // Checks promise 14.
 #[test]
 fn one_appender_leads_and_none_of_those_who_hold_a_ticket() {
-    let latch = &Latch::new();
+    let latch = &Latch::new(Default::default());
     let leaders = &AtomicU32::new(0);
     std::thread::scope(|scope| {
         for n in 0..8 {
@@ -47,7 +47,7 @@ fn one_appender_leads_and_none_of_those_who_hold_a_ticket() {
 
 #[test]
 fn an_offer_made_before_any_thread_sleeps_is_taken() {
-    let latch = Latch::new();
+    let latch = Latch::new(Default::default());
     latch.offer_lead();
     assert_eq!(latch.wait_or_lead(Stage::Synced, None).unwrap(), Outcome::Lead);
     let past = Some(now());
@@ -56,7 +56,7 @@ fn an_offer_made_before_any_thread_sleeps_is_taken() {
 
 #[test]
 fn a_callback_is_called_once_at_its_stage_and_its_panic_ends_nothing() {
-    let (latch, calls) = (Latch::new(), Arc::new(Mutex::new(Vec::new())));
+    let (latch, calls) = (Latch::new(Default::default()), Arc::new(Mutex::new(Vec::new())));
     let note = |name| {
         let calls = Arc::clone(&calls);
         Box::new(move |outcome: Result<()>| calls.lock().push((name, outcome.is_ok())))
@@ -76,13 +76,13 @@ fn a_callback_is_called_once_at_its_stage_and_its_panic_ends_nothing() {
 #[test]
 fn a_failure_reaches_waiters_but_not_what_was_synced_before() {
     let cause = Arc::new(Error::QueueFull);
-    let latch = Latch::new();
+    let latch = Latch::new(Default::default());
     latch.reach(Stage::Written);
     assert!(latch.wait(Stage::Written, None).unwrap());
     latch.fail(&cause);
     assert!(matches!(latch.wait(Stage::Synced, None), Err(Error::Poisoned(_))));
 
-    let synced = Latch::new();
+    let synced = Latch::new(Default::default());
     synced.reach(Stage::Synced);
     synced.fail(&cause);
     assert!(synced.wait(Stage::Synced, None).unwrap());
@@ -90,14 +90,14 @@ fn a_failure_reaches_waiters_but_not_what_was_synced_before() {
 
 #[test]
 fn a_deadline_that_passed_is_no_failure() {
-    let latch = Latch::new();
+    let latch = Latch::new(Default::default());
     let deadline = Instant::now() + Duration::from_millis(1);
     assert!(!latch.wait(Stage::Synced, Some(deadline)).unwrap());
 }
 
 #[test]
 fn an_offer_is_forwarded_once_and_can_still_be_taken() {
-    let latch = Latch::new();
+    let latch = Latch::new(Default::default());
     latch.offer_lead();
     assert!(latch.forward_offer() && !latch.forward_offer());
     assert!(latch.take_offer() && !latch.take_offer() && !latch.is_lead_offered());

@@ -273,7 +273,8 @@ proptest! {
 /// A simulated log whose first segment has its name, so that appenders can lead.
 fn log_with_delay(batch_delay: Duration) -> Log {
     let builder = Log::builder("sim").strategy(Some(Strategy::WriteThenSync));
-    let log = builder.batch_delay(batch_delay).open_sim(&SimDisk::new(1)).unwrap();
+    let log =
+        builder.batch_delay(batch_delay).disk(SimDisk::new(1).holding_polls()).open().unwrap();
     drop(log.submit("gives the segment its name").unwrap());
     log.flush().unwrap();
     repeat_while!(log.step());

@@ -169,11 +169,12 @@ mod tests {
     fn a_name_that_is_only_in_the_cache_does_not_count() {
         let builder = || Log::builder("sim").segment_bytes(64 << 10);
         let identity =
-            builder().open_sim(&SimDisk::new(0)).unwrap().consumers().identity().unwrap();
-        let is_named = |disk: &SimDisk| builder().replica_sim(disk).unwrap().is_named("b").unwrap();
+            builder().disk(&SimDisk::new(0)).open().unwrap().consumers().identity().unwrap();
+        let is_named =
+            |disk: &SimDisk| builder().disk(disk).replica().unwrap().is_named("b").unwrap();
         for seed in 0..20 {
             let disk = SimDisk::new(seed);
-            let mut replica = builder().replica_sim(&disk).unwrap();
+            let mut replica = builder().disk(&disk).replica().unwrap();
             replica.create(identity, Seq::FIRST).unwrap();
             replica.set_name("a").unwrap();
             // After the open and the write.

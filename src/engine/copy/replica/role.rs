@@ -21,7 +21,7 @@ use crate::engine::recovery::{self, Skip};
 use crate::error::{Corruption, CorruptionKind, Error, ReplicationError, Result, Witness};
 use crate::filesystem::encryption::no_log_in;
 use crate::format::{EpochReason, History, State};
-use crate::io::{Access, StdStorage, Storage, ballast};
+use crate::io::{Access, ballast};
 use crate::kind::Kind;
 use crate::segment::name::{has_log, promoted_name, replica_name, segment_filename};
 use crate::segment::reader::{Origin, Scan, SegmentScanner};
@@ -43,9 +43,7 @@ impl Builder {
     /// [`InUse`](crate::ConsumerError::InUse) if an application's consumer is open; close it, and
     /// demote again. [`Error::NotALog`] if there is no log. Otherwise as [`open`](Self::open).
     pub fn demote(self) -> Result<Replica> {
-        let builder = self.for_replica()?;
-        let storage = Arc::new(StdStorage::new(&builder.options.dir));
-        Replica::demote(builder, storage, true)
+        Replica::demote(self.for_replica()?)
     }
 }
 
@@ -56,12 +54,8 @@ fn lowest_end(state: &State, last_seq: Seq) -> Seq {
 }
 
 impl Replica {
-    pub(crate) fn demote(
-        builder: Builder,
-        storage: Arc<dyn Storage>,
-        is_on_disk: bool,
-    ) -> Result<Replica> {
-        let mut replica = Replica::new(builder, storage, is_on_disk);
+    fn demote(builder: Builder) -> Result<Replica> {
+        let mut replica = Replica::new(builder);
         if !has_log(replica.options.shard, &recovery::list(&*replica.storage)?) {
             return Err(no_log_in(replica.dir(), "it has neither a segment nor a state file"));
         }

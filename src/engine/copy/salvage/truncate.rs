@@ -45,7 +45,7 @@ impl Builder {
     /// [`Error::OutOfRange`], [`Error::Locked`], [`Error::NoSpace`], and [`Error::Consumer`] if a
     /// consumer needs the records, delete nothing. After [`Error::Io`], call it again.
     pub fn truncate_damaged(self, seq: Seq) -> Result<Truncated> {
-        let storage = Disk::keeping_cache(&self.options.dir).storage();
+        let storage = self.options.disk_or(Disk::keeping_cache).storage();
         let shard = self.options.shard;
         let lock = storage.lock(&lock_name(shard))?;
         let names = storage.list()?;

@@ -2,7 +2,8 @@
 //!
 //! The cache may have records that the disk has lost. They pass their checksums, so a salvage keeps
 //! them. But the next reboot empties the cache, so only the disk can show that a log is sound. A
-//! salvage therefore searches both, and evicts nothing before it has copied its records.
+//! salvage therefore searches both, unless the disk has the whole log. It evicts nothing before it
+//! has copied its records.
 
 use std::sync::Arc;
 
@@ -22,13 +23,19 @@ impl Builder {
     }
 
     pub(super) fn salvage_cache_and_disk(self) -> Result<Salvage> {
+        let disk = self.options.disk_or(Disk::keeping_cache);
+        let on_disk = self.clone().search_disk(&disk)?;
+        // Without the mark of a close, the cache may have a last batch that the disk has lost.
+        let is_closed = on_disk.state.as_ref().is_some_and(|state| state.clean);
+        if is_closed && on_disk.loss() == (false, 0, false) && on_disk.bad_blocks.is_empty() {
+            return Ok(on_disk);
+        }
         // Only the retry of an unreadable block goes past the cache. It could evict good copies of
         // the blocks next to it.
-        let storage = StdStorage::new(&self.options.dir).with_eviction(Eviction::RangeIfNeeded);
-        let storage = SameLog::of(Arc::new(storage), self.options.shard)?;
-        let mut cached = self.clone().salvage_on(storage)?;
-        let disk = Disk::keeping_cache(&self.options.dir);
-        let on_disk = self.search_disk(&disk)?;
+        let real = || StdStorage::new(&self.options.dir).with_eviction(Eviction::RangeIfNeeded);
+        let storage = self.options.simulated().unwrap_or_else(|| Arc::new(real()));
+        let storage = SameLog::of(storage, self.options.shard)?;
+        let mut cached = self.salvage_on(storage)?;
         // Faulty memory can spoil the cached copy instead.
         if cached.recovery.corruption.is_some() && on_disk.loss() < cached.loss() {
             return Ok(on_disk);

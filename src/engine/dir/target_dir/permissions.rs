@@ -231,6 +231,7 @@ impl crate::engine::options::Builder {
     /// whether its rights changed.
     #[doc(hidden)]
     pub fn restrict_export(&self, export: &Path) -> io::Result<bool> {
+        self.options.require_real("read the rights of").map_err(io::Error::other)?;
         let Some(found) = fs::metadata(export).ok().filter(Metadata::is_file) else {
             return Ok(false);
         };

@@ -48,7 +48,7 @@ fn opened(opens: usize) -> (SimDisk, State, History) {
     let mut disk = SimDisk::new(0);
     let mut last = None;
     for _ in 0..opens {
-        let log = Log::builder("sim").segment_bytes(64 << 10).open_sim(&disk).unwrap();
+        let log = Log::builder("sim").segment_bytes(64 << 10).disk(&disk).open().unwrap();
         log.append("record").unwrap();
         last = Some((log.consumers().state().unwrap(), log.consumers().history().unwrap()));
         log.close().unwrap();
@@ -81,7 +81,7 @@ fn only_an_unreadable_block_with_the_current_history_costs_it() {
 
 #[test]
 fn no_single_failed_look_of_an_open_costs_the_history() {
-    let open = |disk: &SimDisk| Log::builder("sim").segment_bytes(64 << 10).open_sim(disk);
+    let open = |disk: &SimDisk| Log::builder("sim").segment_bytes(64 << 10).disk(disk).open();
     let (disk, ..) = opened(3);
     let before = disk.calls();
     let _log = open(&disk).unwrap();

@@ -47,7 +47,7 @@ impl Machine {
 
     fn open(&self) -> Log {
         let retention = Retention::new().age(WEEK).beyond_checkpoint(true);
-        Log::builder("sim").retention(retention).open_sim(&self.disk).unwrap()
+        Log::builder("sim").retention(retention).disk(&self.disk).open().unwrap()
     }
 }
 
@@ -88,7 +88,7 @@ fn a_reboot_counts_as_an_eighth_of_the_limit_at_most() {
     machine.set_error(400);
     machine.reboot();
     // A tool that opens the log without a limit keeps the last one.
-    drop(Log::builder("sim").open_sim(&machine.disk).unwrap());
+    drop(Log::builder("sim").disk(&machine.disk).open().unwrap());
     let log = machine.open();
     machine.pass(146);
     assert_eq!(retained(&log), 1);
@@ -136,7 +136,7 @@ fn a_correction_outlasts_the_epochs_and_a_cut() {
 fn a_consumer_is_idle_after_its_limit_whichever_way_the_clock_is_set() {
     for (before, after) in [(-30, 0), (0, 30), (400, 0)] {
         let mut machine = Machine::new(before);
-        let open = |it: &Machine| Log::builder("sim").open_sim(&it.disk).unwrap();
+        let open = |it: &Machine| Log::builder("sim").disk(&it.disk).open().unwrap();
         let log = open(&machine);
         drop(log.consumers().open_with("slow", ConsumerOptions::new().idle_max(Some(WEEK))));
         write_segment(&log);
@@ -158,7 +158,7 @@ fn a_consumer_is_idle_after_its_limit_whichever_way_the_clock_is_set() {
 fn a_consumer_that_has_just_committed_is_not_idle_whichever_way_the_clock_is_set() {
     for (error_days, restarts) in [(-30, false), (-30, true), (30, false), (30, true)] {
         let mut machine = Machine::new(0);
-        let open = |it: &Machine| Log::builder("sim").open_sim(&it.disk).unwrap();
+        let open = |it: &Machine| Log::builder("sim").disk(&it.disk).open().unwrap();
         let mut log = open(&machine);
         let mut consumer = log.consumer("active").unwrap();
         (0..2).for_each(|_| write_segment(&log));
@@ -267,7 +267,7 @@ fn the_records_of_a_boot_with_a_wrong_clock_are_doubted() {
             // No age limit caps the gap.
             let retention = Retention::new().age(100 * WEEK);
             let builder = Log::builder("sim").retention(retention);
-            builder.open_sim(&machine.disk).unwrap().append("a record").unwrap();
+            builder.disk(&machine.disk).open().unwrap().append("a record").unwrap();
         }
         let log = machine.open();
         let days = days(&log, &log.consumers().history().unwrap());
@@ -286,7 +286,7 @@ fn a_step_that_no_batch_follows_is_stored_at_close_and_seen_before() {
     log.close().unwrap();
     machine.reboot();
     let log = Log::builder("sim").retention(Retention::new().age(100 * WEEK));
-    let log = log.open_sim(&machine.disk).unwrap();
+    let log = log.disk(&machine.disk).open().unwrap();
     assert_eq!(days(&log, &log.consumers().history().unwrap()), [[-3, -3, 0]]);
 }
 
@@ -343,7 +343,7 @@ fn a_replica_receives_a_step_and_a_promotion_keeps_it() {
     let mut machine = Machine::new(-3);
     let (log, disk) = (machine.open(), SimDisk::new(2));
     let mut feed = log.consumers().feed("copy", ConsumerOptions::new(), None).unwrap();
-    let mut replica = Log::builder("sim").replica_sim(&disk).unwrap();
+    let mut replica = Log::builder("sim").disk(&disk).replica().unwrap();
     replica.create(log.consumers().identity().unwrap(), Seq::FIRST).unwrap();
     for error in [-3, 0] {
         machine.set_error(error);
@@ -356,6 +356,6 @@ fn a_replica_receives_a_step_and_a_promotion_keeps_it() {
     }
     replica.promote(u64::MAX).unwrap();
     machine.reboot();
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     assert_eq!(days(&log, &log.consumers().history().unwrap()), [[-3, -3, 0], [0, 0, 0]]);
 }

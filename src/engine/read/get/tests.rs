@@ -19,8 +19,8 @@ fn fill(log: &Log) {
 #[test]
 fn only_lookups_fill_the_index_and_truncations_empty_it() {
     let disk = SimDisk::new(1);
-    fill(&Log::builder("sim").open_sim(&disk).unwrap());
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    fill(&Log::builder("sim").disk(&disk).open().unwrap());
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     fill(&log);
     for record in log.reader().unwrap() {
         log.read(record.unwrap().record_ref()).unwrap();
@@ -41,7 +41,7 @@ fn only_lookups_fill_the_index_and_truncations_empty_it() {
 #[test]
 fn the_index_stays_within_its_limit() {
     for limit in [0, 100, 300, 2000] {
-        let log = Log::builder("sim").index_bytes(limit).open_sim(&SimDisk::new(2)).unwrap();
+        let log = Log::builder("sim").index_bytes(limit).disk(&SimDisk::new(2)).open().unwrap();
         fill(&log);
         let mut peak = 0;
         for seq in (0..300).map(|nth| nth * 761 % 2000 + 1_u64) {
@@ -54,7 +54,7 @@ fn the_index_stays_within_its_limit() {
 
 #[test]
 fn a_record_is_out_of_range_until_it_is_written() {
-    let log = Log::builder("sim").sync_after(None).open_sim(&SimDisk::new(3)).unwrap();
+    let log = Log::builder("sim").sync_after(None).disk(&SimDisk::new(3)).open().unwrap();
     for (word, durability) in [("one", Durability::Synced), ("two", Durability::Written)] {
         let seq = log.at(durability).submit(word).unwrap().seq();
         assert!(log.written_seq() < seq);
@@ -71,7 +71,7 @@ fn a_record_is_out_of_range_until_it_is_written() {
 
 #[test]
 fn a_cut_in_progress_hides_its_records_and_keeps_their_batch_out_of_the_index() {
-    let log = Log::builder("sim").open_sim(&SimDisk::new(4)).unwrap();
+    let log = Log::builder("sim").disk(&SimDisk::new(4)).open().unwrap();
     fill(&log);
     let mut earlier = log.reader_from(Seq::new(20)).unwrap();
     assert_eq!(earlier.next().unwrap().unwrap().seq().get(), 20);
@@ -88,11 +88,11 @@ fn a_cut_in_progress_hides_its_records_and_keeps_their_batch_out_of_the_index() 
 #[test]
 fn the_reader_of_a_closed_log_gets_no_record_that_the_next_writer_has_cut() {
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     fill(&log);
     let reader = log.reader().unwrap();
     reader.get(Seq::new(60)).unwrap();
     log.close().unwrap();
-    Log::builder("sim").open_sim(&disk).unwrap().truncate_after(Seq::new(55)).unwrap();
+    Log::builder("sim").disk(&disk).open().unwrap().truncate_after(Seq::new(55)).unwrap();
     assert!(matches!(reader.get(Seq::new(60)), Err(Error::Closed)));
 }

@@ -29,7 +29,7 @@ fn data(seq: u64) -> Vec<u8> {
 fn written((level, records, batches): Shape) -> (SimDisk, u64) {
     let disk = SimDisk::new(1);
     disk.set_unit(UNIT);
-    let log = builder().durability(level).open_sim(&disk).unwrap();
+    let log = builder().durability(level).disk(&disk).open().unwrap();
     let syncs = 100.min(3000 / (records * batches));
     for _ in 0..2 {
         log.rotate().unwrap();
@@ -77,7 +77,7 @@ fn a_page_keeps_little_alive_and_reads_little() {
         let bytes_max = (64 << 10) + 2 * records * 104;
         for (is_fast, index_bytes) in [(false, 1 << 20), (true, 1 << 20), (true, 0)] {
             let builder = || builder().fast_open(is_fast).index_bytes(index_bytes);
-            let log = builder().open_sim(&disk).unwrap();
+            let log = builder().disk(&disk).open().unwrap();
             let mut other = read_only(builder(), disk.clone());
             // The first page crosses into the second segment, and the last one ends the log.
             for first in [half - 4, half * 3 / 4, half * 2 / 7, 1, 2 * half - 9].map(Seq::new) {
@@ -103,7 +103,7 @@ fn a_page_keeps_little_alive_and_reads_little() {
 fn a_long_page_reads_each_byte_once_in_few_calls() {
     for shape in SHAPES {
         let (disk, half) = written(shape);
-        let log = builder().open_sim(&disk).unwrap();
+        let log = builder().disk(&disk).open().unwrap();
         let cost = |mut reader| {
             let (calls, bytes) = (disk.calls(), bytes_read(&disk));
             page(&mut reader, 2 * half);
@@ -121,7 +121,7 @@ fn fetching_each_new_record_reads_little_of_the_unwritten_blocks() {
     for level in [Synced, Written] {
         let disk = SimDisk::new(1);
         disk.set_unit(UNIT);
-        let log = builder().durability(level).open_sim(&disk).unwrap();
+        let log = builder().durability(level).disk(&disk).open().unwrap();
         for seq in 1..=100 {
             let seq = log.append(data(seq)).unwrap();
             let before = bytes_read(&disk);
@@ -138,7 +138,7 @@ fn a_bad_sector_fails_no_earlier_record_of_a_page() {
     for level in [Synced, Written] {
         let (disk, _) = written((level, 1, 1));
         // A fast open reads only this segment, which ends before the bad sector.
-        builder().open_sim(&disk).unwrap().append("last").unwrap();
+        builder().disk(&disk).open().unwrap().append("last").unwrap();
         let mut storage = Hooked::new(disk, |_| ());
         storage.unreadable = 50 * UNIT..50 * UNIT + 512;
         let builder = builder().fast_open(true).skipping(crate::engine::recovery::Skip::Everything);
@@ -155,7 +155,7 @@ fn a_bad_sector_fails_no_earlier_record_of_a_page() {
 fn after_a_failed_read_a_page_reads_zeros_in_whole_blocks() {
     for level in [Synced, Written] {
         let (disk, _) = written((level, 1, 1));
-        builder().open_sim(&disk).unwrap().append("last").unwrap();
+        builder().disk(&disk).open().unwrap().append("last").unwrap();
         let name = disk.names().into_iter().filter(|it| it.ends_with(".seg")).min().unwrap();
         let file = disk.open(&name, Access::Write).unwrap();
         file.write_at(&[0; 10 * UNIT as usize], 40 * UNIT).unwrap();

@@ -11,7 +11,6 @@ use crate::engine::options::Builder;
 #[cfg(doc)]
 use crate::error::Error;
 use crate::error::Result;
-use crate::io::StdStorage;
 
 impl Log {
     /// Follows the log, starting at `from`. `next` blocks until the next record is durable. See
@@ -87,7 +86,7 @@ impl Builder {
     ///
     /// [`Error::NotALog`], [`Error::Truncated`], [`Error::Io`].
     pub fn tail(self, from: impl Into<TailFrom>) -> Result<Tail> {
-        let storage = Arc::new(StdStorage::new(&self.options.dir));
+        let storage = self.options.storage();
         Tail::of_files(storage, self.options.shard, from.into())
     }
 }

@@ -74,14 +74,14 @@ fn written(load: &Load) -> (SimDisk, Log) {
         vec![vec![0; bytes]; count as usize]
     };
     let Some(level) = load.level else {
-        let mut rebuild = builder().rebuild_sim(Seq::FIRST, &disk).unwrap();
+        let mut rebuild = builder().disk(&disk).rebuild(Seq::FIRST).unwrap();
         for nth in 0..load.batches {
             rebuild.push(nth, records(nth)).unwrap();
         }
         rebuild.finish().unwrap();
-        return (disk.clone(), builder().open_sim(&disk).unwrap());
+        return (disk.clone(), builder().disk(&disk).open().unwrap());
     };
-    let log = builder().durability(level).open_sim(&disk).unwrap();
+    let log = builder().durability(level).disk(&disk).open().unwrap();
     for nth in 0..load.batches {
         let mut batch = Batch::new();
         for record in records(nth) {
@@ -136,7 +136,7 @@ fn a_lookup_by_number_reads_little_in_every_kind_of_segment() {
         log.truncate_after(last).unwrap();
         log.append("later").unwrap();
         log.close().unwrap();
-        assert_cheap(load, &disk, &builder().open_sim(&disk).unwrap(), last, "cut and skipped");
+        assert_cheap(load, &disk, &builder().disk(&disk).open().unwrap(), last, "cut and skipped");
     }
 }
 
@@ -146,7 +146,7 @@ fn a_search_does_not_read_the_blank_rest_of_a_file() {
         written(&load("short", Some(Synced), (100, |nth| (1 + nth % 7, 200)), (0, 0)));
     for seq in (2..log.durable_seq().get() - 9).step_by(37).map(Seq::new) {
         // A tail of another process does not know where the batches end.
-        let mut tail = builder().tail_sim(&disk, seq).unwrap();
+        let mut tail = builder().disk(&disk).tail(seq).unwrap();
         let first = || assert_eq!(tail.next_timeout(Duration::ZERO).unwrap().unwrap().seq(), seq);
         let (_, bytes) = cost(&disk, first);
         assert!(bytes <= 300 * KIB, "{bytes} bytes for record {seq}");
@@ -157,7 +157,7 @@ fn a_search_does_not_read_the_blank_rest_of_a_file() {
 fn a_lookup_by_time_searches_one_segment() {
     let disk = SimDisk::new(1);
     disk.set_unit(4096);
-    let open = || builder().segment_bytes(1 << 20).first_segment_bytes(1 << 20).open_sim(&disk);
+    let open = || builder().segment_bytes(1 << 20).first_segment_bytes(1 << 20).disk(&disk).open();
     for _ in 0..3 {
         let log = open().unwrap();
         for _ in 0..1000 {

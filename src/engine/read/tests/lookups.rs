@@ -105,7 +105,7 @@ fn every_lookup_by_number_agrees_with_a_scan() {
                 assert_eq!(log.consumers().position(seq).unwrap(), Some(rest[0].position()));
             }
             let rest = &records[world.rng.below(records.len() as u64) as usize..];
-            let mut tail = world.builder().tail_sim(&world.disk, rest[0].seq()).unwrap();
+            let mut tail = world.builder().disk(&world.disk).tail(rest[0].seq()).unwrap();
             let proven = std::iter::from_fn(|| tail.next_timeout(Duration::ZERO).unwrap());
             proven.zip(rest).for_each(|(found, expected)| assert_same(&found, expected));
             other.seek(rest[0].seq());
@@ -348,7 +348,7 @@ fn beside_a_writer_that_frees_segments_a_lookup_is_right_or_its_record_is_gone()
 #[test]
 fn a_cut_ends_a_reader_at_the_back_and_damage_is_its_first_item_there() {
     let disk = SimDisk::new(1);
-    let log = Log::builder("sim").open_sim(&disk).unwrap();
+    let log = Log::builder("sim").disk(&disk).open().unwrap();
     for _ in 0..20 {
         log.append("old").unwrap();
     }

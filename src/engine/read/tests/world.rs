@@ -50,7 +50,7 @@ impl World {
         let mut searchable_from = Seq::FIRST;
         match seed % 4 {
             1 => {
-                let mut rebuild = builder.clone().rebuild_sim(Seq::FIRST, &disk).unwrap();
+                let mut rebuild = builder.clone().disk(&disk).rebuild(Seq::FIRST).unwrap();
                 for _ in 0..100 {
                     rebuild.push(rng.below(1 << 61), random_records(&mut rng)).unwrap();
                 }
@@ -142,7 +142,7 @@ impl Drop for World {
 
 fn open(builder: &Builder, rng: &mut Rng, disk: &SimDisk) -> Log {
     let level = rng.pick(&[Durability::Synced, Durability::Written]);
-    builder.clone().durability(level).fast_open(rng.percent(50)).open_sim(disk).unwrap()
+    builder.clone().durability(level).fast_open(rng.percent(50)).disk(disk).open().unwrap()
 }
 
 /// Mostly lone records, and now and then a batch that no probe reads across.

@@ -29,7 +29,7 @@ fn waiter(latch: &Arc<Latch>, level: Stage) -> thread::JoinHandle<crate::error::
 #[test]
 fn a_thread_that_falls_asleep_while_a_latch_is_raised_is_woken() {
     all_schedules(3, || {
-        let latch = Latch::new();
+        let latch = Latch::new(Default::default());
         let waiters = [waiter(&latch, Stage::Synced), waiter(&latch, Stage::Synced)];
         latch.reach(Stage::Synced);
         for waiter in waiters {
@@ -52,7 +52,7 @@ fn appender(latch: &Arc<Latch>, leaders: &Arc<AtomicUsize>) -> thread::JoinHandl
 #[test]
 fn exactly_one_appender_takes_the_offer_to_lead() {
     all_schedules(3, || {
-        let (latch, leaders) = (Latch::new(), Arc::default());
+        let (latch, leaders) = (Latch::new(Default::default()), Arc::default());
         let appenders = [appender(&latch, &leaders), appender(&latch, &leaders)];
         latch.offer_lead();
         for appender in appenders {
@@ -82,7 +82,7 @@ fn the_lead_goes_to_an_arriving_or_a_sleeping_appender() {
 #[test]
 fn a_ticket_holder_that_is_woken_instead_of_an_appender_forwards_the_offer() {
     all_schedules(3, || {
-        let (latch, leaders) = (Latch::new(), Arc::default());
+        let (latch, leaders) = (Latch::new(Default::default()), Arc::default());
         let (ticket, appender) = (waiter(&latch, Stage::Synced), appender(&latch, &leaders));
         latch.offer_lead();
         appender.join().unwrap();
@@ -93,7 +93,7 @@ fn a_ticket_holder_that_is_woken_instead_of_an_appender_forwards_the_offer() {
 #[test]
 fn a_sleeper_whose_time_is_over_takes_no_wake_up_with_it() {
     all_schedules(3, || {
-        let latch = Latch::new();
+        let latch = Latch::new(Default::default());
         let other = waiter(&latch, Stage::Synced);
         let hasty = Arc::clone(&latch);
         let hasty = thread::spawn(move || {
@@ -109,7 +109,7 @@ fn a_sleeper_whose_time_is_over_takes_no_wake_up_with_it() {
 #[test]
 fn a_failure_reaches_every_sleeper_with_its_cause() {
     all_schedules(3, || {
-        let latch = Latch::new();
+        let latch = Latch::new(Default::default());
         let waiters = [waiter(&latch, Stage::Synced), waiter(&latch, Stage::Written)];
         let opener = Arc::clone(&latch);
         opener.reach(Stage::Written);
@@ -137,7 +137,7 @@ impl Wake for Count {
 #[test]
 fn a_pending_task_is_woken() {
     all_schedules(3, || {
-        let latch = Latch::new();
+        let latch = Latch::new(Default::default());
         let opener = Arc::clone(&latch);
         let opener = thread::spawn(move || opener.reach(Stage::Synced));
         let count = Arc::new(Count::default());
@@ -157,7 +157,12 @@ fn a_watermark_waiter_is_woken_and_sees_the_new_value() {
         let waiters = [1, 2].map(|seq| {
             let marks = Arc::clone(&marks);
             thread::spawn(move || {
-                assert!(marks.latch_for(seq, Stage::Synced).wait(Stage::Synced, None).unwrap());
+                assert!(
+                    marks
+                        .latch_for(seq, Stage::Synced, Default::default())
+                        .wait(Stage::Synced, None)
+                        .unwrap()
+                );
                 assert!(marks.durable() >= seq && marks.written() >= seq);
             })
         });

@@ -198,7 +198,7 @@ impl Run {
         let power_cut = rarely(2);
         let disk = if power_cut { disk.crash() } else { disk.kill() };
         let (freed, cut) = (self.freed.load(Ordering::SeqCst), self.cut.load(Ordering::SeqCst));
-        let log = self.builder.clone().open_sim(&disk).unwrap();
+        let log = self.builder.clone().disk(&disk).open().unwrap();
         let found: Vec<_> = log.reader().unwrap().map(|record| record.unwrap()).collect();
         for (seq, bytes, level) in known {
             // A failed sync may lose records that were only written.

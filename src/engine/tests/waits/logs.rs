@@ -168,7 +168,7 @@ impl<const IS_SPOOL: bool, const IS_FOLLOWED: bool> Raw<IS_SPOOL, IS_FOLLOWED> {
         let handle = Arc::downgrade(&self.shipper);
         let log = self.log.second_handle();
         watchers.spawn("the follower", move |_| {
-            let replica = Log::builder("replica").replica_sim(&SimDisk::new(1))?;
+            let replica = Log::builder("replica").disk(&SimDisk::new(1)).replica()?;
             let on_progress = |_| match handle.strong_count() {
                 0 => ControlFlow::Break(()),
                 _ => ControlFlow::Continue(()),

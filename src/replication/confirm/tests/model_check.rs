@@ -73,7 +73,7 @@ fn run() {
     }
     drop((shipper, log));
     // The polling thread may still be in its last pause, but the log must be free at once.
-    Log::builder("confirm").open_sim(&disk).unwrap();
+    Log::builder("confirm").disk(&disk).open().unwrap();
 }
 
 fn wait(shipper: &WalShipper, ending: Ending, copied: &AtomicU64) {

@@ -75,12 +75,12 @@ impl World {
 
     /// Follows the advice for a log that lacks records which its cursors have committed.
     pub(super) fn reset_cursors_that_prove_a_loss(&mut self, disk: &SimDisk) {
-        let found = self.builder().verify_sim(disk).unwrap();
+        let found = self.builder().disk(disk).verify().unwrap();
         if found.rule != "R-C9" {
             return;
         }
         self.count(Event::CommitProvedLoss);
-        let consumers = self.builder().consumers_sim(disk);
+        let consumers = self.builder().disk(disk).consumers();
         for info in consumers.list().unwrap() {
             if info.committed.is_some_and(|it| it.seq() > found.last_seq) {
                 consumers.reset(&info.name, TailFrom::END).unwrap();

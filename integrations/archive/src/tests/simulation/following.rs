@@ -61,7 +61,7 @@ impl World {
         }
         let is_ready = self.machines[source].replica().is_none_or(|it| it.is_complete());
         let shipping = self.shipping(source);
-        shipping.session = Some(shipping.shipper.session_sim());
+        shipping.session = Some(shipping.shipper.stepped_session());
         let outcome = self.run(at, |world| world.exchange(session, &mut confirmed));
         let ended = self.shipping(source).session.take().filter(|_| self.rng.percent(80));
         ended.into_iter().for_each(|mut ended| ended.commit().unwrap());
@@ -401,7 +401,7 @@ impl World {
             // A store does not show its durable watermark, but what it has freed was durable.
             machine.tip = self.tree.at(machine.tip, machine.durable.max(machine.first - 1));
             let disk = machine.disk.clone();
-            self.run(at, |_| builder.demote_sim(&disk).map(drop)).transpose().unwrap();
+            self.run(at, |_| builder.disk(&disk).demote().map(drop)).transpose().unwrap();
             if matches!(self.machines[at].role, Role::Off) {
                 self.boot(at);
             }

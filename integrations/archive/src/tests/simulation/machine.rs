@@ -209,7 +209,7 @@ impl World {
         match !self.machines[at].is_writer() || self.rng.percent(30) {
             true => {
                 note!(self, "  another process reads {at}");
-                self.builder().consumers_sim(&self.machines[at].disk)
+                self.builder().disk(&self.machines[at].disk).consumers()
             }
             false => self.service(at).open.consumers(),
         }
@@ -228,20 +228,20 @@ impl World {
                 .shard(self.shard)
                 .recovery(policy);
             let builder = builder.segment_bytes(2 * SEGMENT_BYTES).reserve_segments(0);
-            return builder.open_sim(disk).map(Rc::new).map(Open::Kv);
+            return builder.disk(disk).open().map(Rc::new).map(Open::Kv);
         } else if self.kind == Kind::Streams {
             return self.open_streams(disk, policy).map(Open::Streams);
         } else if self.kind == Kind::Machine {
             let builder = Durable::builder("sim").shard(self.shard).recovery(policy);
             // Room for a chunk and a command.
-            return builder.segment_bytes(4 * SEGMENT_BYTES).open_sim(disk).map(Open::Machine);
+            return builder.segment_bytes(4 * SEGMENT_BYTES).disk(disk).open().map(Open::Machine);
         }
         let mut builder = self.builder().recovery(policy);
         if self.has_retention {
             let age = if self.faults.clocks { AGE } else { Duration::ZERO };
             builder = builder.retention(Retention::new().age(age).beyond_checkpoint(true));
         }
-        builder.open_sim(disk).map(Open::Raw)
+        builder.disk(disk).open().map(Open::Raw)
     }
 
     pub(super) fn create_log(&mut self) {
@@ -301,7 +301,7 @@ impl World {
         self.power_on(at);
         self.arm(at);
         let disk = self.machines[at].disk.clone();
-        let (replica, open) = match self.builder().replica_sim(&disk) {
+        let (replica, open) = match self.builder().disk(&disk).replica() {
             Err(Error::Replication(ReplicationError::NotReplica { .. })) => {
                 self.note_open(at);
                 (None, Some(self.open(&disk, RecoveryPolicy::Strict)))
@@ -434,7 +434,7 @@ impl World {
                 return;
             }
         }
-        let mut tail = builder.tail_sim(&machine.disk, TailFrom::First).unwrap();
+        let mut tail = builder.disk(&machine.disk).tail(TailFrom::First).unwrap();
         let records = std::iter::from_fn(|| tail.next_timeout(Duration::ZERO).unwrap());
         let last = self.tree.assert_path(records.map(|record| record.position()));
         assert!(last.is_none_or(|last| self.tree.has(machine.tip, last)), "1: another path");

@@ -14,7 +14,7 @@ impl World {
     /// The applications' consumers on a disk.
     pub(super) fn applications_on(&self, disk: &SimDisk) -> Vec<ConsumerInfo> {
         // The log may be damaged, or a replica that has received nothing.
-        let mut listed = self.builder().consumers_sim(disk).list().unwrap_or_default();
+        let mut listed = self.builder().disk(disk).consumers().list().unwrap_or_default();
         listed.retain(|info| NAMES.contains(&info.name.as_str()));
         listed
     }
@@ -23,7 +23,7 @@ impl World {
     /// every retained record, so none may be lost that can resume in the source.
     pub(super) fn assert_has_consumers(&self, source: &SimDisk, copy: &SimDisk, has_all: bool) {
         let copied = self.applications_on(copy);
-        let is_replica = self.builder().consumers_sim(source).is_replica().unwrap();
+        let is_replica = self.builder().disk(source).consumers().is_replica().unwrap();
         for old in self.applications_on(source) {
             let new = copied.iter().find(|new| new.name == old.name);
             let new = new.unwrap_or_else(|| panic!("13: a copy lacks the consumer {}", old.name));
@@ -63,7 +63,7 @@ impl World {
     ) {
         note!(self, "  {} is replaced in its directory: {event:?}", self.show(at));
         let before = self.applications_on(&new.disk);
-        self.builder().replace_sim(old, &new.disk).unwrap();
+        self.builder().disk(old).replace_by_disk(&new.disk).unwrap();
         let kept = self.applications_on(&new.disk);
         for info in self.applications_on(old) {
             let [before, kept] =
@@ -98,7 +98,7 @@ impl World {
         }
         self.machines[at].stop(false);
         let new = self.machines[at].disk.clone();
-        self.builder().replace_sim(&old, &new).unwrap();
+        self.builder().disk(&old).replace_by_disk(&new).unwrap();
         let kept = self.applications_on(&new);
         let Machine { tip, first, .. } = self.machines[at];
         for old in self.applications_on(&old) {

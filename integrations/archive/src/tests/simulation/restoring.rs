@@ -40,7 +40,7 @@ impl World {
 
     pub(super) fn restored(&mut self, plan: &Plan) -> SimDisk {
         let (disk, builder) = (SimDisk::new(self.rng.next_u64()), self.builder());
-        let log = builder.kind(plan.identity.kind).rebuild_sim(plan.first_seq, &disk).unwrap();
+        let log = builder.kind(plan.identity.kind).disk(&disk).rebuild(plan.first_seq).unwrap();
         now(plan.write(log, |_, _| ())).unwrap();
         disk
     }

@@ -50,15 +50,15 @@ impl World {
         }
         self.show_clock(at);
         let old = self.machines[at].disk.fork();
-        let was_marked = has_mark(&self.builder().consumers_sim(&old));
+        let was_marked = has_mark(&self.builder().disk(&old).consumers());
         let keeps_state = self.harm(&old, has_gap);
-        let mut found = self.builder().salvage_sim(&old).unwrap();
+        let mut found = self.builder().disk(&old).salvage().unwrap();
         if self.kind == Kind::Raw && self.rng.percent(30) {
             found = found.up_to_first_loss();
         }
         let new = SimDisk::new(self.rng.next_u64());
         new.sync_parent().unwrap();
-        let made = found.write_sim(&new).unwrap();
+        let made = found.write_to_disk(&new).unwrap();
         note!(self, "{} is salvaged as {}..={}", self.show(at), made.first_seq, made.last_seq);
         let is_replica = !self.machines[at].is_writer();
         self.count(if is_replica { Event::SalvagedReplica } else { Event::SalvagedLeader });
@@ -107,7 +107,7 @@ impl World {
     }
 
     fn positions(&self, disk: &SimDisk) -> Vec<Position> {
-        let mut tail = self.builder().tail_sim(disk, TailFrom::First).unwrap();
+        let mut tail = self.builder().disk(disk).tail(TailFrom::First).unwrap();
         let records = std::iter::from_fn(|| tail.next_timeout(Duration::ZERO).unwrap());
         records.map(|record| record.position()).collect()
     }
@@ -115,9 +115,9 @@ impl World {
     /// A replica with the files of a replica or a log.
     fn replica_of(&self, disk: &SimDisk) -> (Replica, SimDisk) {
         let disk = disk.fork();
-        let replica = match self.builder().consumers_sim(&disk).is_replica().unwrap() {
-            true => self.builder().replica_sim(&disk),
-            false => self.builder().demote_sim(&disk),
+        let replica = match self.builder().disk(&disk).consumers().is_replica().unwrap() {
+            true => self.builder().disk(&disk).replica(),
+            false => self.builder().disk(&disk).demote(),
         };
         let mut replica = replica.unwrap();
         replica.publish().unwrap();
@@ -125,8 +125,8 @@ impl World {
     }
 
     fn try_to_follow(&self, replica: Replica, leader: &SimDisk) -> ringwal::Result<()> {
-        let shipper = WalShipper::new(self.builder().consumers_sim(&leader.fork()));
-        let mut session = shipper.session_sim();
+        let shipper = WalShipper::new(self.builder().disk(&leader.fork()).consumers());
+        let mut session = shipper.stepped_session();
         let wire = Wire::perfect(|request: &[u8]| session.reply(request));
         Follower::new(replica, "old")?.catch_up(wire).map(drop)
     }
@@ -143,7 +143,7 @@ impl World {
             if is_behind
                 && !knows.may_supersede(&Knowledge::default())
                 && !self.machines[copy].is_writer()
-                && !has_mark(&self.builder().consumers_sim(disk))
+                && !has_mark(&self.builder().disk(disk).consumers())
             {
                 match self.try_to_follow(self.replica_of(disk).0, &new) {
                     Ok(()) => self.count(Event::FollowedSalvage),
@@ -169,7 +169,7 @@ impl World {
             let is_other = matches!(error, Some(Error::OtherLog { is_related: false }));
             assert!(is_other, "11: an archive takes a salvage for its log: {error:?}");
         };
-        let consumers = self.builder().consumers_sim(&new.fork());
+        let consumers = self.builder().disk(&new.fork()).consumers();
         assert!(status.lag_of(&consumers, "archive").unwrap().problem.is_some(), "11: no problem");
         let source = Source { consumers, name: "archive".into(), limits: ConsumerOptions::new() };
         for take_over in [false, true] {

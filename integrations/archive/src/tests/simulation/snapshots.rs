@@ -119,7 +119,7 @@ impl World {
             return;
         }
         let disk = self.machines[at].disk.fork();
-        match self.builder().replica_sim(&disk).unwrap().promote(u64::MAX) {
+        match self.builder().disk(&disk).replica().unwrap().promote(u64::MAX) {
             Ok(last) => assert_eq!(self.assert_opens(&disk, self.machines[at].tip), last.get()),
             Err(Error::Replication(ReplicationError::Incomplete { .. })) => {
                 self.count(Event::SnapshotIncomplete);

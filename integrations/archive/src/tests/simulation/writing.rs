@@ -182,7 +182,7 @@ impl World {
         let mut image = Image { disk: disk.fork(), tip: *tip, knows: knows.clone(), is_backup };
         if is_backup {
             image.disk = SimDisk::new(self.rng.next_u64());
-            self.builder().backup_sim(disk, &image.disk).unwrap();
+            self.builder().disk(disk).backup_to_disk(&image.disk).unwrap();
             image.knows.add(Fact::Copied(self.rng.next_u64()));
             self.assert_has_consumers(disk, &image.disk, true);
         }

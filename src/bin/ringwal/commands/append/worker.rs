@@ -253,7 +253,7 @@ mod tests {
     #[cfg(feature = "sim")]
     #[test]
     fn a_worker_takes_input_while_its_oldest_append_is_in_flight() {
-        let log = Log::builder("sim").open_sim(&ringwal::SimDisk::new(1)).unwrap();
+        let log = Log::builder("sim").disk(&ringwal::SimDisk::new(1)).open().unwrap();
         let (input, chunks) = bounded(0);
         let run_state = AppendRun {
             log: &log,

@@ -116,6 +116,7 @@ impl Builder {
     /// These change no segment. After [`Error::NoSpace`] or [`Error::Io`], some segments may be
     /// repaired; call it again.
     pub fn repair_from(self, copy: impl AsRef<Path>) -> Result<Repair> {
+        self.options.require_real("repair")?;
         self.begin_repair(false, &|_, _| ())?.finish_from_dir(copy.as_ref())
     }
 
@@ -127,47 +128,15 @@ impl Builder {
     ///
     /// As [`repair_from`](Self::repair_from).
     pub fn plan_repair_from(self, copy: impl AsRef<Path>) -> Result<Repair> {
+        self.options.require_real("repair")?;
         self.begin_repair(true, &|_, _| ())?.finish_from_dir(copy.as_ref())
-    }
-
-    /// [`repair_from`](Self::repair_from) for a log and a copy on simulated disks.
-    ///
-    /// # Errors
-    ///
-    /// As [`repair_from`](Self::repair_from).
-    #[cfg(any(test, feature = "sim"))]
-    pub fn repair_sim(
-        self,
-        disk: &crate::io::SimDisk,
-        copy: &crate::io::SimDisk,
-    ) -> Result<Repair> {
-        self.begin_repair_sim(disk)?.finish_from(Arc::new(copy.clone()))
-    }
-
-    /// [`begin_repair`](Self::begin_repair) on a simulated disk. Unstable.
-    #[cfg(any(test, feature = "sim"))]
-    #[doc(hidden)]
-    pub fn begin_repair_sim(self, disk: &crate::io::SimDisk) -> Result<Repairing> {
-        Repairing::begin(Arc::new(disk.clone()), self.options, false, &|_, _| ())
-    }
-
-    /// [`plan_repair_from`](Self::plan_repair_from) on simulated disks. Unstable.
-    #[cfg(any(test, feature = "sim"))]
-    #[doc(hidden)]
-    pub fn plan_repair_sim(
-        self,
-        disk: &crate::io::SimDisk,
-        copy: &crate::io::SimDisk,
-    ) -> Result<Repair> {
-        Repairing::begin(Arc::new(disk.clone()), self.options, true, &|_, _| ())?
-            .finish_from(Arc::new(copy.clone()))
     }
 
     /// Finds the damage, for a repair whose records come from elsewhere than a directory. Only for
     /// the commands.
     #[doc(hidden)]
     pub fn begin_repair(self, is_dry_run: bool, on_search: OnSearch<'_>) -> Result<Repairing> {
-        let disk = Disk::for_run(&log_dir(&self.options.dir), is_dry_run);
+        let disk = self.options.disk_or(|dir| Disk::for_run(&log_dir(dir), is_dry_run));
         self.begin_repair_on(&disk, is_dry_run, on_search)
     }
 
@@ -342,7 +311,7 @@ impl Repairing {
         self.finish_from(Arc::new(StdStorage::new(log_dir(copy))))
     }
 
-    fn finish_from(mut self, copy: Arc<dyn Storage>) -> Result<Repair> {
+    pub(crate) fn finish_from(mut self, copy: Arc<dyn Storage>) -> Result<Repair> {
         require_log(&*copy, self.options.shard)?;
         for _ in 0..TRIES_MAX {
             if self.lost().is_none() || self.read_copy(&copy)? {

@@ -57,7 +57,7 @@ fn run(closes: bool) {
         thread::yield_now();
     }
     drop(log);
-    let log = builder.open_sim(&disk.crash()).unwrap();
+    let log = builder.disk(&disk.crash()).open().unwrap();
     assert!(log.durable_seq().get() >= seen.durable_seq.load(SeqCst));
 }
 
