@@ -12,7 +12,8 @@ use crate::{Error, Result};
 
 /// The bytes of one read.
 const WINDOW_BYTES: u64 = 1 << 20;
-/// The search ends once invalid headers of long records have cost this many times the bytes.
+/// Limits the work on false headers, each of which costs a checksum over the length that it claims.
+/// The search ends once those lengths add up to this many times the size of the searched range.
 const WASTED_MAX: u64 = 8;
 
 /// Counts the whole records in the bytes `from..to` of a file, with anything between them.

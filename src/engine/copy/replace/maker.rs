@@ -42,8 +42,10 @@ impl Maker {
             return Err(replaced(&swap.aside, "its new `state` file cannot be read"));
         };
         let history = history_file::load(&storage_of(history_name(shard)), &state)?;
-        // A salvage that keeps the old epochs adds that of a restore too. But it makes a new log
-        // that is its own origin. A restored log is one only if it keeps a marked id.
+        // A salvage that keeps the old epochs ends them with a `Restore` epoch, as a restore does.
+        // The ids differ: a salvaged log has a new id, which is also the origin of its history. A
+        // restored log is its own origin only if its id has the mark of an earlier salvage, and the
+        // log that it replaces then usually has that id too.
         let old = current_state(&StdStorage::new(&swap.aside), shard);
         let is_new_log = history.origin() == Some(state.log_id)
             && old.is_some_and(|old| old.log_id != state.log_id);

@@ -65,7 +65,10 @@ pub(super) fn open(
     }
 }
 
-/// Moves `stored` back with each undo. The inner error is why the log has refused it.
+/// Opens the consumer after the sink's bookmark, `stored`. If that bookmark has diverged, the sink
+/// is asked to undo, and `stored` becomes the bookmark of the last common record.
+///
+/// The inner error says why the log has refused the bookmark. The outer one is a failed undo.
 fn open_after(
     consumers: &Consumers,
     name: &str,
