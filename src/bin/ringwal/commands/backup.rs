@@ -36,11 +36,11 @@ Linux, it keeps the fscrypt encryption of NEWDIR, but does not take that of the 
 The copy keeps the log's consumers, but a follower only if its replica has consumers. The copy of a
 standby has its leader's consumers too.
 
-If the writer frees a segment that is still needed, the backup starts again. It fails after 100
-attempts.
+backup reads the whole log twice, to verify it and to copy it, and then reads the copy once. If the
+writer frees a segment that is still needed, the backup starts again. It fails after 100 attempts.
 
-Shards are copied one after the other, not at one instant. If one is missing, the copy has the
-others, and the exit code is 1.
+Shards are copied one after the other, not at one instant, and thousands of them take minutes. If
+one is missing, the copy has the others, and the exit code is 1.
 
 Other files in DIR are not copied; the command lists them. If a log is damaged, nothing is copied
 (exit code 1): use `ringwal repair` or `ringwal salvage`. The manual's page on backups compares

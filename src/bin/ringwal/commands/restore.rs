@@ -27,6 +27,9 @@ Stop the service, its archiver, its followers and its consumers first; the comma
 of them runs. It copies the backup into DIR and verifies the copy, so both logs must fit on that
 disk. It then moves the old files to a subdirectory, which it names, and deletes nothing.
 
+restore reads the whole backup twice, to verify it and to copy it, and then reads the copy once. It
+does not verify the log that it replaces, which may be damaged.
+
 The log gets the consumers of the backup and of the replaced log, each at the position that was
 committed or reset last. The command warns if BACKUP is not known to be a copy of that log.
 

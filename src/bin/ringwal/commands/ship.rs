@@ -29,7 +29,10 @@ ship is started by `ringwal follow`, and ends with it. The log may be in use. Th
 named consumer, so ship needs write access to DIR, and the log keeps the records that the follower \
 still needs, up to the limits. The records that the log had when the follower first connected do \
 not count against them. A follower whose replica has consumers has no default limits. Other files \
-in DIR are not copied; ship names them on standard error.")]
+in DIR are not copied; ship names them on standard error.
+
+ship reads the end of the log and the records that the follower lacks, which for a new replica are \
+all of them. It does not check the earlier records; use `ringwal verify` for that.")]
 pub(crate) struct ShipArgs {
     /// The log's directory, or the base directory of an event log.
     dir: PathBuf,
