@@ -29,6 +29,11 @@ Sequence numbers have no gaps, so records before a gap get higher numbers, which
 The consumers are kept, and move with their records. Damaged records that the last checkpoint covers
 count as lost only if a consumer still needs them.
 
+The new log has the same kind, checkpoint, label and vote, unless `state` is lost. In that case,
+salvage may also bring back truncated records. If only the records' own bytes are damaged, it keeps
+the other records of their batch, and warns that an atomic write may be saved in part. Other damage,
+such as an unreadable block among small records, usually costs the whole batch.
+
 A program does not replay the records up to its checkpoint, so --up-to-damage does not stop at
 damage among those. It leaves out the damaged records and all earlier ones instead. With a
 checkpoint at 500 and damage at 200 and 800, the new log has records 201 to 799. A consumer that
