@@ -17,6 +17,9 @@ Examples:
 
 If a copy has the lost records, use `ringwal repair` instead.
 
+salvage reads the whole log at least twice, even with --dry-run. To write the new log, it reads the
+intact records again, and then verifies the result.
+
 --replace makes the new log inside DIR, and then moves the damaged one to a subdirectory, which it
 names. It deletes nothing, and leaves other files and shards as they are. It refuses while a writer,
 a follower or a consumer runs, and it refuses a replica. If it is interrupted, repeat it. The other
@@ -25,6 +28,11 @@ forms never change DIR.
 Sequence numbers have no gaps, so records before a gap get higher numbers, which the report lists.
 The consumers are kept, and move with their records. Damaged records that the last checkpoint covers
 count as lost only if a consumer still needs them.
+
+The new log has the same kind, checkpoint, label and vote, unless `state` is lost. In that case,
+salvage may also bring back truncated records. If only the records' own bytes are damaged, it keeps
+the other records of their batch, and warns that an atomic write may be saved in part. Other damage,
+such as an unreadable block among small records, usually costs the whole batch.
 
 A program does not replay the records up to its checkpoint, so --up-to-damage does not stop at
 damage among those. It leaves out the damaged records and all earlier ones instead. With a
