@@ -21,9 +21,9 @@ work=$(realpath -m "${RELEASES_DIR:-target/releases}")
 # docs/upgrading.md lists the formats.
 commits=(
     [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
-    [8]=3868c365 [19]=da767ce5 [20]=006ba312 [21]=51c0a373 [22]=785d9985
+    [8]=3868c365 [19]=da767ce5 [20]=006ba312 [21]=51c0a373 [22]=785d9985 [23]=63695d5d
 )
-last=22
+last=23
 export CARGO_PROFILE_DEV_DEBUG=0
 # Earlier releases deny lints that later compilers have extended.
 export RUSTFLAGS="${RUSTFLAGS:-} --cap-lints allow"
@@ -128,6 +128,16 @@ golden_compacted() {
     done
 }
 
+# golden_spool RELEASE DIR: writes the log that tests/format/releases/spool.rs describes.
+golden_spool() {
+    local ringwal=$work/ringwal-r$1 numbers
+    for numbers in "1 5" "6 10"; do
+        # shellcheck disable=SC2086 # It has two arguments.
+        seq $numbers | "$ringwal" append "$2" --retain-bytes 1MiB --refuse-when-full 2>/dev/null
+    done
+    "$ringwal" consumers "$2" --set sink --from 6 >/dev/null
+}
+
 golden() {
     local source target=$PWD/tests/releases/format-$1
     [ "$1" -lt 3 ] || target=$PWD/tests/releases/copies-$1
@@ -138,6 +148,12 @@ golden() {
         "$work/golden-r$1" "$target"
     elif [ "$1" = 22 ]; then
         golden_compacted "$1" "$target"
+    elif [ "$1" = 23 ]; then
+        build "$1" ringwal
+        program machine "$(source_of "$1")" "machine-r$1"
+        mkdir "$target"
+        golden_machines "$1" "$target/machine"
+        golden_spool "$1" "$target/spool"
     else
         source=$(source_of "$1")
         program copies "$source" copies --cfg "release_$1"

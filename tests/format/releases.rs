@@ -7,6 +7,7 @@ mod damaged;
 mod ledger;
 #[cfg(feature = "machine")]
 mod machines;
+mod spool;
 
 use std::fmt::Write;
 use std::fs;
