@@ -1,7 +1,8 @@
-//! Compares synced and unsynced puts of `ringwal::kv` and fjall, which also sorts its keys.
+//! Compares synced and unsynced puts of `ringwal::kv` and fjall, which also sorts its keys, and
+//! unsynced puts of `ringwal::datawal` and the crate that it replaces.
 //!
-//! Both have their default options, but ringwal is opened as `Written` for unsynced puts, and fjall
-//! is built without compression. An unsynced put of either has reached the kernel when it returns.
+//! All have their default options, but `kv` is opened as `Written` for unsynced puts, and fjall is
+//! built without compression. An unsynced put of each has reached the kernel when it returns.
 //! In each round, the stores get new directories and alternate to go first. Each is reopened, and
 //! every put is read back.
 //!
@@ -10,6 +11,7 @@
 //! disk, pass more seconds for each run after the directory.
 
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -102,31 +104,72 @@ impl Store for Fjall {
     }
 }
 
+/// Defines a store for one of the two crates with the API of datawal, which allows one writer.
+macro_rules! datawal_store {
+    ($name:ident, $store:ty) => {
+        struct $name(Mutex<$store>);
+
+        impl $name {
+            fn lock(&self) -> MutexGuard<'_, $store> {
+                self.0.lock().expect("a writer panicked")
+            }
+        }
+
+        impl Store for $name {
+            fn open(dir: &Path, _is_synced: bool) -> Result<$name> {
+                Ok($name(Mutex::new(<$store>::open(dir)?)))
+            }
+
+            fn put(&self, key: &[u8], value: &[u8], _is_synced: bool) -> Result<()> {
+                self.lock().put(key, value)
+            }
+
+            fn sync(&self) -> Result<()> {
+                self.lock().fsync()
+            }
+
+            fn has(&self, key: &[u8], value: &[u8]) -> Result<bool> {
+                Ok(self.lock().get(key)?.as_deref() == Some(value))
+            }
+        }
+    };
+}
+
+datawal_store!(Replacement, ringwal::datawal::DataWal);
+datawal_store!(Datawal, datawal::DataWal);
+
 fn main() -> Result<()> {
     let dir = PathBuf::from(std::env::args_os().nth(1).context("usage: stores DIR [SECONDS]")?);
     let synced_time = match std::env::args().nth(2) {
         Some(seconds) => Duration::from_secs(seconds.parse().context("SECONDS")?),
         None => SYNCED_TIME,
     };
-    println!("| puts | threads | ringwal | fjall | ringwal's rate, relative to fjall's |");
-    println!("|---|---|---|---|---|");
+    println!("| puts | threads | ringwal | peer | its rate | ringwal's rate, relative to that |");
+    println!("|---|---|---|---|---|---|");
     for (is_synced, threads) in [(false, 1), (false, 16), (true, 1), (true, 16)] {
         let time = if is_synced { synced_time } else { UNSYNCED_TIME };
-        let stores = [puts_per_second::<Ringwal>, puts_per_second::<Fjall>];
-        let mut rates = [Vec::new(), Vec::new()];
-        for round in 0..ROUNDS {
-            for at in [round % 2, (round + 1) % 2] {
-                rates[at].push(stores[at](&dir, Run { threads, is_synced, time })?);
-            }
-        }
-        let ratios = rates[0].iter().zip(&rates[1]).map(|(own, other)| own / other);
-        let [low, median, high] = spread(ratios.collect());
-        let [own, other] = rates.map(|rates| spread(rates)[1]);
-        let puts = if is_synced { "synced" } else { "unsynced" };
-        println!(
-            "| {puts} | {threads} | {own:.0}/s | {other:.0}/s | {median:.2} ({low:.2}–{high:.2}) |"
-        );
+        compare::<Ringwal, Fjall>("fjall", &dir, Run { threads, is_synced, time })?;
     }
+    let run = Run { threads: 1, is_synced: false, time: UNSYNCED_TIME };
+    compare::<Replacement, Datawal>("datawal", &dir, run)
+}
+
+/// Prints one row of the table.
+fn compare<Own: Store, Peer: Store>(peer: &str, dir: &Path, run: Run) -> Result<()> {
+    let stores = [puts_per_second::<Own>, puts_per_second::<Peer>];
+    let mut rates = [Vec::new(), Vec::new()];
+    for round in 0..ROUNDS {
+        for at in [round % 2, (round + 1) % 2] {
+            rates[at].push(stores[at](dir, run)?);
+        }
+    }
+    let ratios = rates[0].iter().zip(&rates[1]).map(|(own, other)| own / other);
+    let [low, median, high] = spread(ratios.collect());
+    let [own, other] = rates.map(|rates| spread(rates)[1]);
+    let puts = if run.is_synced { "synced" } else { "unsynced" };
+    let threads = run.threads;
+    let ratio = format!("{median:.2} ({low:.2}–{high:.2})");
+    println!("| {puts} | {threads} | {own:.0}/s | {peer} | {other:.0}/s | {ratio} |");
     Ok(())
 }
 
