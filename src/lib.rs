@@ -34,7 +34,7 @@
 //! - `stream`: implements `futures_core::Stream` for [`Tail`].
 //! - `tracing`: emits `tracing` events for opens, rotations, slow commits and failures.
 //! - `metrics`: exports counters, gauges and histograms through the `metrics` crate, version 0.25.
-//! - `sim`: a simulated disk, for testing power cuts and I/O errors.
+//! - `sim`: a simulated disk, for [testing](manual::testing) power cuts and I/O errors.
 //! - `datawal`: `ringwal::datawal`, a drop-in replacement for the crate datawal 0.1.
 //! - `cli`: the `ringwal` command.
 //! - `cli-support`: what the commands `ringwal` and `ringwal-archive` share; not for other use.

@@ -127,10 +127,8 @@ impl DataWalBuilder {
     /// [`DataWal::compact`]. Garbage is everything on disk but the live records: overwritten
     /// values, deletes, batch headers and padding.
     ///
-    /// This also bounds disk use. Up to 50 percent, the log stays below about twice its live bytes
-    /// plus four segments; above, the factor is `100 / (100 - percent)`. Writes wait for compaction
-    /// when the log approaches that size, and when the disk is full and compaction can free space.
-    /// See [disk space](crate::kv#disk-space).
+    /// This also [bounds disk use](crate::kv#disk-space). Above 50 percent, the bound's factor for
+    /// the live bytes rises to `100 / (100 - percent)`.
     pub fn compact_above_percent(mut self, percent: Option<u8>) -> DataWalBuilder {
         self.options.compact_percent = percent;
         self

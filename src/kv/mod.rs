@@ -56,17 +56,16 @@
 //!
 //! # Disk space
 //!
-//! A background thread [compacts](DataWalBuilder::compact_above_percent) the store, so the log is
-//! bounded by **about twice its live bytes plus four segments**.
+//! A background thread [compacts](DataWalBuilder::compact_above_percent) the store, which
+//! [bounds the log's size](crate::manual::retention#the-size-bound).
 //!
 //! - Near the bound, writes get backpressure: they proceed only as compaction makes progress.
 //!   [`try_submit`](DataWal::try_submit) returns [`QueueFull`](crate::Error::QueueFull) instead of
 //!   waiting. Throttled writes add at most a sixteenth of the live bytes, and writes that are
 //!   already in progress can add their own size.
 //! - A write that finds the disk full waits for a compaction and retries. It fails with
-//!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
-//!   the live bytes, plus five segments and 100 KiB, is enough if no value exceeds a segment and no
-//!   consumer holds old segments.
+//!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough; see
+//!   [Planning disk space](crate::manual::full_disks#planning-disk-space).
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
 //!   and the [emergency segments](DataWalBuilder::reserve_segments).
 //! - The bound excludes segments that a [`Snapshot`] pins or a consumer holds, and is not enforced

@@ -109,16 +109,15 @@
 //! # Disk space
 //!
 //! A background thread frees truncated records. It copies the live records of the oldest segments
-//! forward once half of those segments is garbage, or a tenth if disk space is short. The log is
-//! bounded by **about twice its live bytes plus four segments**.
+//! forward once half of those segments is garbage, or a tenth if disk space is short. That
+//! [bounds the log's size](crate::manual::retention#the-size-bound).
 //!
 //! - Near the bound, all changes get backpressure, including truncations: they proceed only as
 //!   compaction makes progress. Throttled writes add at most a sixteenth of the live bytes, and
 //!   writes that are already in progress can add their own size.
 //! - A change that finds the disk full waits for a compaction and retries. It fails with
-//!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough. A disk of 1.2 times
-//!   the live bytes, plus five segments and 100 KiB, is enough if no record exceeds a segment and
-//!   no consumer holds old segments.
+//!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough; see
+//!   [Planning disk space](crate::manual::full_disks#planning-disk-space).
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
 //!   two emergency segments for a full disk, and [recycled
 //!   segments](StreamsBuilder::recycle_segments).

@@ -13,7 +13,7 @@ impl super::Builder {
     /// Selects a simulated disk instead of the directory, which no call then touches. The log has
     /// no threads there: it runs while you wait for it. Calls that need a second directory, such as
     /// a backup, return an error. See [Testing your service](crate::manual::testing).
-    pub fn disk(mut self, disk: &crate::io::SimDisk) -> Self {
+    pub fn disk(mut self, disk: &crate::io::SimDisk) -> super::Builder {
         self.options.dir = disk.dir().to_path_buf();
         self.options.disk = Some(disk.clone());
         self

@@ -315,7 +315,7 @@ fn the_next_write_starts_before_a_large_group_is_acknowledged_and_after_a_small_
         drop(log.submit("of the second").unwrap());
         let (clone, (tell, told)) = (log.clone(), std::sync::mpsc::channel());
         first[0].on_done(move |_| tell.send(clone.shared().queue().is_empty()).unwrap());
-        log.wait_for(&first[0]).unwrap();
+        first[0].wait().unwrap();
         assert_eq!(told.try_recv(), Ok(has_started));
     }
 }

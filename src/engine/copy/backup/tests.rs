@@ -6,6 +6,7 @@ use super::*;
 use crate::engine::manifest::identity::{Identity, Mode};
 use crate::engine::recovery::RecoveryPolicy;
 use crate::format::state_file;
+use crate::io::StdStorage;
 use crate::io::hooked::{Hooked, Point};
 use crate::io::mem::Memory;
 use crate::io::{BackendKind, SimDisk};
