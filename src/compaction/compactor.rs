@@ -59,7 +59,7 @@ impl Compactor {
         let mut scheduler = Scheduler::default();
         let failure = Arc::clone(&scheduler.failure);
         let log = &store.space().log;
-        let runner = if !is_on {
+        let runner = if !is_on || log.holds_compaction() {
             Runner::Off
         } else if log.is_simulated() {
             scheduler.is_simulated = true;

@@ -52,6 +52,11 @@ impl Log {
         self.shared().stepper.is_simulated()
     }
 
+    /// Whether a simulation has turned automatic compaction off.
+    pub(crate) fn holds_compaction(&self) -> bool {
+        self.shared().stepper.holds_compaction()
+    }
+
     /// Removes the records of freed segments from the files that were recycled: those in the pool,
     /// the spares, and the active segment, which is trimmed when it is sealed. The log must have no
     /// permits, which rely on spares, and no retention, which could hold back their removal.

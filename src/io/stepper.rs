@@ -42,6 +42,7 @@ pub(super) struct Logs {
     pub(super) open: BTreeMap<ShardId, Weak<dyn Rounds>>,
     tasks: Vec<Waker>,
     pub(super) holds_polls: bool,
+    pub(super) holds_compaction: bool,
 }
 
 /// Runs one log of a simulated disk. Unstable.
@@ -63,6 +64,10 @@ impl Stepper {
     #[inline]
     pub(crate) fn is_simulated(&self) -> bool {
         self.place().is_some()
+    }
+
+    pub(crate) fn holds_compaction(&self) -> bool {
+        self.place().is_some_and(|(logs, _)| logs.lock().holds_compaction)
     }
 
     fn rounds(&self) -> Option<Arc<dyn Rounds>> {

@@ -62,6 +62,11 @@ pub(crate) fn must_yield() -> bool {
     is_spent
 }
 
+#[cfg(any(test, feature = "sim"))]
+pub(crate) fn refill() {
+    SPENT.set(0);
+}
+
 /// Charges work that is worth this many calls.
 #[inline]
 pub(crate) fn spend(calls: usize) {

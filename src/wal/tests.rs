@@ -166,7 +166,7 @@ fn a_permit_takes_its_events_where_nobody_else_has_room_and_always_gives_the_roo
 
 fn simulated(disk: &SimDisk, entries: usize) -> WalHandle {
     let config = WalConfig { dir: "sim".into(), segment_size: 1 << 20, ..WalConfig::default() };
-    WalHandle::builder(config).dedup_entries(entries).disk(disk.holding_polls()).open().unwrap().0
+    WalHandle::builder(config).dedup_entries(entries).disk(disk).open().unwrap().0
 }
 
 #[test]

@@ -35,11 +35,19 @@ impl Compacting {
     fn open(disk: &SimDisk, is_store: bool) -> Compacting {
         if is_store {
             Compacting::Store(
-                DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).disk(disk).open().unwrap(),
+                DataWal::builder("sim")
+                    .segment_bytes(SEGMENT_BYTES)
+                    .disk(disk.holding_compaction())
+                    .open()
+                    .unwrap(),
             )
         } else {
             Compacting::Streams(
-                Streams::builder("sim").segment_bytes(SEGMENT_BYTES).disk(disk).open().unwrap(),
+                Streams::builder("sim")
+                    .segment_bytes(SEGMENT_BYTES)
+                    .disk(disk.holding_compaction())
+                    .open()
+                    .unwrap(),
             )
         }
     }

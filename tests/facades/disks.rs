@@ -48,7 +48,7 @@ fn count_keys(builder: DataWalBuilder) -> u64 {
 }
 
 fn count_entries(builder: StreamsBuilder) -> u64 {
-    builder.open().unwrap().stream("a").unwrap().append("entry").unwrap()
+    builder.open().unwrap().stream("a").unwrap().append("entry").unwrap() + 1
 }
 
 fn count_commands(builder: DurableBuilder<Counter>) -> u64 {

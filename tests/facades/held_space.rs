@@ -62,11 +62,19 @@ impl Open {
                 };
                 Open::Events(WalHandle::builder(config).disk(disk).open().unwrap().0)
             }
-            "store" => {
-                Open::Store(DataWal::builder("sim").segment_bytes(bytes).disk(disk).open().unwrap())
-            }
+            "store" => Open::Store(
+                DataWal::builder("sim")
+                    .segment_bytes(bytes)
+                    .disk(disk.holding_compaction())
+                    .open()
+                    .unwrap(),
+            ),
             "streams" => Open::Streams(
-                Streams::builder("sim").segment_bytes(bytes).disk(disk).open().unwrap(),
+                Streams::builder("sim")
+                    .segment_bytes(bytes)
+                    .disk(disk.holding_compaction())
+                    .open()
+                    .unwrap(),
             ),
             _ => Open::Machine(
                 Durable::builder("sim").segment_bytes(bytes).disk(disk).open().unwrap(),

@@ -230,7 +230,7 @@ mod on_a_simulated_disk {
 
     fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
         let builder = Streams::builder("sim").segment_bytes(16 << 10);
-        builder.cache_bytes(0).disk(disk).open()
+        builder.cache_bytes(0).disk(disk.holding_compaction()).open()
     }
 
     #[test]
@@ -315,7 +315,11 @@ mod on_a_simulated_disk {
         let disk = SimDisk::new(7);
         let limited = |bytes| {
             let log = Streams::builder("sim").segment_bytes(64 << 10).first_segment_bytes(64 << 10);
-            log.batch_bytes(4096).record_bytes_max(bytes).disk(&disk).open().unwrap()
+            log.batch_bytes(4096)
+                .record_bytes_max(bytes)
+                .disk(disk.holding_compaction())
+                .open()
+                .unwrap()
         };
         let streams = limited(1000);
         let (live, dead) = (streams.stream("live").unwrap(), streams.stream("dead").unwrap());
@@ -337,7 +341,7 @@ mod on_a_simulated_disk {
     #[test]
     fn what_a_failed_log_has_in_memory_is_not_shown_as_its_entries() {
         let disk = SimDisk::new(7);
-        let streams = Streams::builder("sim").disk(&disk).open().unwrap();
+        let streams = Streams::builder("sim").disk(disk.holding_compaction()).open().unwrap();
         let stream = streams.stream("orders").unwrap();
         stream.append("order 17").unwrap();
         drop(stream.submit("order 18").unwrap());

@@ -134,7 +134,9 @@ fn records_get_no_segment_until_the_ballast_is_complete() {
 
 #[test]
 fn a_full_store_can_be_emptied_after_a_fault_at_any_call() {
-    let open = |disk: &SimDisk| DataWal::builder("sim").segment_bytes(32 << 10).disk(disk).open();
+    let open = |disk: &SimDisk| {
+        DataWal::builder("sim").segment_bytes(32 << 10).disk(disk.holding_compaction()).open()
+    };
     let full = SimDisk::copying_on_write(1);
     full.set_capacity(Some(640 << 10));
     let store = open(&full).unwrap();
@@ -171,7 +173,7 @@ fn unsynced_puts_share_blocks_only_without_emergency_segments() {
         let builder = DataWal::builder("sim")
             .durability(Durability::Written)
             .reserve_segments(reserve_segments);
-        let store = builder.disk(&disk).open().unwrap();
+        let store = builder.disk(disk.holding_compaction()).open().unwrap();
         (0..100_u8).for_each(|key| store.put([key], "value").unwrap());
         store.metrics().written_bytes
     };

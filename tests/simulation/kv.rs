@@ -23,7 +23,11 @@ fn open(disk: &SimDisk) -> ringwal::Result<DataWal> {
 }
 
 fn open_as(disk: &SimDisk, level: Durability) -> ringwal::Result<DataWal> {
-    DataWal::builder("sim").durability(level).segment_bytes(4096).disk(disk).open()
+    DataWal::builder("sim")
+        .durability(level)
+        .segment_bytes(4096)
+        .disk(disk.holding_compaction())
+        .open()
 }
 
 fn apply(map: &mut Map, change: &Change) {

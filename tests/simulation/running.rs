@@ -106,7 +106,7 @@ fn the_tasks_of_each_kind_of_log_run_it_and_compact_it() {
             stream.truncate_before_async(index).await.unwrap();
             index
         });
-        assert_eq!(indexes.concat().into_iter().max(), Some(TASKS * ROUNDS));
+        assert_eq!(indexes.concat().into_iter().max(), Some(TASKS * ROUNDS - 1));
         assert!(has_freed(&disk), "seed {seed}");
 
         let config = WalConfig { dir: "sim".into(), segment_size: 65_536, ..WalConfig::default() };
@@ -232,9 +232,10 @@ fn a_task_at_the_end_of_the_log_is_woken_by_a_record_that_nobody_waits_for() {
 #[test]
 fn a_disk_that_holds_polls_commits_nothing_for_them() {
     let log = builder(SimDisk::new(1).holding_polls()).open().unwrap();
+    log.append("begins a segment").unwrap();
     let mut append = Box::pin(log.append_async("held"));
     for _ in 0..1000 {
         assert!(append.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
-    assert_eq!(log.flush().unwrap(), Seq::FIRST);
+    assert_eq!(log.flush().unwrap(), Seq::new(2));
 }

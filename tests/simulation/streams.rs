@@ -18,7 +18,7 @@ const SEGMENT_BYTES: u64 = 4096;
 fn open(disk: &SimDisk) -> ringwal::Result<Streams> {
     // Without a cache, reads go to the disk.
     let builder = Streams::builder("sim").segment_bytes(SEGMENT_BYTES).cache_bytes(0);
-    builder.disk(disk).open()
+    builder.disk(disk.holding_compaction()).open()
 }
 
 /// The streams that a run writes to.

@@ -18,7 +18,7 @@ impl Log {
     /// this checkpoint or the previous one. Nothing is truncated. Like a vote, it is stored twice.
     ///
     /// To include an atomic batch, name its last record, which is
-    /// [`Commit::seq`](crate::Commit::seq). With an earlier one, the next open replays a part of it.
+    /// [`Commit::seq`](crate::Commit::seq). Otherwise the next open replays a part of it.
     ///
     /// # Errors
     ///

@@ -54,6 +54,7 @@ use crate::error::{Error, Result};
 use crate::io::BallastLock;
 use crate::io::stepper::{Logs, Rounds, Stepper};
 use crate::shard::ShardId;
+use crate::wakers::budget;
 
 use fault::{Call, Struck};
 use rng::Rng;
@@ -105,6 +106,8 @@ impl SimDisk {
     /// Lets the waits for a shard run `log`.
     pub(crate) fn attach(&self, shard: ShardId, log: Weak<dyn Rounds>) {
         self.logs.lock().open.insert(shard, log);
+        // Where tasks yield would otherwise depend on what this thread has run before.
+        budget::refill();
     }
 
     pub(crate) fn stepper_of(&self, shard: ShardId) -> Stepper {
@@ -115,6 +118,13 @@ impl SimDisk {
     #[doc(hidden)]
     pub fn holding_polls(&self) -> &SimDisk {
         self.logs.lock().holds_polls = true;
+        self
+    }
+
+    /// A store or streams that are opened from now on compact only on request. Unstable.
+    #[doc(hidden)]
+    pub fn holding_compaction(&self) -> &SimDisk {
+        self.logs.lock().holds_compaction = true;
         self
     }
 

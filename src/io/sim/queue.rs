@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
+use std::mem::DropGuard;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -363,6 +364,7 @@ struct SimCommitFile {
 impl CommitFile for SimCommitFile {
     fn commit(&self, data: &[u8], offset: u64, sync: Option<Strategy>) -> Result<Option<Duration>> {
         let disk = &self.open.disk;
+        let _wake = DropGuard::new(&*disk.logs, wake_tasks);
         let open = &self.open;
         let id = disk.begin_write(open, offset as usize, data);
         disk.finish_write(open, id, offset as usize + data.len(), sync)?;
@@ -376,6 +378,7 @@ impl CommitFile for SimCommitFile {
 
     fn sync(&self) -> Result<()> {
         let disk = &self.open.disk;
+        let _wake = DropGuard::new(&*disk.logs, wake_tasks);
         let submitted = disk.state().tick();
         let covered = |p: &PendingChange| p.completed < Some(submitted);
         disk.finish_sync(&self.open, Call::QueueSync, covered)

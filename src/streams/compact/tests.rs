@@ -8,7 +8,7 @@ use crate::io::Storage;
 use crate::streams::{SegmentUse, StreamBatch, Streams};
 
 fn open(disk: &SimDisk) -> Streams {
-    Streams::builder("sim").segment_bytes(64 << 10).disk(disk).open().unwrap()
+    Streams::builder("sim").segment_bytes(64 << 10).disk(disk.holding_compaction()).open().unwrap()
 }
 
 fn write_as_a_task(streams: &Streams, batch: &StreamBatch) -> Result<()> {
@@ -179,7 +179,7 @@ fn damaged_records_that_keep_a_disk_full_can_be_removed_one_stream_after_the_oth
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(1 << 20));
     let streams = Streams::builder("sim").segment_bytes(64 << 10).cache_bytes(0);
-    let streams = streams.disk(&disk).open().unwrap();
+    let streams = streams.disk(disk.holding_compaction()).open().unwrap();
     let [one, other, beginning, bulk, idle] = [0, 1, 2, 3, 4].map(|id| streams.stream(id).unwrap());
     let [first, second] = [&one, &other].map(|stream| stream.submit([7; 100]).unwrap().1);
     let places = [first, second, beginning.set_meta([7; 100]).unwrap()].map(|it| it.record_ref());
@@ -263,7 +263,7 @@ fn an_emptied_log_takes_appends_where_no_whole_segment_fits_beside_the_emergency
     let disk = SimDisk::new(7);
     disk.set_capacity(Some(3 << 20));
     let builder = Streams::builder("sim").segment_bytes(1 << 20).first_segment_bytes(64 << 10);
-    let streams = builder.disk(&disk).open().unwrap();
+    let streams = builder.disk(disk.holding_compaction()).open().unwrap();
     let stream = streams.stream(1).unwrap();
     for is_read in [false, true, false, true, false] {
         stream.append([7; 8000]).unwrap();

@@ -12,7 +12,7 @@ const CAPACITY_BYTES: u64 = 1 << 20;
 
 fn open(disk: &SimDisk, segment_bytes: u64, count: usize) -> DataWal {
     let builder = DataWal::builder("sim").segment_bytes(segment_bytes).reserve_segments(count);
-    builder.disk(disk).open().unwrap()
+    builder.disk(disk.holding_compaction()).open().unwrap()
 }
 
 fn key(n: usize) -> Vec<u8> {
@@ -213,7 +213,11 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_emergency_segments(
     disk.set_unit(4096);
     // The file `history` has 32 KiB.
     disk.set_capacity(Some((2 << 20) + (32 << 10)));
-    let store = DataWal::builder("sim").segment_bytes(64 << 10).disk(&disk).open().unwrap();
+    let store = DataWal::builder("sim")
+        .segment_bytes(64 << 10)
+        .disk(disk.holding_compaction())
+        .open()
+        .unwrap();
     for first in support::rounds().map(|round| round as usize * BATCH_KEYS) {
         let mut batch = WriteBatch::new();
         for key in first..first + BATCH_KEYS {
