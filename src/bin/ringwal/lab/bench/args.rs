@@ -58,7 +58,8 @@ Columns of --mode recovery and --mode age (times are in seconds):
 
 --mode arrivals uses --rate, --size and --window, with one thread that submits and one that waits. \
 Latency counts from the time at which a record was due, so it includes any backlog, and the time \
-to wake the submitting thread.
+to wake the submitting thread. A record that was due in the measurement gets up to --secs more to \
+be sent, and then counts with its age so far.
 
 --mode ingest uses --size, --window and --bytes. Its baseline is a loop of 4 MiB direct writes, \
 each with an fdatasync (x-raw). linked is the share of batches that were a linked write and sync.

@@ -20,7 +20,7 @@ use crate::lab::measure::machine::Mark;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::records::check::mismatch;
 use crate::lab::measure::records::content::Content;
-use crate::lab::measure::sample::{Figure, Sample};
+use crate::lab::measure::sample::{Figure, Sample, timed_every};
 use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
 
@@ -28,8 +28,6 @@ const RAW_WRITE: Baseline = Baseline::BatchBound { records: 1, size: 4 << 20 };
 /// The log is truncated this many times per slice.
 const TRUNCATIONS: u64 = 8;
 const WARM_UP_SLICES: u32 = 4;
-/// One in this many records is timed, because reading the clock costs as much as a small append.
-const TIMED_EVERY: u64 = 16;
 const MIB: f64 = 1048576.0;
 
 /// The load of one case.
@@ -156,7 +154,7 @@ impl Ingest<'_> {
             records * part / TRUNCATIONS..records * (part + 1) / TRUNCATIONS
         });
         let tickets = parts.map(|_| {
-            let since = self.appended.is_multiple_of(TIMED_EVERY).then(Instant::now);
+            let since = self.appended.is_multiple_of(timed_every(window)).then(Instant::now);
             let commit = self.log.submit(self.content.record(self.appended))?;
             self.appended += 1;
             Ok((commit, since))

@@ -60,6 +60,12 @@ impl Latencies {
     }
 }
 
+/// One in this many records of a window is timed, because reading the clock twice takes about as
+/// long as an append. Every full window has such a record, or a stall could go unseen.
+pub(crate) fn timed_every(window: usize) -> u64 {
+    window.min(16) as u64
+}
+
 /// The quantiles of a reported distribution. Most steps roughly halve the remaining tail.
 pub(crate) const QUANTILES: [f64; 14] =
     [0.0, 0.1, 0.25, 0.5, 0.75, 0.9, 0.95, 0.98, 0.99, 0.995, 0.998, 0.999, 0.9999, 1.0];

@@ -19,8 +19,9 @@ use crate::lab::measure::sample::{Figure, Sample, median};
 pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew during the \
     measurement.";
 /// The warning for a case that could not keep up with its arrivals.
-pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived, so its latency \
-    grows with --secs. Lower --rate, or raise --window.";
+pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived. Either the disk \
+    stalled, or the rate is too high and the latency grows with --secs. If that happens in every \
+    run, lower --rate or raise --window.";
 /// The warning for a throughput that the device's flush count cannot explain.
 pub(crate) const UNEXPLAINED: &str = "the device wrote out its cache too rarely for what was \
     acknowledged. The storage may be ignoring syncs.";

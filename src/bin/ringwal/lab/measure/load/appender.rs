@@ -15,12 +15,9 @@ use crate::lab::measure::load::time_slices::{Follower, TimeSlices};
 use crate::lab::measure::load::window::keep_in_flight;
 use crate::lab::measure::records::acked::Acked;
 use crate::lab::measure::records::content::Content;
-use crate::lab::measure::sample::Latencies;
+use crate::lab::measure::sample::{Latencies, timed_every};
+use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
-
-/// Only one in this many async records is timed: reading the clock twice takes about as long as
-/// such an append.
-const TIMED_EVERY: u64 = 16;
 
 /// A thread buffers this many latencies before it uses a histogram. A histogram grows beyond 100
 /// KiB, and the page faults of a thousand of them would distort the measurement.
@@ -29,6 +26,7 @@ const TIMES_MAX: usize = 4096;
 /// Runs the threads of `case` while this thread runs `observe`, which ends the measurement. Returns
 /// a tally for each subject, and the result of `observe`.
 pub(super) fn run_threads<T>(
+    setting: &Setting<'_>,
     case: &Case,
     run: u64,
     (subjects, slices): (&[Subject], &TimeSlices),
@@ -38,7 +36,7 @@ pub(super) fn run_threads<T>(
         let mut threads = Vec::with_capacity(case.threads);
         let started = (0..case.threads as u32).try_for_each(|number| {
             let thread = thread::Builder::new().name(format!("append-{number}"));
-            let follow = move || follow_slices(case, (run, number), subjects, Follower(slices));
+            let follow = move || follow_slices(setting, case, (run, number), subjects, slices);
             let thread = thread.spawn_scoped(scope, follow);
             threads.push(thread.map_err(|error| Failure::Setup("appender thread", error))?);
             Ok(())
@@ -59,17 +57,20 @@ pub(super) fn run_threads<T>(
 
 /// The loop of one thread. Returns its statistics for each subject.
 fn follow_slices(
+    setting: &Setting<'_>,
     case: &Case,
     (run, number): (u64, u32),
     subjects: &[Subject],
-    follower: Follower<'_>,
+    slices: &TimeSlices,
 ) -> Result<Vec<Stats>, Failure> {
+    let follower = Follower(slices);
     let mut content = Content::new(run, number, case.size);
     let mut offered = OfferedLoad::new(case, run, number);
     let stats = |subject: &Subject| Stats {
         acked: subject.first.filter(|_| number == 0).into_iter().collect(),
         measured: 0,
         times: Times::new(),
+        edges: Vec::new(),
     };
     let mut all: Vec<Stats> = subjects.iter().map(stats).collect();
     let arrivals = |_| Some(Arrivals::new(Duration::from_secs(1) / case.rate()?, case.window, run));
@@ -79,9 +80,14 @@ fn follow_slices(
         let mut appender = Appender { follower: &follower, subject, case, content, offered, stats };
         let target = &subjects[subject].target;
         match &mut arrivals[subject] {
-            Some(arrivals) => appender.submit_to(target, arrivals)?,
+            Some(arrivals) => appender.submit_to(target, arrivals, |_| follower.is_on(subject))?,
             None => appender.append_to(target)?,
         }
+    }
+    for (subject, arrivals) in arrivals.iter_mut().flatten().enumerate() {
+        let (content, offered, stats) = (&mut content, &mut offered, &mut all[subject]);
+        let mut appender = Appender { follower: &follower, subject, case, content, offered, stats };
+        appender.catch_up(setting, &subjects[subject].target, arrivals)?;
     }
     Ok(all)
 }
@@ -102,6 +108,8 @@ struct Stats {
     /// Records acknowledged during the measurement.
     measured: u64,
     times: Times,
+    /// The subject's [edges](TimeSlices::edges) on the scale of its arrivals.
+    edges: Vec<Duration>,
 }
 
 impl Stats {
@@ -110,10 +118,20 @@ impl Stats {
         self.acked.extend(seqs);
         if is_measured {
             self.measured += self.acked.records() - before;
-            if let Some(since) = since {
-                self.times.note(since.elapsed());
-            }
         }
+        if let Some(since) = since {
+            self.times.note(since.elapsed());
+        }
+    }
+
+    /// Adds the edges of the current slice, whose schedule has its zero at `origin`.
+    fn add_edges(&mut self, all: &[Instant], origin: Instant) {
+        self.edges.extend(all[self.edges.len()..].iter().map(|&edge| edge - origin));
+    }
+
+    /// Whether a time of the schedule is in a measured part.
+    fn is_measured(&self, due: Duration) -> bool {
+        self.edges.partition_point(|&edge| edge <= due) % 2 == 1
     }
 }
 
@@ -176,16 +194,44 @@ impl Appender<'_> {
         }
     }
 
-    /// Submits records as they arrive, until the time slice ends.
-    fn submit_to(&mut self, target: &Target, arrivals: &mut Arrivals) -> Result<(), Failure> {
+    /// Submits the backlog of the measurement, for at most its length again. A record that is still
+    /// unsent then counts with its age so far.
+    fn catch_up(
+        &mut self,
+        setting: &Setting<'_>,
+        target: &Target,
+        arrivals: &mut Arrivals,
+    ) -> Result<(), Failure> {
+        let end = self.stats.edges.last().copied().unwrap_or_default();
+        let (origin, since) = (arrivals.resume(), Instant::now());
+        self.submit_to(target, arrivals, |due| {
+            due < origin + end && since.elapsed() < setting.duration && !setting.stop.is_stopped()
+        })?;
+        while arrivals.next < end {
+            check_stop(setting.stop)?;
+            if self.stats.is_measured(arrivals.next) {
+                self.stats.times.note(arrivals.elapsed.saturating_sub(arrivals.next));
+            }
+            arrivals.advance();
+        }
+        Ok(())
+    }
+
+    /// Submits records as they arrive, while `is_on`.
+    fn submit_to(
+        &mut self,
+        target: &Target,
+        arrivals: &mut Arrivals,
+        is_on: impl Fn(Instant) -> bool,
+    ) -> Result<(), Failure> {
         match target {
             Target::Log(log, _) => {
                 let wait = |ticket: Commit| Ok(ticket.wait()?.get());
-                self.submit_each(arrivals, |record| Ok(log.submit(record)?), wait)
+                self.submit_each(arrivals, is_on, |record| Ok(log.submit(record)?), wait)
             }
             Target::Channel(channel, _) => {
                 let wait = |ticket| channel.wait(ticket);
-                self.submit_each(arrivals, |record| channel.submit(record), wait)
+                self.submit_each(arrivals, is_on, |record| channel.submit(record), wait)
             }
             Target::Group(..) => unreachable!("the baseline WAL for arrivals has tickets"),
         }
@@ -194,6 +240,7 @@ impl Appender<'_> {
     fn submit_each<T: Send>(
         &mut self,
         arrivals: &mut Arrivals,
+        is_on: impl Fn(Instant) -> bool,
         submit: impl Fn(&[u8]) -> Result<T, Failure>,
         wait: impl Fn(T) -> Result<u64, Failure> + Sync,
     ) -> Result<(), Failure> {
@@ -203,13 +250,18 @@ impl Appender<'_> {
             submitted += 1;
             submit(record)
         };
-        let wait = |ticket, due| {
+        let origin = arrivals.resume();
+        let wait = |ticket, due: Instant| {
             let seq = wait(ticket)?;
-            self.stats.note(seq..=seq, Some(due), self.follower.counts(self.subject));
+            self.stats.add_edges(&self.follower.0.edges(self.subject), origin);
+            let since = self.stats.is_measured(due - origin).then_some(due);
+            self.stats.note(seq..=seq, since, self.follower.counts(self.subject));
             Ok(())
         };
         let no_thread = |error| Failure::Setup("waiter thread", error);
-        arrivals.run(|_| self.follower.is_on(self.subject), submit, wait, no_thread)
+        arrivals.run(is_on, submit, wait, no_thread)?;
+        self.stats.add_edges(&self.follower.0.edges(self.subject), origin);
+        Ok(())
     }
 
     fn is_on(&self) -> bool {
@@ -230,7 +282,7 @@ impl Appender<'_> {
             let record = self.content.record(self.stats.acked.records());
             let since = Instant::now();
             let seq = append(record)?;
-            self.note(seq..=seq, Some(since));
+            self.note(seq..=seq, since);
             self.offered.count();
             self.offered.pause();
         }
@@ -244,20 +296,23 @@ impl Appender<'_> {
         wait: impl Fn(T) -> Result<u64, Failure>,
     ) -> Result<(), Failure> {
         let mut submitted = self.appended();
+        let every = if self.case.is_paced() { 1 } else { timed_every(self.case.window) };
         loop {
             let tickets = iter::from_fn(|| {
                 if !self.follower.is_on(self.subject) || self.offered.is_due() {
                     return None;
                 }
                 let record = self.content.record(submitted);
-                let since = submitted.is_multiple_of(TIMED_EVERY).then(Instant::now);
+                let since = submitted.is_multiple_of(every).then(Instant::now);
                 submitted += 1;
                 self.offered.count();
                 Some(submit(record).map(|ticket| (ticket, since)))
             });
             keep_in_flight(self.case.window, tickets, |(ticket, since)| {
                 let seq = wait(ticket)?;
-                self.stats.note(seq..=seq, since, self.follower.counts(self.subject));
+                let is_measured = self.follower.counts(self.subject);
+                let since = since.filter(|&since| self.follower.overlaps(self.subject, since));
+                self.stats.note(seq..=seq, since, is_measured);
                 Ok(())
             })?;
             if !self.is_on() {
@@ -281,7 +336,7 @@ impl Appender<'_> {
             }
             let since = Instant::now();
             let last = append(&mut batch)?;
-            self.note(last + 1 - window as u64..=last, Some(since));
+            self.note(last + 1 - window as u64..=last, since);
             self.offered.count();
             self.offered.pause();
         }
@@ -289,8 +344,10 @@ impl Appender<'_> {
     }
 
     /// Records the acknowledgement of this thread's next records.
-    fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>) {
-        self.stats.note(seqs, since, self.follower.counts(self.subject));
+    fn note(&mut self, seqs: RangeInclusive<u64>, since: Instant) {
+        let is_measured = self.follower.counts(self.subject);
+        let since = self.follower.overlaps(self.subject, since).then_some(since);
+        self.stats.note(seqs, since, is_measured);
     }
 }
 

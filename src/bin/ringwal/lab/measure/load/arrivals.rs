@@ -19,14 +19,27 @@ pub(crate) struct Arrivals {
     window: usize,
     random: u64,
     /// The total time of the previous slices.
-    elapsed: Duration,
+    pub(crate) elapsed: Duration,
     /// When the next record is due, on the same scale.
-    next: Duration,
+    pub(crate) next: Duration,
+    /// The zero of that scale, during a slice.
+    origin: Option<Instant>,
 }
 
 impl Arrivals {
     pub(crate) fn new(mean_gap: Duration, window: usize, seed: u64) -> Arrivals {
-        Arrivals { mean_gap, window, random: seed, elapsed: Duration::ZERO, next: Duration::ZERO }
+        let zero = Duration::ZERO;
+        Arrivals { mean_gap, window, random: seed, elapsed: zero, next: zero, origin: None }
+    }
+
+    /// Lets the schedule continue, if it has stopped, and returns the zero of its scale.
+    pub(crate) fn resume(&mut self) -> Instant {
+        *self.origin.get_or_insert_with(|| Instant::now() - self.elapsed)
+    }
+
+    /// Moves on to the next record.
+    pub(crate) fn advance(&mut self) {
+        self.next += exponential(&mut self.random, self.mean_gap);
     }
 
     /// Runs one time slice: calls `submit` on schedule while `is_on`, and passes each ticket to
@@ -52,7 +65,7 @@ impl Arrivals {
             let waiter = thread::Builder::new().name("wait".to_owned());
             let waiter = waiter.spawn_scoped(scope, wait_for_all).map_err(no_thread)?;
 
-            let origin = Instant::now() - self.elapsed;
+            let origin = self.resume();
             // A send fails only if the waiter has failed, and the join returns its error.
             while take_slot.send(()).is_ok() {
                 let due = origin + self.next;
@@ -60,11 +73,12 @@ impl Arrivals {
                 if !is_on(due) || send_ticket.send((submit()?, due)).is_err() {
                     break;
                 }
-                self.next += exponential(&mut self.random, self.mean_gap);
+                self.advance();
             }
             drop(send_ticket);
             let waited = waiter.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
             self.elapsed = origin.elapsed();
+            self.origin = None;
             waited
         })
     }

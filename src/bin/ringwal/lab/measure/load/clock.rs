@@ -113,7 +113,7 @@ impl<'a> Clock<'a> {
         }
         let before = (self.counts)(subject);
         let mark = Mark::now(self.setting.device);
-        self.slices.set_measured(true);
+        self.slices.set_measured(subject, true);
         let mut timeline = Vec::new();
         while mark.elapsed() < time && !self.slices.is_over() {
             if !timeline.is_empty() && self.is_full(subject) {
@@ -124,7 +124,7 @@ impl<'a> Clock<'a> {
             timeline.push(Tick { at: mark.elapsed(), counts: (self.counts)(subject) - before });
         }
         self.wait_for_batch(subject)?;
-        self.slices.set_measured(false);
+        self.slices.set_measured(subject, false);
         let elapsed = mark.elapsed();
         let counts = (self.counts)(subject) - before;
         timeline.pop();
@@ -154,8 +154,14 @@ impl<'a> Clock<'a> {
     /// Starts the slice of a subject and waits for the appenders to switch. Returns false if that
     /// subject is already current.
     fn switch_to(&mut self, slice: usize) -> Result<bool, Failure> {
-        if std::mem::replace(&mut self.slice, slice) == slice {
+        let previous = std::mem::replace(&mut self.slice, slice);
+        if previous == slice {
             return Ok(false);
+        }
+        if previous != REST {
+            // The appends in flight are still timed, and the next subject's writes would slow them.
+            let batches = (self.counts)(previous).batches;
+            self.poll(self.setting.slice, || (self.counts)(previous).batches > batches)?;
         }
         let held = (slice == REST).then(|| self.slices.hold());
         self.slices.begin(slice);
@@ -235,7 +241,7 @@ mod tests {
         let (engine, device, stop) = (parse(&[]), Device::below(dir.path()), Stop::new());
         let slice = duration / 4;
         let setting = Setting { slice, ..Setting::new(&engine, &device, &stop, duration) };
-        let slices = TimeSlices::new();
+        let slices = TimeSlices::new(2);
         let counts = |_| Counts { batches: batches(), ..Counts::default() };
         let raw: Raw<'_> = Box::new(|setting| {
             raw();

@@ -13,8 +13,9 @@
 //!
 //! `benches/cases` includes the last two files, so they use nothing of the command but `random`.
 //!
-//! 1. A record counts if it is acknowledged in the measured part of a slice, whenever its append
-//!    began. Verification covers all acknowledged records.
+//! 1. The throughput counts the acknowledgements in the measured part of a slice. A latency counts
+//!    if the append was in flight during that part, or the arrival was due in it: a stall outlasts
+//!    the slice, and so do most of the records that it delays. Verification covers all records.
 //! 2. Generating a record writes only a few bytes. Its noise is precomputed.
 //! 3. No thread exits before the last reading of the counters.
 //! 4. Record 0 of thread 0 is appended first, and the log prepares its segments before the threads
@@ -64,7 +65,7 @@ pub(crate) fn measure(
     // zero-filling the other variants would disturb it.
     let opened: Vec<_> = variants.iter().enumerate().rev().map(open).collect::<Result<_, _>>()?;
     let subjects: Arc<[Subject]> = opened.into_iter().rev().collect();
-    let slices = Arc::new(TimeSlices::new());
+    let slices = Arc::new(TimeSlices::new(subjects.len()));
     let counts = |subject: usize| subjects[subject].counts();
     // A pause can outlast a slice, so the clock does not wait for appenders that pause.
     let followers = if case.think.is_zero() { case.threads } else { 0 };
@@ -72,7 +73,7 @@ pub(crate) fn measure(
     let observe = || clock.observe(subjects.len(), raw, run);
     let (tallies, mut samples) = match case.mode {
         Mode::Tasks => run_tasks(case, run, (&subjects, &slices), observe),
-        _ => run_threads(case, run, (&subjects, &slices), observe),
+        _ => run_threads(setting, case, run, (&subjects, &slices), observe),
     }?;
     let limits = samples.split_off(subjects.len());
     let results = (subjects.iter().zip(tallies).zip(samples))

@@ -23,6 +23,8 @@ use crate::output::exit::Failure;
 /// One worker's statistics for one subject, aligned to avoid false sharing.
 #[repr(align(128))]
 struct Stats {
+    /// Records acknowledged during the measurement.
+    measured: u64,
     latencies: Latencies,
     /// The record's number within its task, the task, and the acknowledged sequence number.
     acked: Vec<(u64, usize, u64)>,
@@ -52,7 +54,8 @@ pub(super) fn run_tasks<T>(
     (subjects, slices): (&Arc<[Subject]>, &Arc<TimeSlices>),
     observe: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(Vec<Tally>, T), Failure> {
-    let stats = |_| Mutex::new(Stats { latencies: Latencies::new(), acked: Vec::new() });
+    let stats =
+        |_| Mutex::new(Stats { measured: 0, latencies: Latencies::new(), acked: Vec::new() });
     let stats = subjects.iter().map(|_| (0..case.workers).map(stats).collect()).collect();
     let timer = Timer::start()?;
     let shared =
@@ -84,11 +87,12 @@ pub(super) fn run_tasks<T>(
 }
 
 fn tally(subject: &Subject, workers: &[Mutex<Stats>], tasks: usize) -> Tally {
-    let mut latencies = Latencies::new();
+    let mut tally = Tally::new();
     let mut noted = Vec::from_iter(subject.first.map(|seq| (0, 0, seq)));
     for stats in workers {
         let mut stats = lock(stats);
-        latencies.add(&stats.latencies);
+        tally.measured += stats.measured;
+        tally.latencies.add(&stats.latencies);
         noted.extend(std::mem::take(&mut stats.acked));
     }
     noted.sort_unstable();
@@ -96,7 +100,7 @@ fn tally(subject: &Subject, workers: &[Mutex<Stats>], tasks: usize) -> Tally {
     for (_, task, seq) in noted {
         acked[task].extend(seq..=seq);
     }
-    Tally { measured: latencies.count(), latencies, acked }
+    Tally { acked, ..tally }
 }
 
 fn lock(stats: &Mutex<Stats>) -> MutexGuard<'_, Stats> {
@@ -133,7 +137,8 @@ async fn append_each(
             };
             {
                 let mut stats = lock(&workers[WORKER.with(|worker| worker % workers.len())]);
-                if follower.counts(subject) {
+                stats.measured += u64::from(follower.counts(subject));
+                if follower.overlaps(subject, since) {
                     stats.latencies.note(since);
                 }
                 stats.acked.push((number, task, seq));

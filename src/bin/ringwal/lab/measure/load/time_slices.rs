@@ -2,6 +2,8 @@
 //! and each appender follows once its last append is acknowledged.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use tokio::sync::{RwLock, RwLockWriteGuard};
 
@@ -13,6 +15,8 @@ pub(super) struct TimeSlices {
     arrived: AtomicUsize,
     /// The clock holds this lock during a rest. Both threads and tasks can wait on it.
     rest: RwLock<()>,
+    /// For each subject, the times at which its measured parts have begun and ended, in turn.
+    edges: Vec<Mutex<Vec<Instant>>>,
 }
 
 /// The slice in which no appender runs.
@@ -26,8 +30,13 @@ const OVER: usize = 1 << 10;
 /// The clock's side.
 impl TimeSlices {
     /// Starts in the rest state.
-    pub(super) fn new() -> TimeSlices {
-        TimeSlices { state: REST.into(), arrived: 0.into(), rest: RwLock::new(()) }
+    pub(super) fn new(subjects: usize) -> TimeSlices {
+        let edges = (0..subjects).map(|_| Mutex::default()).collect();
+        TimeSlices { state: REST.into(), arrived: 0.into(), rest: RwLock::new(()), edges }
+    }
+
+    pub(super) fn edges(&self, subject: usize) -> MutexGuard<'_, Vec<Instant>> {
+        self.edges[subject].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Appenders that reach a rest block until the guard is dropped.
@@ -45,10 +54,12 @@ impl TimeSlices {
         self.arrived.load(Ordering::Acquire)
     }
 
-    pub(super) fn set_measured(&self, is_measured: bool) {
+    pub(super) fn set_measured(&self, subject: usize, is_measured: bool) {
+        // The edge comes first, so that an appender that finds the flag cleared also finds the end.
+        self.edges(subject).push(Instant::now());
         match is_measured {
             true => self.state.fetch_or(MEASURED, Ordering::Relaxed),
-            false => self.state.fetch_and(!MEASURED, Ordering::Relaxed),
+            false => self.state.fetch_and(!MEASURED, Ordering::Release),
         };
     }
 
@@ -115,6 +126,12 @@ impl Follower<'_> {
         }
         state & (REST | MEASURED) == subject | MEASURED
     }
+
+    /// Whether an append that has just been acknowledged was in flight during the measurement.
+    pub(super) fn overlaps(&self, subject: usize, began: Instant) -> bool {
+        self.0.state.load(Ordering::Acquire) & (REST | MEASURED) == subject | MEASURED
+            || self.0.edges(subject).last().is_some_and(|&edge| began <= edge)
+    }
 }
 
 impl Drop for Follower<'_> {
@@ -129,20 +146,38 @@ mod tests {
 
     #[test]
     fn a_late_acknowledgement_from_the_previous_slice_is_ignored() {
-        let slices = TimeSlices::new();
+        let slices = TimeSlices::new(2);
         let follower = Follower(&slices);
         slices.begin(0);
         assert_eq!((follower.next(), slices.arrived(), follower.counts(0)), (Some(0), 1, false));
         slices.begin(1);
-        slices.set_measured(true);
+        slices.set_measured(1, true);
         slices.ask();
         assert!(!follower.is_on(0) && !follower.counts(0) && !slices.is_answered());
         assert!(follower.is_on(1) && follower.counts(1) && slices.is_answered());
     }
 
     #[test]
+    fn an_append_is_timed_if_any_part_of_it_was_measured() {
+        let slices = TimeSlices::new(2);
+        let follower = Follower(&slices);
+        let before = Instant::now();
+        slices.begin(0);
+        assert!(!follower.overlaps(0, before));
+        slices.set_measured(0, true);
+        let during = Instant::now();
+        assert!(follower.overlaps(0, before) && follower.overlaps(0, during));
+        slices.set_measured(0, false);
+        let after = Instant::now() + std::time::Duration::from_millis(1);
+        slices.begin(1);
+        slices.set_measured(1, true);
+        assert!(follower.overlaps(0, before) && follower.overlaps(0, during));
+        assert!(!follower.overlaps(0, after) && !follower.counts(0));
+    }
+
+    #[test]
     fn a_dropped_follower_ends_the_measurement() {
-        let slices = TimeSlices::new();
+        let slices = TimeSlices::new(2);
         let follower = Follower(&slices);
         drop(Follower(&slices));
         slices.begin(0);
