@@ -49,6 +49,9 @@ Columns (latencies are in microseconds):
   explained   whether the device wrote out its cache often enough to account for the throughput
   at-once     records or reads that a raw baseline has in flight
 
+A percentile with a ~ is rough: in some round, fewer than ten samples lay beyond it. After a \
+signal, the cases that had finished are reported as partial, and the exit code is 1.
+
 Columns of --mode recovery and --mode age (times are in seconds):
   raw-s       a raw read of the log's files; x-raw is the speed of the open relative to it
   opened-s    from the start of the open until it returns
@@ -159,7 +162,7 @@ pub(crate) struct BenchArgs {
     #[arg(long = "hogs", value_name = "N", default_value = "0",
           value_parser = clap::value_parser!(u32).range(0..=256))]
     pub(crate) background: u32,
-    /// Print all columns, for scripts and wide terminals. By default the tables fit in 120 columns.
+    /// Print all columns, for wide terminals. By default the tables fit in 120 columns.
     #[arg(long)]
     pub(crate) wide: bool,
     /// Write the results of every round to this file as JSON.

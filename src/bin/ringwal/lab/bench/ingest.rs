@@ -43,7 +43,7 @@ pub(crate) struct IngestCase {
 /// One round of a case.
 pub(crate) struct Ingested {
     size: usize,
-    log: Sample,
+    pub(crate) log: Sample,
     raw: Sample,
     /// The log's metrics, including the warm-up. All of its records were verified.
     pub(crate) metrics: Metrics,

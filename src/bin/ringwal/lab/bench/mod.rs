@@ -92,7 +92,10 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let steal = steal.since();
     drop(background);
     scratch.keep_evidence(&measured);
-    measured?;
+    let stopped = match measured {
+        Err(Failure::Stopped(signal)) if bench.results.keep_finished() => Some(signal),
+        other => other.map(|()| None)?,
+    };
     let backend = bench.backend()?;
     let Bench { results, not_direct, .. } = bench;
     let environment = Environment {
@@ -114,5 +117,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
         }
     }
     printed?;
-    Ok(ExitCode::SUCCESS)
+    match stopped {
+        Some(signal) => Err(Failure::Stopped(signal)),
+        None => Ok(ExitCode::SUCCESS),
+    }
 }

@@ -109,17 +109,17 @@ impl<'a> Bench<'a> {
             if self.comparisons.baselines {
                 self.raw = Some(self.prepare_raw(&raw_dir, cases)?);
             }
-            let mut found = Vec::with_capacity(cases.len());
+            let mut done = 0;
             // Each growing case directly follows its prepared counterpart.
             for load in cases.chunk_by(|_, next| next.grow) {
-                found.extend(self.measure_load(load, round)?);
+                for found in self.measure_load(load, round)? {
+                    self.results.cases[done].rounds.push(found);
+                    done += 1;
+                }
                 for baseline in ring_baselines(&load[0]) {
                     self.measure_baseline(baseline, round)?;
                 }
                 progress.add(load.len() as u64);
-            }
-            for (result, found) in self.results.cases.iter_mut().zip(found) {
-                result.rounds.push(found);
             }
             self.measure_baseline(Baseline::SequentialWrite, round)?;
             self.measure_baseline(Baseline::SequentialRead, round)?;
@@ -193,12 +193,12 @@ impl<'a> Bench<'a> {
             self.run += 1;
             let dir = self.dir.join("log");
             let log = Recoverable::fill(self.setting, &dir, self.run, (bytes, size))?;
-            let mut result = RecoveryResult { size, rounds: Vec::new() };
+            let result = RecoveryResult { size, rounds: Vec::new() };
+            let result = self.results.recoveries.push_mut(result);
             for _ in 0..rounds {
                 result.rounds.push(log.measure(self.setting)?);
                 progress.add(1);
             }
-            self.results.recoveries.push(result);
             remove_dir(&dir)
         });
         progress.clear();

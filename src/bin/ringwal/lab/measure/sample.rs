@@ -70,6 +70,9 @@ pub(crate) fn timed_every(window: usize) -> u64 {
 pub(crate) const QUANTILES: [f64; 14] =
     [0.0, 0.1, 0.25, 0.5, 0.75, 0.9, 0.95, 0.98, 0.99, 0.995, 0.998, 0.999, 0.9999, 1.0];
 
+/// The time in microseconds at each of [`QUANTILES`].
+pub(crate) type Distribution = [Option<f64>; QUANTILES.len()];
+
 /// The write counters of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {

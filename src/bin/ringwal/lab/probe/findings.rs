@@ -9,6 +9,7 @@ use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::sample::{Figure, Latencies, Sample};
 use crate::lab::report::quantity::appenders;
+use crate::lab::report::rough::{is_rough, mark};
 use crate::util::mount::Mount;
 
 #[derive(Clone, Debug)]
@@ -87,12 +88,14 @@ pub(crate) struct Times {
     pub(crate) max: f64,
 }
 
-/// With fewer samples, a p99 rests on fewer than ten of them.
-pub(crate) const SAMPLES_MIN: u64 = 1000;
-
 impl Times {
+    /// The p99 as `show` formats it, with a mark if it is rough.
+    pub(crate) fn p99_cell(&self, show: fn(f64) -> String) -> String {
+        format!("{}{}", mark(Figure::P99, self.count), show(self.p99))
+    }
+
     pub(crate) fn has_few_samples(&self) -> bool {
-        self.count < SAMPLES_MIN
+        is_rough(Figure::P99, self.count)
     }
 
     /// Returns `None` for an empty histogram.

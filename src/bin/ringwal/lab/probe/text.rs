@@ -4,10 +4,12 @@ use std::fmt;
 
 use crate::lab::measure::machine::facts;
 use crate::lab::measure::machine::facts::{Facts, known};
-use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, SAMPLES_MIN, Times};
+use crate::lab::measure::sample::Figure;
+use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::{KEEP_DEFAULTS, Verdict};
 use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
+use crate::lab::report::rough;
 use crate::lab::report::rows::{printable, write_rows};
 
 /// The report. The verdict comes last, so that it stays on screen.
@@ -100,13 +102,7 @@ fn percent(share: f64) -> String {
     }
 }
 
-const FEW_SAMPLES: &str = "~";
 const MERGED: &str = "*";
-
-fn p99_cell(times: &Times, time: fn(f64) -> String) -> String {
-    let mark = if times.has_few_samples() { FEW_SAMPLES } else { "" };
-    format!("{mark}{}", time(times.p99))
-}
 
 pub(crate) fn rate_cell(row: &DurableWrites) -> String {
     let mark = if row.is_merged() { MERGED } else { "" };
@@ -121,7 +117,7 @@ pub(crate) fn write_notes(findings: &Findings) -> Vec<(String, String)> {
             "The preallocated row is the fio job for etcd. Its fdatasync alone has p50 {}, p99 {} \
              and max {}.",
             Micros(sync.p50),
-            p99_cell(&sync, micros),
+            sync.p99_cell(micros),
             Micros(sync.max)
         );
         notes.push(("Raft".to_owned(), note));
@@ -146,13 +142,8 @@ pub(crate) fn write_notes(findings: &Findings) -> Vec<(String, String)> {
 pub(crate) fn few_samples_note<'a>(
     rows: impl Iterator<Item = &'a Times>,
 ) -> Option<(String, String)> {
-    let fewest = rows.filter(|it| it.has_few_samples()).map(|it| it.count).min()?;
-    let note = format!(
-        "A marked p99 rests on fewer than {} samples; the smallest count is {fewest}. Raise \
-         --secs.",
-        Count(SAMPLES_MIN as f64)
-    );
-    Some((format!("{FEW_SAMPLES} rough"), note))
+    let note = rough::note(Figure::P99, rows.map(|it| it.count).min()?)?;
+    Some(("~ rough".to_owned(), note))
 }
 
 /// The cells of a write, with latencies as `time` formats them.
@@ -164,7 +155,7 @@ pub(crate) fn write_cells(row: &DurableWrites, time: fn(f64) -> String) -> Vec<S
         row.job.method.name().to_owned(),
         row.job.depth.to_string(),
         time(times.p50),
-        p99_cell(times, time),
+        times.p99_cell(time),
         time(times.max),
         rate_cell(row),
         percent(row.late_share),
@@ -178,7 +169,7 @@ pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
         row.describe_appenders(),
         Count(row.per_second).to_string(),
         time(times.p50),
-        p99_cell(times, time),
+        times.p99_cell(time),
         time(times.max),
         percent(row.late_share),
         format!("{:.1}", row.records_per_batch),

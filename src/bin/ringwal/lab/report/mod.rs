@@ -3,4 +3,5 @@
 pub(crate) mod options;
 pub(crate) mod quantity;
 pub(crate) mod result_file;
+pub(crate) mod rough;
 pub(crate) mod rows;

@@ -4,11 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::fs::File;
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::Value;
 
-use crate::lab::bench::report::results::{OUTGROWN, OVERLOADED, UNEXPLAINED};
+use crate::lab::bench::report::results::{OUTGROWN, OVERLOADED, PARTIAL, UNEXPLAINED};
 use crate::lab::measure::sample::median;
 use crate::lab::report::rows::printable;
 use crate::output::exit::Failure;
@@ -19,7 +19,8 @@ const FILE_MIB_MAX: u64 = 64;
 const TEXT_CHARS_MAX: usize = 40;
 
 pub(crate) struct Run {
-    pub(crate) path: PathBuf,
+    /// What the report calls it, in a form that is safe to print.
+    pub(crate) name: String,
     pub(crate) json: Value,
 }
 
@@ -31,6 +32,8 @@ pub(crate) struct Difference {
     /// One value per round.
     pub(crate) first: Vec<f64>,
     pub(crate) second: Vec<f64>,
+    /// The fewest latency samples of a round, in each run.
+    pub(crate) samples: [u64; 2],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,7 +49,7 @@ pub(crate) enum Verdict {
 }
 
 impl Run {
-    pub(crate) fn read(path: &Path) -> Result<Run, Failure> {
+    pub(crate) fn read(path: &Path, name: String) -> Result<Run, Failure> {
         let failed = |error| Failure::Raw(path.to_path_buf(), error);
         let refused = |why: &dyn fmt::Display| {
             let path = printable(path.display());
@@ -65,7 +68,7 @@ impl Run {
         if !json["cases"].is_array() || !json["floors"].is_array() {
             return Err(refused(&"it lacks the list \"cases\" or \"floors\""));
         }
-        Ok(Run { path: path.to_path_buf(), json })
+        Ok(Run { name, json })
     }
 
     /// The words of its command line.
@@ -73,8 +76,9 @@ impl Run {
         self.entries("command").filter_map(Value::as_str).map(str::to_owned).collect()
     }
 
-    /// The warnings of this run, with the cases that they apply to. `which` names the run.
-    pub(crate) fn warnings(&self, which: &str) -> Vec<String> {
+    /// The warnings of this run, with the cases that they apply to.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let run = &self.name;
         let warning = |(flag, text): (&str, &str)| {
             let is_flagged = |entry: &&Value| {
                 let mut rounds = entry["rounds"].as_array().into_iter().flatten();
@@ -83,7 +87,7 @@ impl Run {
             let flagged = |list| self.entries(list).filter(is_flagged);
             let names = flagged("cases").map(case_name).chain(flagged("floors").map(floor_name));
             let (label, names) = (flag.to_uppercase(), names.collect::<Vec<_>>().join("; "));
-            (!names.is_empty()).then(|| format!("{label} in the {which} run ({names}): {text}"))
+            (!names.is_empty()).then(|| format!("{label} in {run} ({names}): {text}"))
         };
         let outgrown = format!("{OUTGROWN} Repeat that run with the --prepare that it suggested.");
         let flags = [
@@ -95,18 +99,20 @@ impl Run {
         let report = self.json["cases"][0]["rounds"][0]["backend_report"].as_str();
         let mount =
             report.unwrap_or_default().lines().filter_map(|it| it.strip_prefix("warning: "));
-        let mount = mount.map(|why| format!("NOT DURABLE in the {which} run: {}", printable(why)));
+        let mount = mount.map(|why| format!("NOT DURABLE in {run}: {}", printable(why)));
         let cpu = self.entries("cpu_warnings").filter_map(Value::as_str);
-        let cpu = cpu.map(|warning| format!("In the {which} run: {}", printable(warning)));
-        mount.chain(cpu).chain(flags.into_iter().filter_map(warning)).collect()
+        let cpu = cpu.map(|warning| format!("In {run}: {}", printable(warning)));
+        let partial =
+            (self.json["partial"] == true).then(|| format!("PARTIAL in {run}: {PARTIAL}"));
+        mount.chain(partial).chain(cpu).chain(flags.into_iter().filter_map(warning)).collect()
     }
 
     /// A warning about the cases that `other` lacks, if there are any.
-    pub(crate) fn unmatched(&self, other: &Run, which: &str) -> Option<String> {
+    pub(crate) fn unmatched(&self, other: &Run) -> Option<String> {
         let known: HashSet<String> = other.entries("cases").map(case_name).collect();
         let names = self.entries("cases").map(case_name).filter(|name| !known.contains(name));
         let names = names.collect::<Vec<_>>().join("; ");
-        (!names.is_empty()).then(|| format!("left out, only in the {which} run: {names}"))
+        (!names.is_empty()).then(|| format!("left out, only in {}: {names}", self.name))
     }
 
     /// Whether a list of results has entries.
@@ -118,10 +124,14 @@ impl Run {
         self.json[list].as_array().map_or(&[][..], Vec::as_slice).iter()
     }
 
-    /// The values of a field in all rounds of each entry of a list, with the name of the entry.
-    fn figures(&self, list: &str, field: &str) -> Vec<(String, Vec<f64>)> {
+    /// The values of a field in all rounds of each entry of a list, with the name of the entry
+    /// and its fewest samples.
+    fn figures(&self, list: &str, field: &str) -> Vec<(String, (Vec<f64>, u64))> {
         let figures = self.entries(list).map(|entry| {
             let rounds = entry["rounds"].as_array().into_iter().flatten();
+            // A file without the number of samples has that of the records, which is no smaller.
+            let samples =
+                rounds.clone().filter_map(|it| it["samples"].as_u64().or(it["records"].as_u64()));
             // A round without acknowledgements would make the ratios infinite.
             let values = rounds.filter_map(|round| round[field].as_f64()).filter(|it| *it > 0.0);
             let name = match list {
@@ -129,9 +139,9 @@ impl Run {
                 "ingests" => format!("{} x {} B", text(&entry["window"]), text(&entry["size"])),
                 _ => floor_name(entry),
             };
-            (name, values.collect())
+            (name, (Vec::from_iter(values), samples.min().unwrap_or(u64::MAX)))
         });
-        figures.filter(|(_, values): &(_, Vec<f64>)| !values.is_empty()).collect()
+        figures.filter(|(_, (values, _))| !values.is_empty()).collect()
     }
 }
 
@@ -142,9 +152,9 @@ pub(crate) fn differences(
     field: &str,
 ) -> Vec<Difference> {
     let mut seconds: HashMap<_, _> = second.figures(list, field).into_iter().collect();
-    let pairs = first.figures(list, field).into_iter().filter_map(|(what, first)| {
-        let second = seconds.remove(&what)?;
-        Some(Difference { what, first, second })
+    let pairs = first.figures(list, field).into_iter().filter_map(|(what, (first, of_first))| {
+        let (second, of_second) = seconds.remove(&what)?;
+        Some(Difference { what, first, second, samples: [of_first, of_second] })
     });
     pairs.collect()
 }
@@ -219,7 +229,12 @@ mod tests {
     use serde_json::json;
 
     fn difference(first: &[f64], second: &[f64]) -> Difference {
-        Difference { what: String::new(), first: first.into(), second: second.into() }
+        Difference {
+            what: String::new(),
+            first: first.into(),
+            second: second.into(),
+            samples: [0; 2],
+        }
     }
 
     #[test]
@@ -253,7 +268,7 @@ mod tests {
                 "window": 1, "think_micros": 0, "burst": 1,
                 "rounds": [{ "acked_per_second": rate }],
             });
-            Run { path: PathBuf::new(), json: json!({ "cases": [case], "floors": [] }) }
+            Run { name: String::new(), json: json!({ "cases": [case], "floors": [] }) }
         };
         let field = "acked_per_second";
         let found = differences((&run(4, 10.0), &run(4, 20.0)), "cases", field);

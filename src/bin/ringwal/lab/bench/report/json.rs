@@ -24,6 +24,7 @@ pub(crate) fn to_json(args: &BenchArgs, environment: &Environment<'_>, results: 
         "seconds": args.secs.as_secs_f64(),
         "turn_millis": args.slice().as_millis() as u64,
         "rounds": args.rounds,
+        "partial": results.is_partial,
         "hogs": args.background,
         "with_floors": args.baselines,
         "with_by_hand": args.by_hand,
@@ -190,6 +191,7 @@ fn baseline(result: &BaselineResult) -> Value {
 fn sample(sample: &Sample) -> Map<String, Value> {
     let mut object = figures(|figure| sample.figure(figure));
     object.insert("records".to_owned(), json!(sample.records));
+    object.insert("samples".to_owned(), json!(sample.latencies.count()));
     object.insert("elapsed_seconds".to_owned(), json!(sample.spent.elapsed.as_secs_f64()));
     object.insert("device_flushes".to_owned(), json!(sample.spent.flushes));
     let distribution = sample.latencies.distribution().into_iter();

@@ -14,6 +14,7 @@ use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::sample::{Figure, Sample, median};
+use crate::lab::report::rough;
 
 /// The warning for a case that wrote more than was prepared.
 pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew during the \
@@ -25,6 +26,10 @@ pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arriv
 /// The warning for a throughput that the device's flush count cannot explain.
 pub(crate) const UNEXPLAINED: &str = "the device wrote out its cache too rarely for what was \
     acknowledged. The storage may be ignoring syncs.";
+
+/// The warning for a run that did not finish.
+pub(crate) const PARTIAL: &str = "a signal stopped the run. Cases can be missing, or have fewer \
+    rounds than were asked for.";
 
 /// The environment of a run.
 pub(crate) struct Environment<'a> {
@@ -137,9 +142,19 @@ pub(crate) struct Results {
     pub(crate) ages: Vec<AgedResult>,
     /// Baselines that were left out, and why.
     pub(crate) left_out: Vec<(&'static str, String)>,
+    /// Whether a signal stopped the run.
+    pub(crate) is_partial: bool,
 }
 
 impl CaseResult {
+    pub(crate) fn samples(&self) -> Vec<&Sample> {
+        self.rounds.iter().map(|round| &round.sample).collect()
+    }
+
+    pub(crate) fn wal_samples(&self) -> Vec<&Sample> {
+        self.rounds.iter().filter_map(|round| Some(&round.wal.as_ref()?.sample)).collect()
+    }
+
     pub(crate) fn median(&self, figure: Figure) -> Option<f64> {
         median(self.rounds.iter().map(|round| round.sample.figure(figure)))
     }
@@ -151,8 +166,7 @@ impl CaseResult {
 
     /// The median of a metric of the baseline WAL.
     pub(crate) fn wal_median(&self, figure: Figure) -> Option<f64> {
-        let of = |round: &CaseRound| round.wal.as_ref()?.sample.figure(figure);
-        median(self.rounds.iter().map(of))
+        median(self.wal_samples().iter().map(|sample| sample.figure(figure)))
     }
 
     pub(crate) fn compared(&self) -> u64 {
@@ -162,10 +176,13 @@ impl CaseResult {
     /// Whether the log, or one that it is compared with, fell behind the arrivals in any round.
     pub(crate) fn is_overloaded(&self) -> bool {
         let Some(rate) = self.case.rate() else { return false };
-        self.rounds.iter().any(|round| {
-            let wal = round.wal.iter().map(|wal| &wal.sample);
-            wal.chain(&round.on_std).chain([&round.sample]).any(|sample| sample.is_behind(rate))
-        })
+        self.all_samples().iter().any(|sample| sample.is_behind(rate))
+    }
+
+    /// The samples of the log and of those that it is compared with.
+    pub(crate) fn all_samples(&self) -> Vec<&Sample> {
+        let on_std = self.rounds.iter().filter_map(|round| round.on_std.as_ref()).collect();
+        [self.samples(), self.wal_samples(), on_std].concat()
     }
 
     pub(crate) fn is_outgrown(&self) -> bool {
@@ -216,8 +233,20 @@ impl CaseRound {
 }
 
 impl BaselineResult {
+    pub(crate) fn samples(&self) -> Vec<&Sample> {
+        self.rounds.iter().map(|(sample, _)| sample).collect()
+    }
+
     pub(crate) fn median(&self, figure: Figure) -> Option<f64> {
         median(self.rounds.iter().map(|(sample, _)| sample.figure(figure)))
+    }
+
+    /// A sequential pass has a few large pieces however long the run is, and so no tail.
+    pub(crate) fn cell(&self, figure: Figure, show: impl Fn(f64) -> String) -> String {
+        if !self.baseline.is_synced() && rough::is_rough(figure, 0) {
+            return "-".to_owned();
+        }
+        rough::cell(&self.samples(), figure, show)
     }
 
     pub(crate) fn is_unexplained(&self) -> bool {
@@ -242,11 +271,32 @@ impl RecoveryResult {
 }
 
 impl Results {
+    /// Keeps the cases that had finished a round when a signal came. Returns whether there are any.
+    pub(crate) fn keep_finished(&mut self) -> bool {
+        self.is_partial = true;
+        self.cases.retain(|it| !it.rounds.is_empty());
+        self.ingests.retain(|it| !it.rounds.is_empty());
+        self.recoveries.retain(|it| !it.rounds.is_empty());
+        self.ages.iter_mut().for_each(|it| it.rows.retain(|row| !row.rounds.is_empty()));
+        self.ages.retain(|it| !it.rows.is_empty());
+        self.cases.len() + self.ingests.len() + self.recoveries.len() + self.ages.len() > 0
+    }
+
+    /// Explains the marks of rough percentiles.
+    fn rough_notes(&self) -> impl Iterator<Item = String> {
+        let mut samples = Vec::from_iter(self.cases.iter().flat_map(CaseResult::all_samples));
+        samples.extend(self.ingests.iter().flat_map(|it| &it.rounds).map(|round| &round.log));
+        let synced = self.baselines.iter().filter(|it| it.baseline.is_synced());
+        samples.extend(synced.flat_map(BaselineResult::samples));
+        let fewest = rough::fewest(&samples);
+        let notes = rough::TAILS.into_iter().filter_map(move |it| rough::note(it.0, fewest));
+        notes.map(|note| format!("~ rough: {note}"))
+    }
+
     /// The warnings about a run, one line each, for the terminal and the page.
     pub(crate) fn warnings(&self, environment: &Environment<'_>) -> Vec<String> {
-        let mut lines = Vec::from_iter(
-            environment.mount_warnings.iter().map(|why| format!("NOT DURABLE: {why}")),
-        );
+        let mut lines = Vec::from_iter(self.is_partial.then(|| format!("PARTIAL: {PARTIAL}")));
+        lines.extend(environment.mount_warnings.iter().map(|why| format!("NOT DURABLE: {why}")));
         lines.extend(environment.steal.warnings("benchmark"));
         let recoveries = self.recoveries.iter().flat_map(|result| &result.rounds);
         if let Some(reason) = recoveries.flat_map(|it| &it.not_direct).last() {
@@ -277,6 +327,7 @@ impl Results {
         {
             lines.push(format!("UNEXPLAINED: {UNEXPLAINED}"));
         }
+        lines.extend(self.rough_notes());
         lines
     }
 

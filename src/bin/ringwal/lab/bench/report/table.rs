@@ -1,7 +1,6 @@
 //! The terminal tables of `bench`.
 //!
 //! Columns are separated by spaces, no cell contains a space, and `-` marks an unavailable value.
-//! Scripts in `scripts/` read the `--wide` tables and find columns by heading.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,6 +18,7 @@ use crate::lab::bench::report::results::{
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::sample::Figure;
 use crate::lab::process::command_line;
+use crate::lab::report::rough::{cell, fewest, mark};
 use crate::lab::report::rows::{number, range};
 use crate::util::text::count;
 
@@ -35,7 +35,8 @@ impl fmt::Display for Table<'_> {
         let BenchArgs { rounds, secs, background, wide, .. } = **args;
         let (rounds, secs) = (count(rounds.into(), "round"), secs.as_secs_f64());
         let background = count(background.into(), "busy loop");
-        writeln!(f, "medians of {rounds} of {secs} s, with {background}")?;
+        let up_to = if results.is_partial { "up to " } else { "" };
+        writeln!(f, "medians of {up_to}{rounds} of {secs} s, with {background}")?;
         if let Some(changed) = ChangedOptions::of(&command_line())
             && let Some(options) = changed.not_in(&ChangedOptions::default())
         {
@@ -96,7 +97,7 @@ impl fmt::Display for WriteOuts<'_> {
 
 fn case_row(result: &CaseResult) -> Named {
     let case = &result.case;
-    let median = |figure, digits| number(result.median(figure), digits);
+    let median = |figure, digits| cell(&result.samples(), figure, |it| number(Some(it), digits));
     let ratio = |of: Ratio| number(result.ratio(of), 3);
     let ranged = |of: Ratio| range(result.rounds.iter().map(of));
     vec![
@@ -128,7 +129,7 @@ fn case_row(result: &CaseResult) -> Named {
         ("x-hand", ratio(|round| round.to_wal)),
         ("hand-range", ranged(|round| round.to_wal)),
         ("x-hand-mean", if_paced(result, ratio(CaseRound::to_wal_mean))),
-        ("x-hand-p99", ratio(CaseRound::to_wal_p99)),
+        ("x-hand-p99", p99_to_wal(result, 3).unwrap_or_else(|| "-".to_owned())),
         ("x-prepared", ratio(|round| round.to_prepared)),
         ("prepared-range", ranged(|round| round.to_prepared)),
         ("x-std", ratio(|round| round.to_std)),
@@ -142,6 +143,12 @@ fn case_row(result: &CaseResult) -> Named {
     ]
 }
 
+/// The ratio of the log's p99 to the baseline WAL's, which is rough if either is.
+pub(super) fn p99_to_wal(result: &CaseResult, digits: usize) -> Option<String> {
+    let mark = mark(Figure::P99, fewest(&result.all_samples()));
+    Some(format!("{mark}{:.digits$}", result.ratio(CaseRound::to_wal_p99)?))
+}
+
 /// Without pauses or a rate, the mean latency follows from the throughput, and needs no column.
 fn if_paced(result: &CaseResult, cell: String) -> String {
     if result.case.is_paced() { cell } else { "-".to_owned() }
@@ -150,7 +157,8 @@ fn if_paced(result: &CaseResult, cell: String) -> String {
 /// The row of the baseline WAL for a case.
 fn wal_row(result: &CaseResult) -> Named {
     let case = &result.case;
-    let median = |figure, digits| number(result.wal_median(figure), digits);
+    let median =
+        |figure, digits| cell(&result.wal_samples(), figure, |it| number(Some(it), digits));
     let rounds = || result.rounds.iter().filter_map(|round| round.wal.as_ref());
     vec![
         ("by-hand", wal_design(case.mode).to_owned()),
@@ -177,7 +185,7 @@ fn wal_row(result: &CaseResult) -> Named {
 }
 
 fn baseline_row(result: &BaselineResult) -> Named {
-    let median = |figure, digits| number(result.median(figure), digits);
+    let median = |figure, digits| result.cell(figure, |it| number(Some(it), digits));
     vec![
         ("floor", result.baseline.name().to_owned()),
         ("at-once", result.baseline.outstanding().to_string()),
@@ -199,8 +207,11 @@ pub(super) fn ingest_row(result: &IngestResult) -> Named {
         ("size", result.case.size.to_string()),
         ("window", result.case.window.to_string()),
     ];
-    let cell = |(figure, _, name, digits)| (name, number(result.median(figure), digits));
-    row.extend(INGEST_FIGURES.map(cell));
+    let samples = Vec::from_iter(result.rounds.iter().map(|round| &round.log));
+    row.extend(INGEST_FIGURES.map(|(figure, _, name, digits)| match name {
+        "p99" => (name, cell(&samples, Figure::P99, |it| number(Some(it), digits))),
+        _ => (name, number(result.median(figure), digits)),
+    }));
     row.push(("raw-range", range(result.rounds.iter().map(Ingested::ratio))));
     row.push(("compared", result.compared().to_string()));
     row

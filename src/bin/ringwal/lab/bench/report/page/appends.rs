@@ -6,10 +6,11 @@ use crate::lab::bench::report::table::{explained, outgrown};
 use crate::lab::html::bars::{Bars, Row, Span};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
-use crate::lab::html::scale::{Scale, nines_of};
+use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Section, Table};
 use crate::lab::measure::sample::{Figure, QUANTILES, Sample, median};
 use crate::lab::report::quantity::{Count, Micros, count, micros};
+use crate::lab::report::rough::{cell, fewest, mark};
 
 /// Builds the sections, each with one chart per load.
 pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
@@ -65,7 +66,7 @@ const RATE_NOTE: &str = "`baseline WAL` is a simple group-commit log under the s
 const WAIT_NOTE: &str = "Latency from the call, or an arrival's due time, to the acknowledgement. \
     `raw sync` is the median of one raw write and sync.";
 const TAIL_NOTE: &str = "Latency by percentile: 1 in 1,000 appends takes longer than the value at \
-    99.9 %.";
+    99.9 %. Beyond 99 %, a curve ends where fewer than ten samples remain.";
 const STAGE_NOTE: &str = "Mean time per batch in each stage. The dashed line is the median of one \
     raw write and sync.";
 const BATCH_NOTE: &str = "Batch size over time, for the most appenders in the last round. A \
@@ -158,12 +159,17 @@ fn curves(results: &Results, load: &Load<'_>, figure: Figure) -> Vec<Curve> {
 
 fn waits(results: &Results, load: &Load<'_>) -> Option<Chart> {
     let disk = |case: &CaseResult| results.baseline(pwrite(&case.case))?.median(Figure::P50);
+    let marked = |name, color, figure, rounds: fn(&CaseResult) -> Vec<&Sample>| {
+        let samples = fewest(&Vec::from_iter(load.cases.iter().flat_map(|case| rounds(case))));
+        let value = |case: &CaseResult| median(rounds(case).iter().map(|it| it.figure(figure)));
+        curve(&format!("{}{name}", mark(figure, samples)), color, load, value)
+    };
     let curves = vec![
         curve("raw sync", ChartColor::Limit, load, disk),
-        curve("baseline p99", ChartColor::Other, load, |case| case.wal_median(Figure::P99)),
-        curve("p50", ChartColor::LogFaint, load, |case| case.median(Figure::P50)),
-        curve("p99", ChartColor::Log, load, |case| case.median(Figure::P99)),
-        curve("p99.9", ChartColor::Third, load, |case| case.median(Figure::P999)),
+        marked("baseline p99", ChartColor::Other, Figure::P99, CaseResult::wal_samples),
+        marked("p50", ChartColor::LogFaint, Figure::P50, CaseResult::samples),
+        marked("p99", ChartColor::Log, Figure::P99, CaseResult::samples),
+        marked("p99.9", ChartColor::Third, Figure::P999, CaseResult::samples),
     ];
     by_appenders(load, Lines::new(x_axis(load), curves, "latency", micros))
 }
@@ -191,7 +197,7 @@ fn x_axis(load: &Load<'_>) -> Axis {
 
 fn wait_finding(load: &Load<'_>) -> String {
     at_both_ends(load, |case| {
-        let shown = |figure| case.median(figure).map_or("?".to_owned(), micros);
+        let shown = |figure| cell(&case.samples(), figure, micros);
         format!("latency is {} at p50 and {} at p99", shown(Figure::P50), shown(Figure::P99))
     })
 }
@@ -207,35 +213,30 @@ fn at_both_ends(load: &Load<'_>, fact: impl Fn(&CaseResult) -> String) -> String
 
 fn tail_finding(load: &Load<'_>) -> String {
     let case = load.largest();
-    let wal = case.wal_median(Figure::P999);
-    let versus = wal.map_or_else(String::new, |it| format!(" (baseline WAL: {})", Micros(it)));
-    let slowest = case.median(Figure::P999).map_or("?".to_owned(), micros);
-    format!("With {}, p99.9 latency is {slowest}{versus}", describe_appenders(&case.case))
+    let mut slowest = cell(&case.samples(), Figure::P999, micros);
+    if !case.wal_samples().is_empty() {
+        slowest += &format!(" (baseline WAL: {})", cell(&case.wal_samples(), Figure::P999, micros));
+    }
+    format!("With {}, p99.9 latency is {slowest}", describe_appenders(&case.case))
 }
 
 /// The latency distributions. Each point is a median over rounds, as in the tables.
 fn tails(results: &Results, load: &Load<'_>) -> Chart {
     let case = load.largest();
-    let own: Vec<&Sample> = case.rounds.iter().map(|round| &round.sample).collect();
-    // N samples cannot resolve a quantile above 1 - 1/N.
-    let appends = median(own.iter().map(|it| Some(it.latencies.count() as f64)));
-    let nines = appends.unwrap_or_default().log10().floor().clamp(2.0, 4.0);
-    let curve = |name: &str, color, rounds: Vec<&Sample>| {
-        let point = |at| Some((at, median(rounds.iter().map(|it| it.latencies.micros_at(at)))?));
-        let points = QUANTILES.into_iter().filter(|at| nines_of(*at) <= nines).filter_map(point);
-        Curve { name: name.to_owned(), color, points: points.collect(), dots: false }
+    let curve = |name, color, rounds: Vec<&Sample>| {
+        let micros = |at| median(rounds.iter().map(|it| it.latencies.micros_at(at)));
+        Curve::of_tail(name, color, fewest(&rounds), QUANTILES.map(micros))
     };
-    let raw = results.baseline(pwrite(&case.case)).into_iter().flat_map(|it| &it.rounds);
-    let wal = case.rounds.iter().filter_map(|it| Some(&it.wal.as_ref()?.sample));
+    let raw = results.baseline(pwrite(&case.case)).map(|it| it.samples());
     let curves = vec![
-        curve("raw sync", ChartColor::Limit, raw.map(|round| &round.0).collect()),
-        curve("baseline WAL", ChartColor::Other, wal.collect()),
-        curve("log", ChartColor::Log, own),
+        curve("raw sync", ChartColor::Limit, raw.unwrap_or_default()),
+        curve("baseline WAL", ChartColor::Other, case.wal_samples()),
+        curve("log", ChartColor::Log, case.samples()),
     ];
-    let title = format!("percentile, {}", describe_appenders(&case.case));
-    let show = |quantile: f64| format!("{} %", (quantile * 1e6).round() / 1e4);
-    let x = Axis::new(&title, Scale::Tail { nines }, show);
-    Chart::Lines(Lines::new(x, curves, "latency", micros))
+    Chart::Lines(Lines::of_tails(
+        &format!("percentile, {}", describe_appenders(&case.case)),
+        curves,
+    ))
 }
 
 fn stage_finding(load: &Load<'_>) -> String {
@@ -327,8 +328,8 @@ fn table(results: &Results) -> Table {
         ("batch size", Figure::BatchRecords, |value| format!("{value:.1}")),
         ("padding", Figure::Padding, percent),
     ];
-    let row = |head: [String; 3], of: &dyn Fn(Figure) -> Option<f64>, flags: [String; 2]| {
-        let figures = FIGURES.map(|(_, figure, show)| of(figure).map_or("-".to_owned(), show));
+    let row = |head: [String; 3], rounds: Vec<&Sample>, flags: [String; 2]| {
+        let figures = FIGURES.map(|(_, figure, show)| cell(&rounds, figure, show));
         [&head[..], &figures, &flags].concat()
     };
     let mut rows = Vec::new();
@@ -344,17 +345,15 @@ fn table(results: &Results) -> Table {
         let head =
             |name| [format!("{name}, {load}"), describe_appenders(case), case.size.to_string()];
         let flags = [outgrown(result), explained(result.rounds.iter().map(|it| it.unexplained))];
-        rows.push(row(head("log"), &|figure| result.median(figure), flags));
-        if result.rounds.iter().any(|round| round.on_std.is_some()) {
-            let of = |figure| {
-                median(result.rounds.iter().map(|round| round.on_std.as_ref()?.figure(figure)))
-            };
-            rows.push(row(head("log on std"), &of, ["-".to_owned(), "-".to_owned()]));
+        rows.push(row(head("log"), result.samples(), flags));
+        let on_std = Vec::from_iter(result.rounds.iter().filter_map(|it| it.on_std.as_ref()));
+        if !on_std.is_empty() {
+            rows.push(row(head("log on std"), on_std, ["-".to_owned(), "-".to_owned()]));
         }
         let wal = || result.rounds.iter().filter_map(|round| round.wal.as_ref());
         if wal().next().is_some() {
             let flags = ["-".to_owned(), explained(wal().map(|it| it.unexplained))];
-            rows.push(row(head("baseline WAL"), &|figure| result.wal_median(figure), flags));
+            rows.push(row(head("baseline WAL"), result.wal_samples(), flags));
         }
     }
     for raw in &results.baselines {
@@ -362,7 +361,8 @@ fn table(results: &Results) -> Table {
         let name = format!("raw: {}", raw.baseline.name());
         let head = [name, at_once, raw.baseline.size().to_string()];
         let flags = ["-".to_owned(), explained(raw.rounds.iter().map(|round| round.1))];
-        rows.push(row(head, &|figure| raw.median(figure), flags));
+        let figures = FIGURES.map(|(_, figure, show)| raw.cell(figure, show));
+        rows.push([&head[..], &figures, &flags].concat());
     }
     let heading =
         ["", "appenders", "record bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));

@@ -7,12 +7,13 @@ mod others;
 use serde_json::Value;
 
 use crate::lab::bench::args::BenchArgs;
-use crate::lab::bench::report::results::{CaseResult, CaseRound, Environment, Results};
-use crate::lab::bench::report::table::WriteOuts;
+use crate::lab::bench::report::results::{CaseResult, Environment, Results};
+use crate::lab::bench::report::table::{WriteOuts, p99_to_wal};
 use crate::lab::html::{Page, Section, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
 use crate::lab::measure::sample::Figure;
 use crate::lab::report::quantity::{Bytes, Count, micros};
+use crate::lab::report::rough::cell;
 
 use loads::{describe_appenders, loads};
 
@@ -31,6 +32,7 @@ pub(crate) fn page(
     sections.extend(others::sections(results, environment.cache_drop));
     let rounds = match data["rounds"].as_u64() {
         Some(1) => "One round".to_owned(),
+        _ if results.is_partial => format!("Medians of up to {} rounds", data["rounds"]),
         _ => format!("Medians of {} rounds", data["rounds"]),
     };
     let lead = format!(
@@ -40,6 +42,7 @@ pub(crate) fn page(
     facts.push(("write-outs", WriteOuts(environment.device).to_string()));
     let facts = run_facts(with_options::<BenchArgs>(facts), std::time::SystemTime::now());
     let title = title(results, environment.is_synced && environment.mount_warnings.is_empty());
+    let title = if results.is_partial { format!("Partial run: {title}") } else { title };
     Page { command: "ringwal bench", title, lead, sections, facts, data }
 }
 
@@ -56,12 +59,13 @@ fn title(results: &Results, is_durable: bool) -> String {
         return title.to_owned();
     };
     let (appenders, size) = (describe_appenders(&best.case), Bytes(best.case.size as f64));
-    let ratio = best.ratio(if is_paced { CaseRound::to_wal_p99 } else { |round| round.to_wal });
-    let versus = ratio.map_or_else(String::new, |it| format!(", {it:.2} times the baseline WAL"));
+    let to_wal = best.ratio(|round| round.to_wal).map(|it| format!("{it:.2}"));
+    let ratio = if is_paced { p99_to_wal(best, 2) } else { to_wal };
+    let versus = ratio.map_or_else(String::new, |it| format!(", {it} times the baseline WAL"));
     let kind = if is_durable && !best.is_unexplained() { "durable" } else { "acknowledged" };
     let load = format!("{} {kind} appends/s with {appenders} and {size} records", Count(rate));
     if is_paced {
-        let p99 = best.median(Figure::P99).map_or("?".to_owned(), micros);
+        let p99 = cell(&best.samples(), Figure::P99, micros);
         return format!("{p99} p99 latency{versus}, at {load}");
     }
     format!("{load}{versus}")
