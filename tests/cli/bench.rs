@@ -1,13 +1,16 @@
 //! `ringwal bench` as a process: it measures, verifies, reports and cleans up. No test asserts a
 //! speed.
 
+#[cfg(unix)]
+mod signals;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod stalls;
+
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 use std::sync::LazyLock;
 
-#[cfg(unix)]
-use crate::command::Writer;
 use crate::command::{BACKENDS, assert_exit, memory_dir, run, stderr};
 use crate::lab::{self, Run};
 use serde_json::Value;
@@ -105,6 +108,26 @@ fn a_run_prints_a_table_and_writes_all_of_it_as_json() {
         assert_keys(floor, &["floor", "at_once", "size", "unexplained", "rounds"]);
         assert_keys(&floor["medians"], &FIGURES);
     }
+}
+
+#[test]
+fn exactly_the_percentiles_with_too_few_samples_are_marked() {
+    let Run { stdout: table, json: results, .. } = &*lab::BENCH;
+    for (first, list, samples) in [
+        ("mode ", "cases", "/samples"),
+        ("by-hand ", "cases", "/by_hand/samples"),
+        ("floor ", "floors", "/samples"),
+    ] {
+        for (row, result) in rows(table, first).iter().zip(results[list].as_array().unwrap()) {
+            let rounds = result["rounds"].as_array().unwrap().iter();
+            let fewest = rounds.map(|it| it.pointer(samples).unwrap().as_u64().unwrap()).min();
+            for (name, needed) in [("p50", 0), ("p99", 1_000), ("p99.9", 10_000), ("max", 0)] {
+                let (_, cell) = row.iter().find(|cell| cell.0 == name).unwrap();
+                assert_eq!(cell.starts_with('~'), fewest.unwrap() < needed, "{name}: {table}");
+            }
+        }
+    }
+    assert!(table.contains("~ rough: A marked p99.9 rests on fewer than 10,000"), "{table}");
 }
 
 #[test]
@@ -262,6 +285,8 @@ fn a_rate_that_the_log_cannot_reach_is_flagged() {
         bench(&[&["--mode", "arrivals", "--rate", "1000000"], &slow[..]].concat());
     assert!(table.contains("OVERLOADED: "), "{table}");
     assert_eq!(results["cases"][0]["overloaded"], true);
+    let samples = results["cases"][0]["rounds"][0]["samples"].as_u64().unwrap();
+    assert!(samples > 40_000, "the records that were never sent count too: {samples}");
 }
 
 #[test]
@@ -505,30 +530,6 @@ fn without_a_directory_it_measures_the_current_one() {
     command.args(TINY).args(["--rounds", "1"]).current_dir(parent.path());
     assert_exit(&command.output().unwrap(), 0);
     assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
-}
-
-/// Interrupts a run as soon as `file` exists in its scratch directory.
-#[cfg(unix)]
-#[track_caller]
-fn assert_interrupted(more: &[&str], file: &str) {
-    let parent = memory_dir();
-    let args = [&["bench", "--secs", "600", "--drop-caches", "false"], more].concat();
-    let mut writer = Writer::start(&args, parent.path());
-    let scratch = parent.path().join(format!("ringwal-bench-{}", writer.child.id()));
-    support::poll_until(|| {
-        assert_eq!(writer.child.try_wait().unwrap(), None, "it ended by itself");
-        scratch.join(file).exists()
-    });
-    writer.signal(libc::SIGINT);
-    assert_eq!(writer.end().code(), Some(1));
-    assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
-}
-
-#[cfg(unix)]
-#[test]
-fn a_signal_ends_it_early_and_leaves_nothing_behind() {
-    assert_interrupted(&[], "raw/raw-direct");
-    assert_interrupted(&["--mode", "age", "--size", "100", "--ages", "9999"], "old");
 }
 
 #[test]

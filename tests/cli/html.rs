@@ -117,6 +117,8 @@ fn the_page_of_a_paced_load_leads_with_latency_and_compares_no_case_with_itself(
     page.assert_sound();
     let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
     assert!(title.contains("p99 latency"), "{title}");
+    let samples = page.data["cases"][0]["rounds"][0]["samples"].as_u64().unwrap();
+    assert_eq!(title.starts_with('~'), samples < 1000, "{title}");
     let findings = Vec::from_iter(between(&page.html, "<h2>", "</h2>"));
     let position = |text| findings.iter().position(|it| it.contains(text)).unwrap();
     assert!(position("latency") < position("Throughput"), "{findings:?}");
@@ -132,6 +134,27 @@ fn the_page_of_a_probe_shows_its_verdict() {
     browser::assert_shown("the_page_of_a_probe", &page.html);
 }
 
+#[test]
+fn the_page_of_several_disks_has_one_table_and_one_chart_in_which_names_stay_text() {
+    let run = &*lab::SEVERAL;
+    let page = Page::new(&run.html);
+    page.assert_sound();
+    let shown = page.html.split("<script").next().unwrap();
+    assert!(!shown.contains(['\u{1b}', '\u{202e}']) && !shown.contains("<details"));
+    assert_eq!((shown.matches("<table>").count(), shown.matches("<figure>").count()), (1, 1));
+    let grades = between(shown, "<tr><td>raft</td>", "</tr>").next().unwrap();
+    let disks = page.data.as_array().unwrap();
+    let expected = disks.iter().map(|disk| disk["verdict"]["uses"][0]["grade"].as_str().unwrap());
+    assert!(between(grades, "<td>", "</td>").eq(expected), "{grades}");
+    for number in 1..=disks.len() {
+        let is_its =
+            |label: &str| label.trim_start_matches(['\n', '~']).starts_with(&format!("{number}: "));
+        let labels = between(shown, "<text", "</text>").filter_map(|text| text.split_once('>'));
+        assert_eq!(labels.filter(|label| is_its(label.1)).count(), 2, "wide and narrow");
+    }
+    browser::assert_shown("the_page_of_several_disks", &page.html);
+}
+
 fn assert_verdict_is_shown(page: &Page) {
     page.assert_sound();
     let verdict = &page.data["verdict"];
@@ -139,7 +162,7 @@ fn assert_verdict_is_shown(page: &Page) {
         assert!(verdict["warnings"][0].as_str().unwrap().starts_with("tmpfs keeps files"));
     }
     let title = between(&page.html, "<h1>", "</h1>").next().unwrap();
-    assert_eq!(title, verdict["summary"].as_str().unwrap());
+    assert_eq!(title.replace("&#39;", "'"), verdict["summary"].as_str().unwrap());
     for judged in verdict["uses"].as_array().unwrap() {
         let grade = format!("<p class=\"grade\">{}</p>", judged["grade"].as_str().unwrap());
         assert!(page.html.contains(&grade), "{judged}");
@@ -191,7 +214,7 @@ fn two_runs_are_compared_and_noise_is_called_noise() {
 
     for (second, same, words) in [
         ("one.json", true, "Throughput (appends/s): all differences are noise"),
-        ("fast.json", false, "Throughput (appends/s): the second run is higher in 4 of 4 cases"),
+        ("fast.json", false, "Throughput (appends/s): fast.json is higher in 4 of 4 cases"),
     ] {
         let html = file(&format!("{NAME}.html"));
         let output = compare(&file("one.json"), &file(second), &html);
@@ -246,9 +269,9 @@ fn a_comparison_names_the_run_and_the_case_of_each_warning() {
     let text = String::from_utf8(compare(&first, &second, &html).stdout).unwrap();
     for report in [text, fs::read_to_string(&html).unwrap()] {
         for (warning, subject) in [
-            ("OUTGROWN", " in the first run (blocking, 2 x 100 B, prepared): "),
-            ("UNEXPLAINED", " in the second run (blocking, 3 x 100 B, prepared): "),
-            ("In the second run: ", "The machine was busy"),
+            ("OUTGROWN", " in a.json (blocking, 2 x 100 B, prepared): "),
+            ("UNEXPLAINED", " in b.json (blocking, 3 x 100 B, prepared): "),
+            ("In b.json: ", "The machine was busy"),
         ] {
             assert_eq!(report.matches(warning).count(), 1, "{warning}");
             assert!(report.contains(&format!("{warning}{subject}")), "{warning}");
@@ -264,7 +287,7 @@ fn a_comparison_has_the_mean_and_names_the_options_that_differ() {
     fs::write(&first, synced.to_string()).unwrap();
     for (more, warning) in [
         ("--durability=synced", None),
-        ("--durability=written", Some("differ: only the second run has --durability written")),
+        ("--durability=written", Some("differ: only b.json has --durability written")),
         ("--of-another-release", Some("were not compared")),
     ] {
         let mut other = synced.clone();
@@ -315,6 +338,54 @@ fn compared(first: &Value, second: &Value) -> String {
 }
 
 #[test]
+fn a_comparison_states_changes_in_percent_under_the_names_of_its_files() {
+    for (times, change) in [(0.17, " -83% "), (2.5, " +150% "), (1.003, " +0.3% "), (1.0, " 0% ")] {
+        let text = compared(&results(1.0), &results(times));
+        let heading = text.lines().find(|line| line.starts_with("case ")).unwrap();
+        let heading = Vec::from_iter(heading.split_whitespace());
+        assert_eq!(heading[1..3], ["a.json", "b.json"], "{text}");
+        assert_eq!(text.matches(change).count(), 4, "{text}");
+        assert!(!text.contains("first") && !text.contains("second"), "{text}");
+    }
+}
+
+#[test]
+fn files_of_the_same_name_are_told_apart_by_their_paths() {
+    let dir = memory_dir();
+    let [old, new] = [("old", 1.0), ("new", 0.17)].map(|(name, times)| {
+        fs::create_dir(dir.path().join(name)).unwrap();
+        let path = dir.path().join(name).join("run.json");
+        fs::write(&path, results(times).to_string()).unwrap();
+        path
+    });
+    let html = dir.path().join("page.html");
+    let text = String::from_utf8(compare(&old, &new, &html).stdout).unwrap();
+    for report in [text, fs::read_to_string(html).unwrap()] {
+        assert!(report.contains(&format!("{} is lower in 4", new.display())), "{report}");
+        assert!(report.contains("-83%") && !report.contains("0.17"), "{report}");
+    }
+}
+
+#[test]
+fn a_comparison_marks_a_p99_of_few_samples_also_in_a_file_that_counts_only_records() {
+    let run = |round: Value| {
+        let mut run = results(1.0);
+        run["cases"] = json!([{ "mode": "async", "rounds": [round] }]);
+        run
+    };
+    let enough = run(json!({ "p99_micros": 300, "records": 16_000, "samples": 1_000 }));
+    assert!(!compared(&enough, &enough).contains('~'));
+    for few in [
+        json!({ "p99_micros": 700, "records": 16_000, "samples": 50 }),
+        json!({ "p99_micros": 700, "records": 50 }),
+    ] {
+        let text = compared(&enough, &run(few));
+        assert!(text.contains(" 300 us ") && text.contains(" ~700 us "), "{text}");
+        assert!(text.contains("the smallest count is 50"), "{text}");
+    }
+}
+
+#[test]
 fn a_comparison_escapes_and_shortens_the_text_of_its_files() {
     for mode in ["\u{1b}[2J\n\u{202e}".to_owned(), "x".repeat(70_000)] {
         let mut run = results(1.0);
@@ -329,8 +400,8 @@ fn a_comparison_reports_the_cases_that_it_leaves_out() {
     let mut other = results(1.0);
     other["cases"][3]["threads"] = json!(5);
     let text = compared(&results(1.0), &other);
-    assert!(text.contains("only in the first run: blocking, 4 x 100 B, prepared\n"), "{text}");
-    assert!(text.contains("only in the second run: blocking, 5 x 100 B, prepared\n"), "{text}");
+    assert!(text.contains("only in a.json: blocking, 4 x 100 B, prepared\n"), "{text}");
+    assert!(text.contains("only in b.json: blocking, 5 x 100 B, prepared\n"), "{text}");
 }
 
 #[test]

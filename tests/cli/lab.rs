@@ -28,6 +28,25 @@ pub(crate) static PROBE: LazyLock<Run> =
 /// A probe of a tmpfs, if there is one, which prints JSON.
 pub(crate) static JSON_PROBE: LazyLock<Run> = LazyLock::new(|| Run::of("probe --secs 0.5 --json"));
 
+/// A probe of three directories, which prints text. The name of the last one needs escaping.
+pub(crate) static SEVERAL: LazyLock<Run> = LazyLock::new(|| {
+    let parent = memory_dir();
+    let last = if cfg!(unix) { format!("{NAME}\u{1b}[2J\u{202e}") } else { "c".to_owned() };
+    let dirs = ["a", "b", &last].map(|name| parent.path().join(name));
+    dirs.iter().for_each(|dir| fs::create_dir(dir).unwrap());
+    let html = parent.path().join(format!("{NAME}.html"));
+    let mut probe = ringwal(&["probe", "--secs", "0.1", "--only", "raft"], &dirs[0]);
+    let output = probe.args(&dirs[1..]).arg("--html").arg(&html).output().unwrap();
+    assert_exit(&output, 0);
+    assert!(dirs.iter().all(|dir| fs::read_dir(dir).unwrap().count() == 0));
+    Run {
+        dir: parent.path().to_str().unwrap().to_owned(),
+        stdout: String::from_utf8(output.stdout).unwrap(),
+        html: fs::read_to_string(html).unwrap(),
+        json: Value::Null,
+    }
+});
+
 pub(crate) static SOAK: LazyLock<Run> =
     LazyLock::new(|| Run::of("soak --operations 500 --compact-every 70"));
 
@@ -80,6 +99,34 @@ fn soak(args: &[&str], dir: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_ringwal"));
     command.args(args).args(["--work-dir", "w", "--log-dir", "l"]).current_dir(dir);
     command
+}
+
+/// Runs a command with a library that is compiled in `dir` from the C code `source`, and that
+/// prints `injected`. Returns `None`, and skips `test`, if that is impossible here.
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+pub(crate) fn run_injected(
+    test: &str,
+    source: &str,
+    args: &[&str],
+    dir: &Path,
+) -> Option<std::process::Output> {
+    fs::write(dir.join("inject.c"), source).unwrap();
+    let mut cc = Command::new("cc");
+    cc.args(["-shared", "-fPIC", "-o", "inject.so", "inject.c", "-ldl"]).current_dir(dir);
+    if !cc.status().is_ok_and(|status| status.success()) {
+        support::skipped!("{test}: it needs a C compiler");
+        return None;
+    }
+    let mut preloaded = std::env::var_os("LD_PRELOAD").unwrap_or_default();
+    preloaded.push(" ./inject.so");
+    let output = ringwal(args, dir).current_dir(dir).env("LD_PRELOAD", preloaded).output().unwrap();
+    let messages = crate::command::stderr(&output);
+    if messages.contains("cannot be preloaded") {
+        support::skipped!("{test}: {messages}");
+        return None;
+    }
+    assert!(messages.contains("injected"), "{messages}");
+    Some(output)
 }
 
 /// The JSON that a page embeds.

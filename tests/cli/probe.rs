@@ -86,24 +86,10 @@ const STALL: &str = r#"
 #[test]
 fn an_injected_stall_is_named_and_fails_a_requirement_for_raft() {
     let dir = tempfile::tempdir().unwrap();
-    fs::write(dir.path().join("stall.c"), STALL).unwrap();
-    let mut cc = std::process::Command::new("cc");
-    cc.args(["-shared", "-fPIC", "-o", "stall.so", "stall.c", "-ldl"]).current_dir(&dir);
-    if !cc.status().is_ok_and(|status| status.success()) {
-        support::skipped!("an_injected_stall_is_named: it needs a C compiler");
-        return;
-    }
-    let args = ["probe", "--secs", "0.1", "--json", "--require", "raft=usable"];
-    let mut probe = crate::command::ringwal(&args, dir.path());
-    let mut preloaded = std::env::var_os("LD_PRELOAD").unwrap_or_default();
-    preloaded.push(" ./stall.so");
-    let output = probe.current_dir(&dir).env("LD_PRELOAD", preloaded).output().unwrap();
+    let args = ["probe", "--secs", "0.1", "--json", "--only", "raft", "--require", "raft=usable"];
+    let test = "an_injected_stall_is_named";
+    let Some(output) = lab::run_injected(test, STALL, &args, dir.path()) else { return };
     let messages = stderr(&output);
-    if messages.contains("cannot be preloaded") {
-        support::skipped!("an_injected_stall_is_named: {messages}");
-        return;
-    }
-    assert!(messages.contains("injected"), "{messages}");
     assert_exit(&output, 1);
     let verdict = &serde_json::from_slice::<Value>(&output.stdout).unwrap()["verdict"];
     assert!(verdict["warnings"].to_string().contains("A write stalled for "), "{verdict}");
@@ -135,6 +121,82 @@ fn exactly_the_missed_requirements_are_named_and_decide_the_exit_code() {
         for name in missed {
             assert!(messages.contains(&format!("--require {name}=usable is not")), "{messages}");
         }
+    }
+}
+
+#[test]
+fn several_directories_get_a_report_each_and_then_one_table() {
+    let text = &lab::SEVERAL.stdout;
+    assert_eq!(text.matches("for a Raft log: p99 ").count(), 3, "{text}");
+    assert!(!text.contains(['\u{1b}', '\u{202e}']), "{text:?}");
+    let (_, table) = text.split_once("Good for a Raft log: ").unwrap();
+    let heading = table.lines().nth(3).unwrap();
+    assert_eq!(heading.matches(&lab::SEVERAL.dir).count(), 3, "{table}");
+    assert!(table.contains("\nraft ") && !table.contains("\noltp "), "{table}");
+    assert!(!lab::PROBE.stdout.contains("measured disks"), "one directory has no such table");
+}
+
+#[test]
+fn several_directories_print_an_object_each_and_a_requirement_applies_to_all() {
+    let dirs = [memory_dir(), tempfile::tempdir().unwrap(), memory_dir()];
+    let [first, second, third] = dirs.each_ref().map(|dir| dir.path().to_str().unwrap());
+    let mut args = vec!["probe", second, third, "--secs", "0.1", "--json"];
+    args.extend(["--only", "oltp", "--require", "oltp=usable"]);
+    let output = run(&args, first.as_ref());
+    let reports = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
+    let reports = Vec::from_iter(reports.map(Result::unwrap));
+    assert_eq!(Vec::from_iter(reports.iter().map(|it| &it["dir"])), [first, second, third]);
+    let mut is_met = true;
+    for report in &reports {
+        let grade = &report["verdict"]["uses"][0]["grade"];
+        let passes = grade == "good" || grade == "usable";
+        let message = format!("is not met in {}: ", report["dir"].as_str().unwrap());
+        assert_eq!(stderr(&output).contains(&message), !passes, "{}", stderr(&output));
+        is_met &= passes;
+    }
+    assert_exit(&output, i32::from(!is_met));
+}
+
+#[test]
+fn only_grades_one_use_and_keeps_the_rows_with_one_write_in_flight() {
+    let all = lab::JSON_PROBE.json["writes"].as_array().unwrap();
+    let alone = all.iter().filter(|row| row["at_once"] == 1).count();
+    for (name, writes, loads) in [
+        ("raft", alone, &[1][..]),
+        ("oltp", alone - 1, &[1, 16]),
+        ("events", alone - 1, &[1, 1000]),
+    ] {
+        let report = lab::Run::of(&format!("probe --secs 0.2 --json --only {name}")).json;
+        let list = |value: &Value, key: &str| {
+            Vec::from_iter(value.as_array().unwrap().iter().map(|row| row[key].clone()))
+        };
+        assert_eq!(list(&report["verdict"]["uses"], "name"), [name]);
+        assert_eq!(list(&report["writes"], "at_once"), vec![1; writes], "{name}");
+        assert_eq!(list(&report["log"], "appenders"), loads, "{name}");
+        if report["io"]["filesystem"] == "tmpfs" {
+            assert_eq!(report["verdict"]["uses"][0]["grade"], "not durable");
+        }
+        if name == "raft" {
+            let job = report["writes"].as_array().unwrap().last().unwrap();
+            let seconds = job["count"].as_f64().unwrap() / job["per_second"].as_f64().unwrap();
+            assert!(seconds > 0.1, "most of the time, even if that takes several files: {job}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_request_for_one_use_or_one_wrong_directory_is_refused_before_any_measurement() {
+    let dir = tempfile::tempdir().unwrap();
+    let missing = dir.path().join("missing");
+    for (more, cause) in [
+        (&["--only", "etcd"][..], "raft, oltp, events"),
+        (&["--only", "raft", "--require", "raft=good,oltp=good"], "--require oltp=good"),
+        (&[missing.to_str().unwrap()], "missing"),
+    ] {
+        let output = run(&[&["probe"], more].concat(), dir.path());
+        assert_exit(&output, 2);
+        assert!(stderr(&output).contains(cause), "{}", stderr(&output));
+        assert!(output.stdout.is_empty() && fs::read_dir(&dir).unwrap().count() == 0);
     }
 }
 

@@ -92,10 +92,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let steal = steal.since();
     drop(background);
     scratch.keep_evidence(&measured);
-    let stopped = match measured {
-        Err(Failure::Stopped(signal)) if bench.results.keep_finished() => Some(signal),
-        other => other.map(|()| None)?,
-    };
+    let is_partial = matches!(measured, Err(Failure::Stopped(_))) && bench.results.keep_finished();
+    let stopped = if is_partial { measured } else { Ok(measured?) };
     let backend = bench.backend()?;
     let Bench { results, not_direct, .. } = bench;
     let environment = Environment {
@@ -116,9 +114,6 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
             file.replace(&page.html()?)?;
         }
     }
-    printed?;
-    match stopped {
-        Some(signal) => Err(Failure::Stopped(signal)),
-        None => Ok(ExitCode::SUCCESS),
-    }
+    stopped.and(printed)?;
+    Ok(ExitCode::SUCCESS)
 }

@@ -103,7 +103,7 @@ impl<'a> Bench<'a> {
     pub(crate) fn measure(&mut self, cases: &[Case], rounds: u32) -> Result<(), Failure> {
         let progress = Progress::of_measurements(u64::from(rounds) * cases.len() as u64);
         let raw_dir = self.dir.join("raw");
-        let measured = (0..rounds as usize).try_for_each(|round| {
+        for round in 0..rounds as usize {
             // A file's speed depends on where it lies on the disk. One that served every round
             // would bias all of them alike, and their range would not show it.
             if self.comparisons.baselines {
@@ -127,10 +127,8 @@ impl<'a> Bench<'a> {
                 drop(raw);
                 remove_dir(&raw_dir)?;
             }
-            Ok(())
-        });
-        progress.clear();
-        measured
+        }
+        Ok(())
     }
 
     /// Measures a baseline, unless baselines are off, it was measured in this round, or it is
@@ -169,17 +167,15 @@ impl<'a> Bench<'a> {
         let result = |&case| IngestResult { case, rounds: Vec::new() };
         self.results.ingests = cases.iter().map(result).collect();
         let dir = self.dir.join("ingest");
-        let measured = (0..rounds).try_for_each(|_| {
+        for _ in 0..rounds {
             for IngestResult { case, rounds } in &mut self.results.ingests {
                 self.run += 1;
                 rounds.push(measure_ingest(self.setting, (&dir, self.run), *case)?);
                 remove_dir(&dir)?;
                 progress.add(1);
             }
-            Ok(())
-        });
-        progress.clear();
-        measured
+        }
+        Ok(())
     }
 
     /// Recovers a log of `bytes` for each size, once per round.
@@ -189,7 +185,7 @@ impl<'a> Bench<'a> {
         (rounds, bytes): (u32, u64),
     ) -> Result<(), Failure> {
         let progress = Progress::of_measurements(u64::from(rounds) * sizes.len() as u64);
-        let measured = sizes.iter().try_for_each(|&size| {
+        for &size in sizes {
             self.run += 1;
             let dir = self.dir.join("log");
             let log = Recoverable::fill(self.setting, &dir, self.run, (bytes, size))?;
@@ -199,10 +195,9 @@ impl<'a> Bench<'a> {
                 result.rounds.push(log.measure(self.setting)?);
                 progress.add(1);
             }
-            remove_dir(&dir)
-        });
-        progress.clear();
-        measured
+            remove_dir(&dir)?;
+        }
+        Ok(())
     }
 
     /// Measures an aged and a young log for each plan and age, once per round.
@@ -214,7 +209,7 @@ impl<'a> Bench<'a> {
             AgedResult { rows: rows.collect(), plan }
         };
         self.results.ages = plans.into_iter().map(result).collect();
-        let measured = (0..rounds).try_for_each(|_| {
+        for _ in 0..rounds {
             for AgedResult { plan, rows } in &mut self.results.ages {
                 for row in rows {
                     self.run += 1;
@@ -223,10 +218,8 @@ impl<'a> Bench<'a> {
                     progress.add(1);
                 }
             }
-            Ok(())
-        });
-        progress.clear();
-        measured
+        }
+        Ok(())
     }
 
     /// Measures a baseline; `None` if its ring is unavailable.

@@ -3,9 +3,7 @@
 use crate::lab::html::canvas::{Canvas, Drawn, FONT_SIZE, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
 use crate::lab::html::scale::{Scale, nines_of};
-use crate::lab::measure::sample::{Distribution, Figure, QUANTILES};
 use crate::lab::report::quantity::{count, micros};
-use crate::lab::report::rough::mark;
 use crate::output::exit::Failure;
 
 #[derive(Clone, Debug)]
@@ -55,7 +53,7 @@ impl Lines {
         Lines { x, y: Axis::new(title, scale, show), curves, marks: None }
     }
 
-    /// A chart of latency by percentile, for curves from [`Curve::of_tail`].
+    /// A chart of latency by percentile, whose curves have quantiles as their x values.
     pub(crate) fn of_tails(title: &str, curves: Vec<Curve>) -> Lines {
         let last = curves.iter().flat_map(|it| &it.points).map(|it| it.0).fold(0.99, f64::max);
         let show = |quantile: f64| format!("{} %", (quantile * 1e6).round() / 1e4);
@@ -65,6 +63,8 @@ impl Lines {
 
     /// Draws the chart with `size` in pixels. `label` is its text for screen readers.
     pub(crate) fn draw(&self, size: (f64, f64), label: &str) -> Result<String, Failure> {
+        // The names of many curves need more height.
+        let size = (size.0, size.1.max(self.curves.len() as f64 * NAMES_APART + 6.0 * FONT_SIZE));
         draw(size, label, |canvas| {
             let plot = self.plot(size);
             self.draw_y_axis(canvas, &plot)?;
@@ -164,16 +164,6 @@ impl Lines {
             canvas.text(&curve.name, (plot.right + MARGIN, y), Side::Left, curve.color)?;
         }
         Ok(())
-    }
-}
-
-impl Curve {
-    /// A distribution up to its p99, which may be rough, and beyond it while ten samples remain.
-    pub(crate) fn of_tail(name: &str, color: ChartColor, samples: u64, of: Distribution) -> Curve {
-        let points = QUANTILES.into_iter().zip(of).filter_map(|(at, micros)| Some((at, micros?)));
-        let points = points.filter(|&(at, _)| at <= 0.99 || (1.0 - at) * samples as f64 > 9.9999);
-        let name = format!("{}{name}", mark(Figure::P99, samples));
-        Curve { name, color, points: points.collect(), dots: false }
     }
 }
 

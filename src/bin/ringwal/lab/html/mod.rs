@@ -58,6 +58,7 @@ pub(crate) enum Content {
     Charts(Vec<(String, Chart)>),
     /// A collapsed table with the data of the charts.
     Table(Table),
+    OpenTable(Table),
     List(Vec<(String, String)>),
 }
 
@@ -110,7 +111,7 @@ impl Page {
             section.write(&mut html)?;
         }
         html += "<section class=\"facts\"><h2>Machine and run</h2>\n";
-        write_list(&mut html, &self.facts, write_fact);
+        write_list(&mut html, &self.facts, fact_html);
         let _ = write!(
             html,
             "</section>\n</main>\n<footer>Made by ringwal {}. All of the data is in this page, as \
@@ -145,8 +146,13 @@ impl Section {
                 Content::Cards(cards) => write_cards(html, cards),
                 Content::Keys(keys) => write_keys(html, keys),
                 Content::Charts(charts) => write_charts(html, charts)?,
-                Content::Table(table) => table.write(html),
-                Content::List(list) => write_list(html, list, write_prose),
+                Content::Table(table) => {
+                    *html += "<details><summary>The figures</summary>";
+                    table.write(html);
+                    *html += "</details>\n";
+                }
+                Content::OpenTable(table) => table.write(html),
+                Content::List(list) => write_list(html, list, |it| Prose(it).to_string()),
             }
         }
         *html += "</section>\n";
@@ -163,7 +169,7 @@ impl Table {
     }
 
     fn write(&self, html: &mut String) {
-        *html += "<details><summary>The figures</summary><div class=\"scroll\"><table><thead><tr>";
+        *html += "<div class=\"scroll\"><table><thead><tr>";
         for name in &self.heading {
             let _ = write!(html, "<th>{}</th>", Escaped(name));
         }
@@ -175,7 +181,7 @@ impl Table {
             }
             *html += "</tr>\n";
         }
-        *html += "</tbody></table></div></details>\n";
+        *html += "</tbody></table></div>";
     }
 }
 
@@ -262,25 +268,21 @@ fn write_charts(html: &mut String, charts: &[(String, Chart)]) -> Result<(), Fai
     Ok(())
 }
 
-fn write_list(html: &mut String, list: &[(String, String)], write: fn(&mut String, &str)) {
+/// `show` returns a value as HTML.
+fn write_list(html: &mut String, list: &[(String, String)], show: fn(&str) -> String) {
     *html += "<dl>\n";
     for (name, value) in list {
-        let _ = write!(html, "<dt>{}</dt><dd>", Escaped(name));
-        write(html, value);
-        *html += "</dd>\n";
+        let _ = writeln!(html, "<dt>{}</dt><dd>{}</dd>", Escaped(name), show(value));
     }
     *html += "</dl>\n";
 }
 
-fn write_prose(html: &mut String, text: &str) {
-    let _ = write!(html, "{}", Prose(text));
-}
-
-/// Writes a fact so that lines break before a command-line option, never between its dashes.
-fn write_fact(html: &mut String, fact: &str) {
+/// A fact as HTML in which lines break before a command-line option, never between its dashes.
+fn fact_html(fact: &str) -> String {
     let mut parts = fact.split(" --");
-    let _ = write!(html, "{}", Escaped(parts.next().unwrap_or_default()));
+    let mut html = Escaped(parts.next().unwrap_or_default()).to_string();
     for option in parts {
         let _ = write!(html, " <span class=\"option\">--{}</span>", Escaped(option));
     }
+    html
 }

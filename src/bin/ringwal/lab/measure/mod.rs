@@ -8,12 +8,14 @@
 //! | `records` | record content and verification |
 //! | `machine` | CPU time, device counters, background load |
 //! | `sample`, `scratch` | the result of a measurement, and its temporary directory |
+//! | `rough` | the mark of a percentile that has too few samples |
 
 pub(crate) mod baseline;
 pub(crate) mod case;
 pub(crate) mod load;
 pub(crate) mod machine;
 pub(crate) mod records;
+pub(crate) mod rough;
 pub(crate) mod sample;
 pub(crate) mod scratch;
 pub(crate) mod setting;

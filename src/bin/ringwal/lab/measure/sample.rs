@@ -46,9 +46,8 @@ impl Latencies {
         Duration::from_nanos(late.fold(0, u64::saturating_add))
     }
 
-    /// The distribution: for each of [`QUANTILES`], the time in microseconds.
-    pub(crate) fn distribution(&self) -> Vec<(f64, f64)> {
-        QUANTILES.iter().filter_map(|&at| Some((at, self.micros_at(at)?))).collect()
+    pub(crate) fn distribution(&self) -> Distribution {
+        QUANTILES.map(|at| self.micros_at(at))
     }
 
     pub(crate) fn add(&mut self, other: &Latencies) {
@@ -298,8 +297,7 @@ pub(crate) mod tests {
         assert!((beyond(0) - 12.001).abs() < 0.03, "{}", beyond(0));
         assert_eq!((beyond(6_000), latencies.count()), (0.0, 4));
         let distribution = latencies.distribution();
-        assert_eq!(distribution.len(), QUANTILES.len());
-        assert!(distribution.is_sorted_by(|one, next| one.1 <= next.1), "{distribution:?}");
+        assert!(distribution[0].is_some() && distribution.is_sorted(), "{distribution:?}");
     }
 
     #[test]

@@ -5,14 +5,15 @@ use std::time::Duration;
 
 use ringwal::cli_support::parse::parse_secs;
 
-use crate::lab::probe::verdict::Requirement;
+use crate::lab::probe::verdict::{Requirement, Use};
 
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Example:\n  ringwal probe /var/lib/myservice --html probe.html\n\n\
+#[command(after_help = "Examples:\n  ringwal probe /var/lib/myservice --html probe.html
+  ringwal probe /srv /var/lib --only raft\n\n\
 The probe uses up to 512 MiB in a temporary directory in DIR, which it removes at the end, even \
-after SIGINT or SIGTERM. It changes nothing else. Run it under the machine's usual load, because \
-other programs affect a real log in the same way. The report states the latency limits behind each \
-grade, and their source.
+after SIGINT or SIGTERM. It changes nothing else. Run it on an idle machine, because other \
+programs distort the figures. The report states the latency limits behind each grade, and their \
+source.
 
 A prepared file has been written before, like the segments of the measured logs. Its syncs are \
 usually faster than those of a preallocated file, whose blocks are only reserved, or a growing \
@@ -28,18 +29,23 @@ fdatasync on Linux and its fsync_writethrough on macOS are write+fdatasync, and 
 open_datasync is rwf-dsync. Expect a difference: it overwrites the same 8 KiB each time, whereas \
 the probe moves through a file.")]
 pub(crate) struct ProbeArgs {
-    /// The log's directory, or any directory on the same file system.
-    pub(crate) dir: PathBuf,
-    /// Approximate duration, such as 20s or 2m; a bare number is in seconds.
+    /// The log's directory, or any directory on the same file system. Several are measured one
+    /// after another, and compared in a table.
+    #[arg(value_name = "DIR", required = true)]
+    pub(crate) dirs: Vec<PathBuf>,
+    /// Grade only this use, and give it most of the time: raft, oltp or events.
+    #[arg(long, value_name = "USE", value_parser = Use::parse)]
+    pub(crate) only: Option<&'static Use>,
+    /// Approximate duration for each directory, such as 20s or 2m; a bare number is in seconds.
     #[arg(long, value_name = "TIME", default_value = "20", value_parser = parse_secs)]
     pub(crate) secs: Duration,
-    /// Print the report as one JSON object.
+    /// Print the report as one JSON object for each directory.
     #[arg(long)]
     pub(crate) json: bool,
     /// Also write an HTML report to this file.
     #[arg(long, value_name = "FILE")]
     pub(crate) html: Option<PathBuf>,
-    /// After the report, exit 1 unless the disk has at least this grade. USE is raft, oltp or
+    /// After the report, exit 1 unless every disk has at least this grade. USE is raft, oltp or
     /// events, and GRADE is good or usable, as in raft=good. May be repeated.
     #[arg(long, value_name = "USE=GRADE", value_delimiter = ',', value_parser = Requirement::parse)]
     pub(crate) require: Vec<Requirement>,

@@ -7,9 +7,9 @@ use ringwal::Backend;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
-use crate::lab::measure::sample::{Figure, Latencies, Sample};
+use crate::lab::measure::rough::{is_rough, mark};
+use crate::lab::measure::sample::{Distribution, Figure, Latencies, Sample};
 use crate::lab::report::quantity::appenders;
-use crate::lab::report::rough::{is_rough, mark};
 use crate::util::mount::Mount;
 
 #[derive(Clone, Debug)]
@@ -86,6 +86,7 @@ pub(crate) struct Times {
     pub(crate) p50: f64,
     pub(crate) p99: f64,
     pub(crate) max: f64,
+    pub(crate) distribution: Distribution,
 }
 
 impl Times {
@@ -106,6 +107,7 @@ impl Times {
             p50: latencies.micros_at(0.5)?,
             p99: latencies.micros_at(0.99)?,
             max: latencies.micros_at(1.0)?,
+            distribution: latencies.distribution(),
         })
     }
 }

@@ -7,10 +7,10 @@ use serde_json::{Map, Value, json};
 use crate::lab::measure::machine::disk::Fact;
 use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
-use crate::lab::probe::verdict::Verdict;
+use crate::lab::probe::verdict::Report;
 use crate::lab::process::command_line;
 
-pub(crate) fn to_json(findings: &Findings, verdict: &Verdict) -> Value {
+pub(crate) fn to_json(Report { findings, verdict }: &Report) -> Value {
     let Findings { host, disk, mount, io, steal, .. } = findings;
     let mount = mount.as_ref().map(|mount| {
         json!({

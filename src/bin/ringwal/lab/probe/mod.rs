@@ -16,6 +16,7 @@ mod json;
 mod logs;
 mod page;
 mod raft;
+mod several;
 mod text;
 mod verdict;
 mod writes;
@@ -38,6 +39,8 @@ use crate::lab::measure::machine::wake_up;
 use crate::lab::measure::scratch::Scratch;
 use crate::lab::measure::setting::Setting;
 use crate::lab::probe::findings::{Findings, Io, Times};
+use crate::lab::probe::several::Several;
+use crate::lab::probe::verdict::Report;
 use crate::lab::report::quantity::Bytes;
 use crate::lab::report::result_file::ResultFile;
 use crate::options::engine::EngineArgs;
@@ -53,35 +56,59 @@ pub(crate) use args::ProbeArgs;
 
 /// The maximum disk space that a probe uses.
 const DISK_BYTES_MAX: u64 = 512 << 20;
-/// A measurement of the log ends early after this many bytes.
+/// A measured log is full after this many bytes.
 const LOG_BYTES_MAX: u64 = 128 << 20;
 
 /// Runs the command.
 pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
+    if let Some(only) = args.only
+        && let Some(other) = args.require.iter().find(|it| it.name != only.name)
+    {
+        let what = format!("--only {} does not measure {other}: remove one of them", only.name);
+        return Err(Failure::Request(what));
+    }
     let stop = Stop::new();
     stop_on_signals(&stop).map_err(|error| Failure::Setup("signal handlers", error))?;
-    require_space(&args.dir)?;
-    let mut scratch = Scratch::new(Some(&args.dir), "probe")?;
+    // All of them first, so that a wrong path does not fail after minutes.
+    args.dirs.iter().try_for_each(|dir| require_space(dir))?;
+    let scratches = args.dirs.iter().map(|dir| Scratch::new(Some(dir), "probe"));
+    let scratches: Vec<Scratch> = scratches.collect::<Result<_, _>>()?;
     let html = args.html.as_deref().map(ResultFile::open).transpose()?;
     note_change();
-    let findings = find(args, &stop, scratch.path());
-    scratch.keep_evidence(&findings);
-    drop(scratch);
-    let findings = findings?;
-    let verdict = verdict::judge(&findings);
-    let printed = match args.json {
-        true => print(format_args!("{:#}\n", exact(json::to_json(&findings, &verdict)))),
-        false => print(text::Text { findings: &findings, verdict: &verdict }),
-    };
-    if let Some(file) = html {
-        file.replace(&page::page(&findings, &verdict).html()?)?;
+    let is_several = args.dirs.len() > 1;
+    let (mut disks, mut printed) = (Vec::new(), Vec::new());
+    let measured = args.dirs.iter().zip(scratches).try_for_each(|(dir, mut scratch)| {
+        let findings = find(args, &stop, dir, scratch.path());
+        scratch.keep_evidence(&findings);
+        let findings = findings?;
+        let disk = disks.push_mut(Report { verdict: verdict::judge(&findings), findings });
+        if args.json {
+            printed.push(print(format_args!("{:#}\n", exact(json::to_json(disk)))));
+        } else {
+            printed.push(print(format_args!("{disk}{}", if is_several { "\n" } else { "" })));
+        }
+        Ok(())
+    });
+    // A signal or a failing disk does not discard the results of those before it.
+    if let Some(first) = disks.first() {
+        let several = Several { disks: &disks, missing: &args.dirs[disks.len()..] };
+        if is_several && !args.json {
+            printed.push(print(&several));
+        }
+        if let Some(file) = html {
+            let page = if is_several { several.page() } else { page::page(first) };
+            file.replace(&page.html()?)?;
+        }
     }
-    printed?;
+    printed.into_iter().fold(measured, Result::and)?;
     let mut code = ExitCode::SUCCESS;
-    for requirement in &args.require {
-        if let Some(why) = requirement.missed_by(&verdict) {
-            say_also(format_args!("ringwal: {requirement} is not met: {why}"));
-            code = ExitCode::from(FAILED);
+    for Report { findings, verdict } in &disks {
+        let place = if is_several { format!(" in {}", findings.dir) } else { String::new() };
+        for requirement in &args.require {
+            if let Some(why) = requirement.missed_by(verdict) {
+                say_also(format_args!("ringwal: {requirement} is not met{place}: {why}"));
+                code = ExitCode::from(FAILED);
+            }
         }
     }
     Ok(code)
@@ -103,14 +130,22 @@ fn require_space(dir: &Path) -> Result<(), Failure> {
     }
 }
 
-/// Collects the findings, with temporary files in `dir`.
-fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> {
+/// Collects the findings about `named`, with temporary files in `dir`.
+fn find(args: &ProbeArgs, stop: &Stop, named: &Path, dir: &Path) -> Result<Findings, Failure> {
     let (engine, device) = (EngineArgs::default(), Device::below(dir));
     let share = |of: f64| Setting {
         bytes_max: LOG_BYTES_MAX,
         ..Setting::new(&engine, &device, stop, args.secs.mul_f64(of).max(Duration::from_millis(1)))
     };
-    let steps = writes::SIZES.len() * writes::DEPTHS.len() + 1 + logs::LOADS.len();
+    // `--only` keeps the rows with one write in flight, which show stalls and ignored syncs.
+    let rest = if args.only.is_some() { BESIDE_ONLY } else { 1.0 };
+    let share_of = |appenders: Option<usize>, usual: f64| match args.only {
+        Some(only) if only.appenders == appenders => Some(share(ONLY_SHARE)),
+        Some(_) if appenders != Some(1) => None,
+        _ => Some(share(usual * rest)),
+    };
+    let depths = if args.only.is_some() { &writes::DEPTHS[..1] } else { &writes::DEPTHS[..] };
+    let steps = writes::SIZES.len() * depths.len() + 1 + logs::LOADS.len();
     let progress = Progress::of_measurements(steps as u64);
     let steal = StealMark::now();
     let at = SystemTime::now();
@@ -119,18 +154,22 @@ fn find(args: &ProbeArgs, stop: &Stop, dir: &Path) -> Result<Findings, Failure> 
     let missing =
         || Failure::Request("wake-up latency could not be measured: raise --secs".to_owned());
     let wake_up = Times::of(&wake_up).ok_or_else(missing)?;
-    let measured = writes::measure(&share(WRITE_SHARE), dir, &progress).and_then(|mut writes| {
-        writes.measured.push(raft::measure(&share(RAFT_SHARE), dir)?);
+    let mut writes = writes::measure(&share(WRITE_SHARE * rest), depths, dir, &progress)?;
+    if let Some(setting) = share_of(None, RAFT_SHARE) {
+        writes.measured.push(raft::measure(&setting, dir)?);
+    }
+    let mut logs = Vec::new();
+    for load in logs::LOADS {
         progress.add(1);
-        Ok((writes, logs::measure(&share(LOG_SHARE), dir, &progress)?))
-    });
-    progress.clear();
-    let (writes, logs) = measured?;
+        if let Some(setting) = share_of(Some(load.0), LOG_SHARE) {
+            logs.push(logs::measure(&setting, &dir.join("log"), load)?);
+        }
+    }
     // Only now, because ext4 shows `fast_commit` once a sync has used it.
     let storage = Arc::new(StdStorage::new(dir));
     let (_, backend) = open_queue(storage, &QueueOptions::default(), "raw-auto")?;
     Ok(Findings {
-        dir: args.dir.display().to_string(),
+        dir: named.display().to_string(),
         at,
         host: Host::read(),
         disk: Disk::below(dir),
@@ -149,3 +188,6 @@ const WAKE_UP_SHARE: f64 = 0.015;
 const WRITE_SHARE: f64 = 0.0125;
 const RAFT_SHARE: f64 = 0.15;
 const LOG_SHARE: f64 = 0.075;
+const ONLY_SHARE: f64 = 0.75;
+/// With `--only`, the other rows keep this part of their shares.
+const BESIDE_ONLY: f64 = 0.4;

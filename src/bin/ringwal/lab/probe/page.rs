@@ -12,11 +12,13 @@ use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::text::{
     facts, few_samples_note, log_cells, rate_cell, write_cells, write_notes,
 };
-use crate::lab::probe::verdict::{Grade, KEEP_DEFAULTS, Verdict};
+use crate::lab::probe::verdict::{Grade, KEEP_DEFAULTS, Report, Verdict};
 use crate::lab::probe::writes::SIZES;
 use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
+use crate::util::text;
 
-pub(crate) fn page(findings: &Findings, verdict: &Verdict) -> Page {
+pub(crate) fn page(report: &Report) -> Page {
+    let Report { findings, verdict } = report;
     let mut sections = vec![judged(verdict)];
     sections.extend(writes(findings));
     sections.push(log(findings));
@@ -27,7 +29,7 @@ pub(crate) fn page(findings: &Findings, verdict: &Verdict) -> Page {
         lead: format!("Measured in {} on {}.", findings.dir, Date(findings.at)),
         sections,
         facts: run_facts(with_options::<ProbeArgs>(facts(findings)), findings.at),
-        data: to_json(findings, verdict),
+        data: to_json(report),
     }
 }
 
@@ -45,14 +47,11 @@ fn judged(verdict: &Verdict) -> Section {
     };
     let warnings = verdict.warnings.iter().map(|it| ("Warning".to_owned(), it.clone()));
     let mut content = vec![Content::Cards(verdict.uses.iter().map(card).collect())];
+    let mut finding = "Grades by workload".to_owned();
     if !verdict.warnings.is_empty() {
         content.push(Content::List(warnings.collect()));
+        finding += &format!(", with {}", text::count(verdict.warnings.len() as u64, "warning"));
     }
-    let finding = match verdict.warnings.len() {
-        0 => "Grades by workload".to_owned(),
-        1 => "Grades by workload, with 1 warning".to_owned(),
-        many => format!("Grades by workload, with {many} warnings"),
-    };
     Section { finding, note: String::new(), content }
 }
 
@@ -136,9 +135,10 @@ fn times_row(name: String, times: &Times, note: String) -> Row {
 fn log(findings: &Findings) -> Section {
     let logs = &findings.logs;
     let best = logs.iter().max_by(|a, b| a.per_second.total_cmp(&b.per_second));
+    let subject = if logs.len() > 1 { "Throughput peaks" } else { "The log runs" };
     let finding = best.map_or_else(String::new, |best| {
         format!(
-            "Throughput peaks with {} at {} appends/s, with a median latency of {}",
+            "{subject} with {} at {} appends/s, with a median latency of {}",
             best.describe_appenders(),
             Count(best.per_second),
             Micros(best.times.p50)
@@ -166,6 +166,10 @@ fn log(findings: &Findings) -> Section {
         ("Throughput".to_owned(), Chart::Lines(rates)),
         ("Latency".to_owned(), Chart::Lines(waits)),
     ])];
+    if logs.len() == 1 {
+        // Each curve would be a point.
+        content.clear();
+    }
     if let Some(note) = few_samples_note(logs.iter().map(|it| &it.times)) {
         content.push(Content::List(vec![note]));
     }
@@ -193,21 +197,20 @@ fn settings(verdict: &Verdict) -> Section {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lab::probe::verdict::judge;
-    use crate::lab::probe::verdict::tests::disk_of;
+    use crate::lab::probe::verdict::tests::{disk_of, report};
 
     #[test]
     fn the_page_names_the_methods_that_were_left_out() {
         let mut findings = disk_of(400.0);
         findings.left_out.push(("rwf-dsync".to_owned(), "no io_uring".to_owned()));
-        let html = page(&findings, &judge(&findings)).html().unwrap();
+        let html = page(&report(findings)).html().unwrap();
         assert!(html.contains("<dt>left out</dt><dd>rwf-dsync: no io_uring</dd>"));
     }
 
     #[test]
     fn the_page_charts_the_row_for_raft_and_says_what_each_grade_is_about() {
         let findings = disk_of(400.0);
-        let html = page(&findings, &judge(&findings)).html().unwrap();
+        let html = page(&report(findings)).html().unwrap();
         let (shown, _data) = html.split_once("id=\"data\"").unwrap();
         for part in ["Raft: 2,300 bytes, preallocated file", "fdatasync alone", "median 440 us"] {
             assert!(shown.contains(part), "{part}");

@@ -2,7 +2,7 @@
 //! preallocated file, each followed by `fdatasync`.
 //!
 //! The first write to each block also commits the file system's journal, so these syncs are slower
-//! than those of a prepared file. The job therefore ends at the end of the file.
+//! than those of a prepared file. At the end of its file, the job therefore takes a new one.
 
 use std::fs;
 use std::path::Path;
@@ -25,14 +25,21 @@ const FILE_BYTES: u64 = 64 << 20;
 
 /// Runs the job in a temporary directory under `dir`.
 pub(crate) fn measure(setting: &Setting<'_>, dir: &Path) -> Result<DurableWrites, Failure> {
-    let dir = dir.join("raft");
-    fs::create_dir(&dir).map_err(|error| Failure::Raw(dir.clone(), error))?;
+    let (mut sample, mut syncs) = (Sample::empty(), Latencies::new());
+    while sample.spent.elapsed < setting.duration {
+        let duration = setting.duration - sample.spent.elapsed;
+        sample.add(fill_file(&Setting { duration, ..*setting }, &dir.join("raft"), &mut syncs)?);
+    }
+    Ok(DurableWrites { sync: Times::of(&syncs), ..row(setting, JOB, &sample) })
+}
+
+fn fill_file(setting: &Setting<'_>, dir: &Path, syncs: &mut Latencies) -> Result<Sample, Failure> {
+    fs::create_dir(dir).map_err(|error| Failure::Raw(dir.to_path_buf(), error))?;
     let raw = RawFile::unwritten(dir.join("raw-buffered"), FILE_BYTES)?;
     let failed = |error| Failure::Raw(raw.path.clone(), error);
     let mut buf = [0; JOB.size];
     fill(&mut buf, 0);
     let mut latencies = Latencies::new();
-    let mut syncs = Latencies::new();
     let mark = Mark::now(setting.device);
     for at in (0..=FILE_BYTES - JOB.size as u64).step_by(JOB.size) {
         check_stop(setting.stop)?;
@@ -48,8 +55,7 @@ pub(crate) fn measure(setting: &Setting<'_>, dir: &Path) -> Result<DurableWrites
     }
     let spent = mark.spent(setting.device, mark.elapsed());
     let writes = latencies.count();
-    let sample = Sample { records: writes, writes, latencies, spent, ..Sample::empty() };
     drop(raw);
-    remove_dir(&dir)?;
-    Ok(DurableWrites { sync: Times::of(&syncs), ..row(setting, JOB, &sample) })
+    remove_dir(dir)?;
+    Ok(Sample { records: writes, writes, latencies, spent, ..Sample::empty() })
 }

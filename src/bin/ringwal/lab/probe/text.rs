@@ -4,26 +4,21 @@ use std::fmt;
 
 use crate::lab::measure::machine::facts;
 use crate::lab::measure::machine::facts::{Facts, known};
+use crate::lab::measure::rough;
 use crate::lab::measure::sample::Figure;
 use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
-use crate::lab::probe::verdict::{KEEP_DEFAULTS, Verdict};
+use crate::lab::probe::verdict::{KEEP_DEFAULTS, Report};
 use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
-use crate::lab::report::rough;
 use crate::lab::report::rows::{printable, write_rows};
-
-/// The report. The verdict comes last, so that it stays on screen.
-pub(crate) struct Text<'a> {
-    pub(crate) findings: &'a Findings,
-    pub(crate) verdict: &'a Verdict,
-}
 
 const COLUMNS: usize = 100;
 const LABEL: usize = 12;
 
-impl fmt::Display for Text<'_> {
+/// The verdict comes last, so that it stays on screen.
+impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Text { findings, verdict } = self;
+        let Report { findings, verdict } = self;
         writeln!(f, "{} on {}\n", printable(&findings.dir), Date(findings.at))?;
         for (label, fact) in facts(findings) {
             write_wrapped(f, label, &fact)?;
@@ -45,7 +40,7 @@ impl fmt::Display for Text<'_> {
             write_wrapped(f, &label, &note)?;
         }
 
-        writeln!(f, "\n{}\n", verdict.summary)?;
+        writeln!(f, "\n{}\n", verdict.summary.replace(". ", ".\n"))?;
         for judged in &verdict.uses {
             let grade = judged.grade.to_string();
             write_wrapped(f, &grade, &format!("for {}: {}", judged.what, judged.reason))?;
@@ -178,7 +173,7 @@ pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
 }
 
 /// Writes a label, followed by word-wrapped text.
-fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Result {
+pub(crate) fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Result {
     let indent = text.len() - text.trim_start().len();
     let mut line = format!("{label:<LABEL$} {}", " ".repeat(indent));
     let start = line.chars().count();
@@ -202,6 +197,7 @@ fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Re
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lab::probe::verdict::tests::report;
 
     struct Wrapped<'a>(&'a str, &'a str);
 
@@ -226,9 +222,7 @@ mod tests {
 
     #[test]
     fn merged_writes_and_few_samples_are_marked_and_explained() {
-        let text = |findings: &Findings| {
-            Text { findings, verdict: &crate::lab::probe::verdict::judge(findings) }.to_string()
-        };
+        let text = |findings: &Findings| report(findings.clone()).to_string();
         let mut findings = crate::lab::probe::verdict::tests::disk_of(400.0);
         assert!(!text(&findings).contains(['~', '*']));
         findings.writes[1].merged_share = Some(0.5);
@@ -251,8 +245,7 @@ mod tests {
         let mut findings = crate::lab::probe::verdict::tests::disk_of(400.0);
         findings.dir = "a\u{1b}[2J".to_owned();
         findings.mount.as_mut().unwrap().point = "/b\u{1b}[2J".into();
-        let verdict = crate::lab::probe::verdict::judge(&findings);
-        let text = Text { findings: &findings, verdict: &verdict }.to_string();
+        let text = report(findings).to_string();
         assert!(!text.contains('\u{1b}') && text.matches("[2J").count() == 2, "{text}");
     }
 }

@@ -41,9 +41,10 @@ pub(crate) struct Writes {
     pub(crate) left_out: Vec<(String, String)>,
 }
 
-/// Measures every combination in a temporary directory under `dir`.
+/// Measures every combination at these depths, in a temporary directory under `dir`.
 pub(crate) fn measure(
     setting: &Setting<'_>,
+    depths: &[usize],
     dir: &Path,
     progress: &Progress,
 ) -> Result<Writes, Failure> {
@@ -52,7 +53,7 @@ pub(crate) fn measure(
     let mut prepared = Target::new(&dir, Files::Prepared, &mut writes.left_out)?;
     let mut growing = Target::new(&dir, Files::Growing, &mut writes.left_out)?;
     for size in SIZES {
-        for depth in DEPTHS {
+        for &depth in depths {
             let jobs = [prepared.jobs(size, depth), growing.jobs(size, depth)].concat();
             let samples = alternate(setting.duration, &jobs, |job, duration| {
                 let target =

@@ -3,5 +3,4 @@
 pub(crate) mod options;
 pub(crate) mod quantity;
 pub(crate) mod result_file;
-pub(crate) mod rough;
 pub(crate) mod rows;

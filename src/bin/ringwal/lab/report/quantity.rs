@@ -68,9 +68,7 @@ pub(crate) fn micros(value: f64) -> String {
 
 /// For example, `1 thread` or `1,000 tasks`.
 pub(crate) fn appenders(number: usize, are_tasks: bool) -> String {
-    let what = if are_tasks { "task" } else { "thread" };
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{} {what}{plural}", Count(number as f64))
+    crate::util::text::count(number as u64, if are_tasks { "task" } else { "thread" })
 }
 
 #[cfg(test)]

@@ -3,6 +3,8 @@
 //! Ratios are computed within a round, from interleaved measurements, and the median is taken
 //! afterwards. Drift during the run then affects both sides equally.
 
+use std::collections::BTreeSet;
+
 use crate::lab::bench::aged::plan::Plan;
 use crate::lab::bench::aged::protocol::{Appended, Opened, Usage};
 use crate::lab::measure::sample::median;
@@ -172,13 +174,8 @@ impl AgedRow {
 
     /// The strategies in use, each once.
     pub(crate) fn strategies(&self) -> String {
-        let mut names: Vec<&str> = Vec::new();
-        for aged in self.rounds.iter().flat_map(|round| [&round.old, &round.young]) {
-            if !names.contains(&&*aged.usage.strategy) {
-                names.push(&aged.usage.strategy);
-            }
-        }
-        names.join("+")
+        let logs = self.rounds.iter().flat_map(|round| [&round.old, &round.young]);
+        Vec::from_iter(BTreeSet::from_iter(logs.map(|aged| &*aged.usage.strategy))).join("+")
     }
 }
 

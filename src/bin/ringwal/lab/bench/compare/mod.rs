@@ -17,10 +17,10 @@ use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::Axis;
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts};
+use crate::lab::measure::rough;
 use crate::lab::measure::sample::Figure;
 use crate::lab::report::quantity::{count, micros};
 use crate::lab::report::result_file::ResultFile;
-use crate::lab::report::rough;
 use crate::lab::report::rows::{printable, write_rows};
 use crate::output::exit::Failure;
 use crate::output::stdio::print;
@@ -159,10 +159,10 @@ impl Comparison {
         warnings.extend(first.unmatched(second));
         warnings.extend(second.unmatched(first));
         let tails = self.figures.iter().filter(|it| it.0.1 == P99).flat_map(|it| &it.1);
-        let note =
-            tails.flat_map(|it| it.samples).min().and_then(|it| rough::note(Figure::P99, it));
-        warnings.extend(note.map(|note| format!("~ rough: {note}")));
-        if [first, second].iter().any(|run| run.has("recoveries") || run.has("ages")) {
+        let fewest = tails.flat_map(|it| it.samples).min().unwrap_or(u64::MAX);
+        warnings.extend(rough::note(Figure::P99, fewest).map(|note| format!("~ rough: {note}")));
+        let has = |list| self.runs.iter().any(|run| run.entries(list).len() > 0);
+        if has("recoveries") || has("ages") {
             warnings.push("left out: the results of --mode recovery and --mode age".to_owned());
         }
         warnings

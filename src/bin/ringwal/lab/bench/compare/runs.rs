@@ -115,12 +115,7 @@ impl Run {
         (!names.is_empty()).then(|| format!("left out, only in {}: {names}", self.name))
     }
 
-    /// Whether a list of results has entries.
-    pub(crate) fn has(&self, list: &str) -> bool {
-        self.entries(list).len() > 0
-    }
-
-    fn entries(&self, list: &str) -> std::slice::Iter<'_, Value> {
+    pub(crate) fn entries(&self, list: &str) -> std::slice::Iter<'_, Value> {
         self.json[list].as_array().map_or(&[][..], Vec::as_slice).iter()
     }
 

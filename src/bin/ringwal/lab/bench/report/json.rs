@@ -12,7 +12,7 @@ use crate::lab::bench::report::results::{
     Results, WalRound, wal_design,
 };
 use crate::lab::measure::case::Mode;
-use crate::lab::measure::sample::{Counts, Figure, Sample, Tick};
+use crate::lab::measure::sample::{Counts, Figure, QUANTILES, Sample, Tick};
 use crate::lab::process::command_line;
 
 pub(crate) fn to_json(args: &BenchArgs, environment: &Environment<'_>, results: &Results) -> Value {
@@ -194,8 +194,8 @@ fn sample(sample: &Sample) -> Map<String, Value> {
     object.insert("samples".to_owned(), json!(sample.latencies.count()));
     object.insert("elapsed_seconds".to_owned(), json!(sample.spent.elapsed.as_secs_f64()));
     object.insert("device_flushes".to_owned(), json!(sample.spent.flushes));
-    let distribution = sample.latencies.distribution().into_iter();
-    let distribution = distribution.map(|(quantile, micros)| json!([quantile, rounded(micros)]));
+    let distribution = QUANTILES.into_iter().zip(sample.latencies.distribution());
+    let distribution = distribution.filter_map(|(at, micros)| Some(json!([at, rounded(micros?)])));
     object.insert("distribution_micros".to_owned(), distribution.collect());
     object.insert("timeline".to_owned(), sample.timeline.iter().map(tick).collect());
     object

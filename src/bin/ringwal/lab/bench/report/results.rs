@@ -3,6 +3,8 @@
 //! Ratios are computed within a round, from interleaved measurements, and the median is taken
 //! afterwards. Drift during the run then affects both sides equally.
 
+use std::collections::BTreeSet;
+
 use ringwal::{Backend, Metrics};
 
 use crate::lab::bench::aged::AgedResult;
@@ -13,16 +15,16 @@ use crate::lab::measure::case::{Case, Mode};
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
+use crate::lab::measure::rough;
 use crate::lab::measure::sample::{Figure, Sample, median};
-use crate::lab::report::rough;
 
 /// The warning for a case that wrote more than was prepared.
 pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew during the \
     measurement.";
 /// The warning for a case that could not keep up with its arrivals.
-pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived. Either the disk \
-    stalled, or the rate is too high and the latency grows with --secs. If that happens in every \
-    run, lower --rate or raise --window.";
+pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived. Either the \
+    disk stalled, or the rate is too high and the latency grows with --secs. If that happens in \
+    every run, lower --rate or raise --window.";
 /// The warning for a throughput that the device's flush count cannot explain.
 pub(crate) const UNEXPLAINED: &str = "the device wrote out its cache too rarely for what was \
     acknowledged. The storage may be ignoring syncs.";
@@ -196,15 +198,10 @@ impl CaseResult {
         })
     }
 
-    /// The strategies in use, in the order of the rounds, each once.
+    /// The strategies in use, each once.
     pub(crate) fn strategies(&self) -> String {
-        let mut names: Vec<&str> = Vec::new();
-        for name in self.rounds.iter().map(|round| round.backend.strategy.name()) {
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        names.join("+")
+        let names = self.rounds.iter().map(|round| round.backend.strategy.name());
+        Vec::from_iter(BTreeSet::from_iter(names)).join("+")
     }
 }
 
@@ -239,14 +236,6 @@ impl BaselineResult {
 
     pub(crate) fn median(&self, figure: Figure) -> Option<f64> {
         median(self.rounds.iter().map(|(sample, _)| sample.figure(figure)))
-    }
-
-    /// A sequential pass has a few large pieces however long the run is, and so no tail.
-    pub(crate) fn cell(&self, figure: Figure, show: impl Fn(f64) -> String) -> String {
-        if !self.baseline.is_synced() && rough::is_rough(figure, 0) {
-            return "-".to_owned();
-        }
-        rough::cell(&self.samples(), figure, show)
     }
 
     pub(crate) fn is_unexplained(&self) -> bool {
@@ -286,6 +275,7 @@ impl Results {
     fn rough_notes(&self) -> impl Iterator<Item = String> {
         let mut samples = Vec::from_iter(self.cases.iter().flat_map(CaseResult::all_samples));
         samples.extend(self.ingests.iter().flat_map(|it| &it.rounds).map(|round| &round.log));
+        // A longer run gives the sequential baselines no more samples.
         let synced = self.baselines.iter().filter(|it| it.baseline.is_synced());
         samples.extend(synced.flat_map(BaselineResult::samples));
         let fewest = rough::fewest(&samples);
@@ -346,12 +336,11 @@ impl Results {
         sample: Sample,
         unexplained: Option<bool>,
     ) {
-        let at = self.baselines.iter().position(|result| result.baseline == baseline);
-        let at = at.unwrap_or_else(|| {
-            self.baselines.push(BaselineResult { baseline, rounds: Vec::new() });
-            self.baselines.len() - 1
-        });
-        self.baselines[at].rounds.push((sample, unexplained));
+        let round = (sample, unexplained);
+        match self.baselines.iter_mut().find(|result| result.baseline == baseline) {
+            Some(result) => result.rounds.push(round),
+            None => self.baselines.push(BaselineResult { baseline, rounds: vec![round] }),
+        }
     }
 }
 

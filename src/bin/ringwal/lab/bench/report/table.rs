@@ -16,9 +16,9 @@ use crate::lab::bench::report::results::{
     Results, wal_design,
 };
 use crate::lab::measure::machine::Device;
-use crate::lab::measure::sample::Figure;
+use crate::lab::measure::rough::{cell, fewest, mark};
+use crate::lab::measure::sample::{Figure, Sample};
 use crate::lab::process::command_line;
-use crate::lab::report::rough::{cell, fewest, mark};
 use crate::lab::report::rows::{number, range};
 use crate::util::text::count;
 
@@ -95,11 +95,10 @@ impl fmt::Display for WriteOuts<'_> {
     }
 }
 
-fn case_row(result: &CaseResult) -> Named {
+/// The columns of a load, and the figures of a log or of the baseline WAL under it.
+fn load_cells(result: &CaseResult, rounds: &[&Sample]) -> Named {
     let case = &result.case;
-    let median = |figure, digits| cell(&result.samples(), figure, |it| number(Some(it), digits));
-    let ratio = |of: Ratio| number(result.ratio(of), 3);
-    let ranged = |of: Ratio| range(result.rounds.iter().map(of));
+    let median = |figure, digits| cell(rounds, figure, |it| number(Some(it), digits));
     vec![
         ("mode", case.mode.to_string()),
         ("threads", case.threads.to_string()),
@@ -122,6 +121,14 @@ fn case_row(result: &CaseResult) -> Named {
         ("bytes", median(Figure::Bytes, 0)),
         ("padding", median(Figure::Padding, 2)),
         ("batch", median(Figure::BatchRecords, 1)),
+    ]
+}
+
+fn case_row(result: &CaseResult) -> Named {
+    let ratio = |of: Ratio| number(result.ratio(of), 3);
+    let ranged = |of: Ratio| range(result.rounds.iter().map(of));
+    let mut row = load_cells(result, &result.samples());
+    row.extend([
         ("x-floor", ratio(|round| round.to_baseline)),
         ("floor-range", ranged(|round| round.to_baseline)),
         ("x-ideal", ratio(|round| round.to_batch_bound)),
@@ -140,7 +147,8 @@ fn case_row(result: &CaseResult) -> Named {
         ("compared", result.compared().to_string()),
         ("explained", explained(result.rounds.iter().map(|round| round.unexplained))),
         ("rounds", result.rounds.len().to_string()),
-    ]
+    ]);
+    row
 }
 
 /// The ratio of the log's p99 to the baseline WAL's, which is rough if either is.
@@ -156,36 +164,17 @@ fn if_paced(result: &CaseResult, cell: String) -> String {
 
 /// The row of the baseline WAL for a case.
 fn wal_row(result: &CaseResult) -> Named {
-    let case = &result.case;
-    let median =
-        |figure, digits| cell(&result.wal_samples(), figure, |it| number(Some(it), digits));
     let rounds = || result.rounds.iter().filter_map(|round| round.wal.as_ref());
-    vec![
-        ("by-hand", wal_design(case.mode).to_owned()),
-        ("mode", case.mode.to_string()),
-        ("threads", case.threads.to_string()),
-        ("size", case.size.to_string()),
-        ("window", case.window.to_string()),
-        ("think", case.think.as_micros().to_string()),
-        ("rate", number(case.rate().map(f64::from), 0)),
-        ("segments", case.segments().to_owned()),
-        ("acked/s", median(Figure::PerSecond, 0)),
-        ("mean", if_paced(result, median(Figure::Mean, 0))),
-        ("p50", median(Figure::P50, 0)),
-        ("p99", median(Figure::P99, 0)),
-        ("p99.9", median(Figure::P999, 0)),
-        ("max", median(Figure::Max, 0)),
-        ("cpu-us", median(Figure::CpuMicros, 2)),
-        ("stolen", median(Figure::Stolen, 2)),
-        ("write-outs", median(Figure::Flushes, 4)),
-        ("batch", median(Figure::BatchRecords, 1)),
-        ("compared", rounds().map(|round| round.compared).sum::<u64>().to_string()),
-        ("explained", explained(rounds().map(|round| round.unexplained))),
-    ]
+    let mut row = load_cells(result, &result.wal_samples());
+    row.retain(|(name, _)| !["burst", "outgrown", "bytes", "padding"].contains(name));
+    row.insert(0, ("by-hand", wal_design(result.case.mode).to_owned()));
+    row.push(("compared", rounds().map(|round| round.compared).sum::<u64>().to_string()));
+    row.push(("explained", explained(rounds().map(|round| round.unexplained))));
+    row
 }
 
 fn baseline_row(result: &BaselineResult) -> Named {
-    let median = |figure, digits| result.cell(figure, |it| number(Some(it), digits));
+    let median = |figure, digits| cell(&result.samples(), figure, |it| number(Some(it), digits));
     vec![
         ("floor", result.baseline.name().to_owned()),
         ("at-once", result.baseline.outstanding().to_string()),

@@ -75,19 +75,17 @@ fn follow_slices(
     let mut all: Vec<Stats> = subjects.iter().map(stats).collect();
     let arrivals = |_| Some(Arrivals::new(Duration::from_secs(1) / case.rate()?, case.window, run));
     let mut arrivals: Vec<_> = subjects.iter().map(arrivals).collect();
-    while let Some(subject) = follower.next() {
+    // After the last slice, each subject that has arrivals gets one more turn for its backlog.
+    let mut backlogs = if case.rate().is_some() { 0..subjects.len() } else { 0..0 };
+    while let Some(subject) = follower.next().or_else(|| backlogs.next()) {
         let (content, offered, stats) = (&mut content, &mut offered, &mut all[subject]);
         let mut appender = Appender { follower: &follower, subject, case, content, offered, stats };
         let target = &subjects[subject].target;
         match &mut arrivals[subject] {
+            Some(arrivals) if slices.is_over() => appender.catch_up(setting, target, arrivals)?,
             Some(arrivals) => appender.submit_to(target, arrivals, |_| follower.is_on(subject))?,
             None => appender.append_to(target)?,
         }
-    }
-    for (subject, arrivals) in arrivals.iter_mut().flatten().enumerate() {
-        let (content, offered, stats) = (&mut content, &mut offered, &mut all[subject]);
-        let mut appender = Appender { follower: &follower, subject, case, content, offered, stats };
-        appender.catch_up(setting, &subjects[subject].target, arrivals)?;
     }
     Ok(all)
 }
@@ -114,11 +112,10 @@ struct Stats {
 
 impl Stats {
     fn note(&mut self, seqs: RangeInclusive<u64>, since: Option<Instant>, is_measured: bool) {
-        let before = self.acked.records();
-        self.acked.extend(seqs);
         if is_measured {
-            self.measured += self.acked.records() - before;
+            self.measured += seqs.end() + 1 - seqs.start();
         }
+        self.acked.extend(seqs);
         if let Some(since) = since {
             self.times.note(since.elapsed());
         }

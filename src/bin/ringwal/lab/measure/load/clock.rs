@@ -105,7 +105,7 @@ impl<'a> Clock<'a> {
     ) -> Result<Sample, Failure> {
         if self.switch_to(subject)? {
             let (since, batches) = (Instant::now(), (self.counts)(subject).batches);
-            self.wait(settle, || self.is_full(subject))?;
+            self.poll_every(self.setting.duration / TICKS, settle, || self.is_full(subject))?;
             let has_settled = || (self.counts)(subject).batches >= batches + SETTLE_BATCHES;
             let left = self.setting.warm_up().duration.saturating_sub(since.elapsed());
             self.poll(left, has_settled)?;
@@ -186,12 +186,7 @@ impl<'a> Clock<'a> {
         self.poll(Duration::MAX, || self.slices.is_answered())
     }
 
-    /// Waits up to `time` for `is_done`, checking once per tick.
-    fn wait(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
-        self.poll_every(self.setting.duration / TICKS, time, is_done)
-    }
-
-    /// Like `wait`, but checks every [`POLL`].
+    /// Waits up to `time` for `is_done`, checking every [`POLL`].
     fn poll(&self, time: Duration, is_done: impl Fn() -> bool) -> Result<(), Failure> {
         self.poll_every(POLL, time, is_done)
     }

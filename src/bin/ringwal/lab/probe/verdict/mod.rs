@@ -14,11 +14,11 @@ use crate::lab::probe::findings::Findings;
 
 pub(crate) use requirement::Requirement;
 pub(crate) use settings::{KEEP_DEFAULTS, Setting};
-pub(crate) use uses::{Grade, Judged};
+pub(crate) use uses::{Grade, Judged, Use};
 
 #[derive(Clone, Debug)]
 pub(crate) struct Verdict {
-    /// One sentence.
+    /// The headline.
     pub(crate) summary: String,
     pub(crate) uses: Vec<Judged>,
     pub(crate) settings: Vec<Setting>,
@@ -26,13 +26,17 @@ pub(crate) struct Verdict {
     pub(crate) warnings: Vec<String>,
 }
 
+/// The findings about a disk, and their verdict.
+pub(crate) struct Report {
+    pub(crate) findings: Findings,
+    pub(crate) verdict: Verdict,
+}
+
 pub(crate) fn judge(findings: &Findings) -> Verdict {
     let not_durable = warnings::not_durable(findings);
     let uses = uses::judge(findings, not_durable.is_some());
     let summary = match &not_durable {
-        Some(why) => {
-            format!("This disk may lose writes: {}.", why.brief)
-        }
+        Some(why) => format!("This disk may lose writes: {}.", why.brief),
         None => summary(&uses),
     };
     let mut warnings = Vec::from_iter(not_durable.map(|why| why.full));
@@ -50,7 +54,9 @@ fn summary(uses: &[Judged]) -> String {
     let parts = [Grade::Good, Grade::Usable, Grade::TooSlow]
         .map(|grade| named(grade).map(|names| format!("{grade} for {names}")));
     let parts: Vec<String> = parts.into_iter().flatten().collect();
-    format!("This disk is {}.", parts.join(", "))
+    let etcd =
+        if uses.iter().any(|it| it.fails_etcd) { " It fails etcd's requirement." } else { "" };
+    format!("This disk is {}.{etcd}", parts.join(", "))
 }
 
 /// `a`, `a and b`, or `a, b and c`.

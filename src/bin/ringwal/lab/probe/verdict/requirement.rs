@@ -3,11 +3,11 @@
 use std::fmt;
 
 use crate::lab::probe::verdict::Verdict;
-use crate::lab::probe::verdict::uses::{self, Grade};
+use crate::lab::probe::verdict::uses::{Grade, Use};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Requirement {
-    name: &'static str,
+    pub(crate) name: &'static str,
     grade: Grade,
 }
 
@@ -17,10 +17,7 @@ impl Requirement {
         let Some((name, grade)) = text.split_once('=') else {
             return Err("give a use and a grade, such as raft=good".to_owned());
         };
-        let names = uses::names();
-        let Some(name) = names.into_iter().find(|it| *it == name) else {
-            return Err(format!("the use must be one of: {}", names.join(", ")));
-        };
+        let name = Use::parse(name)?.name;
         let grade = match grade {
             "good" => Grade::Good,
             "usable" => Grade::Usable,
@@ -32,7 +29,7 @@ impl Requirement {
     /// Why the verdict misses this requirement, if it does.
     pub(crate) fn missed_by(&self, verdict: &Verdict) -> Option<String> {
         let judged = verdict.uses.iter().find(|it| it.name == self.name);
-        let judged = judged.expect("a probe measures every use");
+        let judged = judged.expect("a probe measures every required use");
         match judged.grade {
             Grade::NotDurable => Some("this disk may lose writes".to_owned()),
             grade if grade <= self.grade => None,

@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
+use crate::lab::measure::sample::QUANTILES;
 use crate::lab::probe::findings::{DurableWrites, Files, Io, Job, LogLoad, Method, Times};
 use crate::lab::probe::logs::LOADS;
 use crate::lab::probe::raft;
@@ -19,7 +20,8 @@ fn fact(text: &str) -> Fact {
 
 /// Latencies with the given median, in microseconds.
 fn times(p50: f64) -> Times {
-    Times { count: 1000, mean: p50 * 1.1, p50, p99: p50 * 3.0, max: p50 * 8.0 }
+    let distribution = QUANTILES.map(|at| Some(p50 * (0.5 + at)));
+    Times { count: 1000, mean: p50 * 1.1, p50, p99: p50 * 3.0, max: p50 * 8.0, distribution }
 }
 
 fn mounted(filesystem: &str, options: &[&str]) -> Result<Mount, String> {
@@ -114,6 +116,10 @@ pub(crate) fn disk_of(micros: f64) -> Findings {
     }
 }
 
+pub(crate) fn report(findings: Findings) -> Report {
+    Report { verdict: judge(&findings), findings }
+}
+
 fn grades(findings: &Findings) -> Vec<Grade> {
     judge(findings).uses.iter().map(|it| it.grade).collect()
 }
@@ -136,8 +142,38 @@ fn a_good_drive_is_good_for_everything_and_raises_no_doubt() {
         "This disk is good for a Raft log, an OLTP log and an event store."
     );
     assert_eq!(verdict.warnings, [""; 0]);
-    assert!(verdict.uses[0].reason.contains("p99 1.3 ms (limit 10 ms)"), "{verdict:?}");
+    assert!(verdict.uses[0].reason.starts_with("p99 1.3 ms ("), "{verdict:?}");
     assert!(verdict.uses.iter().all(|it| !it.source.is_empty()));
+}
+
+#[test]
+fn every_grade_comes_with_both_limits_of_each_figure() {
+    for micros in [400.0, 10_000.0, 600_000.0] {
+        let limits = [
+            "(good up to 10 ms, usable up to 100 ms), max ",
+            "(good up to 5 ms, usable up to 15 ms)",
+            "(good up to 100 ms, usable up to 1 s)",
+        ];
+        let uses = judge(&disk_of(micros)).uses;
+        assert!(uses[0].reason.contains(limits[2]), "{uses:?}");
+        for (judged, limits) in uses.iter().zip(limits) {
+            assert!(judged.reason.contains(limits), "{judged:?}");
+        }
+    }
+}
+
+#[test]
+fn only_the_p99_of_the_syncs_decides_whether_a_disk_fails_the_requirement_of_etcd() {
+    for (p99, max, fails) in [(9e3, 9e3, false), (9e3, 2e6, false), (44e3, 50e3, true)] {
+        let mut found = disk_of(400.0);
+        found.writes[0].times.max = max;
+        found.writes.last_mut().unwrap().sync = Some(Times { p99, ..times(400.0) });
+        found.logs[3].times.p99 = 2e6;
+        let verdict = judge(&found);
+        for text in [&verdict.summary, &verdict.uses[0].reason] {
+            assert_eq!(text.contains("fails etcd's requirement"), fails, "{text}");
+        }
+    }
 }
 
 #[test]
@@ -214,9 +250,10 @@ fn a_slow_platter_is_too_slow_for_raft_and_still_holds_events() {
     let verdict = judge(&slower);
     assert_eq!(
         verdict.summary,
-        "This disk is usable for an event store, too slow for a Raft log and an OLTP log."
+        "This disk is usable for an event store, too slow for a Raft log and an OLTP log. It \
+         fails etcd's requirement."
     );
-    assert!(verdict.uses[0].reason.contains("198 ms (limit 100 ms)"), "{verdict:?}");
+    assert!(verdict.uses[0].reason.contains("p99 198 ms ("), "{verdict:?}");
     assert_eq!(verdict.warnings.len(), 1, "queueing is not a stall: {verdict:?}");
 }
 

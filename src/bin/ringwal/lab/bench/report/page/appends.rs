@@ -8,9 +8,9 @@ use crate::lab::html::colors::ChartColor;
 use crate::lab::html::lines::{Axis, Curve, Lines};
 use crate::lab::html::scale::Scale;
 use crate::lab::html::{Chart, Content, Section, Table};
+use crate::lab::measure::rough::{cell, fewest, mark, tail_curve};
 use crate::lab::measure::sample::{Figure, QUANTILES, Sample, median};
 use crate::lab::report::quantity::{Count, Micros, count, micros};
-use crate::lab::report::rough::{cell, fewest, mark};
 
 /// Builds the sections, each with one chart per load.
 pub(crate) fn sections(results: &Results, loads: &[Load<'_>]) -> Vec<Section> {
@@ -95,22 +95,14 @@ fn rate_finding(results: &Results) -> String {
         if least < most { format!("{least:.2} to {most:.2}") } else { format!("{most:.2}") }
     });
     let floor = range(|case| case.ratio(|round| round.to_baseline));
-    match (wal, floor) {
-        (Some(wal), Some((_, times))) => format!(
-            "Throughput is {wal} times that of the baseline WAL, and up to {times:.2} times that \
-             of one sync per record"
-        ),
-        (Some(wal), None) => {
-            format!("Throughput is {wal} times that of the baseline WAL")
-        }
-        (None, Some((_, times))) => {
-            format!("Throughput is up to {times:.2} times that of one sync per record")
-        }
-        (None, None) => {
-            let rates = results.cases.iter().filter_map(|case| case.median(Figure::PerSecond));
-            format!("Throughput reaches {} appends/s", Count(rates.fold(0.0, f64::max)))
-        }
+    let wal = wal.map(|times| format!("{times} times that of the baseline WAL"));
+    let floor = floor.map(|(_, most)| format!("up to {most:.2} times that of one sync per record"));
+    let ratios = Vec::from_iter(wal.into_iter().chain(floor));
+    if ratios.is_empty() {
+        let rates = results.cases.iter().filter_map(|case| case.median(Figure::PerSecond));
+        return format!("Throughput reaches {} appends/s", Count(rates.fold(0.0, f64::max)));
     }
+    format!("Throughput is {}", ratios.join(", and "))
 }
 
 fn rates(results: &Results, load: &Load<'_>) -> Option<Chart> {
@@ -214,7 +206,7 @@ fn at_both_ends(load: &Load<'_>, fact: impl Fn(&CaseResult) -> String) -> String
 fn tail_finding(load: &Load<'_>) -> String {
     let case = load.largest();
     let mut slowest = cell(&case.samples(), Figure::P999, micros);
-    if !case.wal_samples().is_empty() {
+    if case.wal_median(Figure::P999).is_some() {
         slowest += &format!(" (baseline WAL: {})", cell(&case.wal_samples(), Figure::P999, micros));
     }
     format!("With {}, p99.9 latency is {slowest}", describe_appenders(&case.case))
@@ -225,7 +217,7 @@ fn tails(results: &Results, load: &Load<'_>) -> Chart {
     let case = load.largest();
     let curve = |name, color, rounds: Vec<&Sample>| {
         let micros = |at| median(rounds.iter().map(|it| it.latencies.micros_at(at)));
-        Curve::of_tail(name, color, fewest(&rounds), QUANTILES.map(micros))
+        tail_curve(name, color, fewest(&rounds), QUANTILES.map(micros))
     };
     let raw = results.baseline(pwrite(&case.case)).map(|it| it.samples());
     let curves = vec![
@@ -361,8 +353,7 @@ fn table(results: &Results) -> Table {
         let name = format!("raw: {}", raw.baseline.name());
         let head = [name, at_once, raw.baseline.size().to_string()];
         let flags = ["-".to_owned(), explained(raw.rounds.iter().map(|round| round.1))];
-        let figures = FIGURES.map(|(_, figure, show)| raw.cell(figure, show));
-        rows.push([&head[..], &figures, &flags].concat());
+        rows.push(row(head, raw.samples(), flags));
     }
     let heading =
         ["", "appenders", "record bytes"].into_iter().chain(FIGURES.map(|(name, ..)| name));

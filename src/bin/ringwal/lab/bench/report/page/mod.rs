@@ -11,9 +11,9 @@ use crate::lab::bench::report::results::{CaseResult, Environment, Results};
 use crate::lab::bench::report::table::{WriteOuts, p99_to_wal};
 use crate::lab::html::{Page, Section, run_facts, with_options};
 use crate::lab::measure::machine::facts::Facts;
+use crate::lab::measure::rough::cell;
 use crate::lab::measure::sample::Figure;
 use crate::lab::report::quantity::{Bytes, Count, micros};
-use crate::lab::report::rough::cell;
 
 use loads::{describe_appenders, loads};
 

@@ -49,12 +49,33 @@ fn uneven_rounds() -> Results {
 fn tail_latencies_are_medians_over_rounds_as_in_the_table() {
     let results = uneven_rounds();
     let tails = &appends::sections(&results, &loads(&results.cases))[2];
-    assert!(tails.finding.ends_with("p99.9 latency is 86 ms"), "{}", tails.finding);
+    assert!(tails.finding.ends_with("p99.9 latency is ~86 ms"), "{}", tails.finding);
     let Content::Charts(charts) = &tails.content[0] else { panic!("no charts") };
     let Chart::Lines(lines) = &charts[0].1 else { panic!("no curves") };
     let p50 = results.cases[0].median(Figure::P50).unwrap();
     let points = &lines.curves.last().unwrap().points;
     assert!(points.contains(&(0.5, p50)) && points.contains(&(0.9, p50)), "{points:?}");
+}
+
+#[test]
+fn the_round_with_the_fewest_samples_decides_which_percentiles_are_marked_and_drawn() {
+    for (fewest, p99, p999, drawn) in
+        [(999, true, true, 0.99), (1_000, false, true, 0.99), (10_000, false, false, 0.999)]
+    {
+        let mut results = uneven_rounds();
+        for (round, samples) in results.cases[0].rounds.iter_mut().zip([20_000, fewest, 20_000]) {
+            (1..samples).for_each(|_| round.sample.latencies.record(Duration::from_millis(1)));
+        }
+        let sections = appends::sections(&results, &loads(&results.cases));
+        assert_eq!([1, 2].map(|at| sections[at].finding.contains('~')), [p99, p999], "{fewest}");
+        let Some(Content::Table(table)) = sections[0].content.last() else { panic!("no table") };
+        let marks = Vec::from_iter(table.rows[0][4..8].iter().map(|cell| cell.starts_with('~')));
+        assert_eq!(marks, [false, p99, p999, false], "{fewest}");
+        let Content::Charts(charts) = &sections[2].content[0] else { panic!("no charts") };
+        let Chart::Lines(lines) = &charts[0].1 else { panic!("no curves") };
+        let curve = lines.curves.last().unwrap();
+        assert_eq!((curve.name == "~log", curve.points.last().unwrap().0), (p99, drawn));
+    }
 }
 
 #[test]
@@ -120,7 +141,7 @@ fn one_number_of_appenders_gives_no_chart_of_one_point() {
 fn the_headline_is_a_latency_only_if_every_load_is_paced() {
     let mut results = uneven_rounds();
     results.cases[0].case.think = Duration::from_micros(300);
-    assert!(title(&results, true).starts_with("86 ms p99 latency"), "{}", title(&results, true));
+    assert!(title(&results, true).starts_with("~86 ms p99 latency"), "{}", title(&results, true));
     results.cases.append(&mut uneven_rounds().cases);
     assert!(!title(&results, true).contains("latency"), "{}", title(&results, true));
 }

@@ -1,6 +1,8 @@
 //! Marks a percentile as rough if fewer than ten samples lie beyond it.
 
-use crate::lab::measure::sample::{Figure, Sample, median};
+use crate::lab::html::colors::ChartColor;
+use crate::lab::html::lines::Curve;
+use crate::lab::measure::sample::{Distribution, Figure, QUANTILES, Sample, median};
 use crate::lab::report::quantity::Count;
 
 /// The percentiles that can be rough, with their names and the samples that they need.
@@ -37,6 +39,14 @@ pub(crate) fn cell(rounds: &[&Sample], figure: Figure, show: impl Fn(f64) -> Str
         Some(value) => format!("{}{}", mark(figure, fewest(rounds)), show(value)),
         None => "-".to_owned(),
     }
+}
+
+/// A distribution up to its p99, which may be rough, and beyond it while ten samples remain.
+pub(crate) fn tail_curve(name: &str, color: ChartColor, samples: u64, of: Distribution) -> Curve {
+    let points = QUANTILES.into_iter().zip(of).filter_map(|(at, micros)| Some((at, micros?)));
+    let is_drawn = |at: f64| at <= 0.99 || samples as f64 >= (10.0 / (1.0 - at)).round();
+    let name = format!("{}{name}", mark(Figure::P99, samples));
+    Curve { name, color, points: points.filter(|point| is_drawn(point.0)).collect(), dots: false }
 }
 
 #[cfg(test)]
