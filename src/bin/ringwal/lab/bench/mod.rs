@@ -92,7 +92,8 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
     let steal = steal.since();
     drop(background);
     scratch.keep_evidence(&measured);
-    measured?;
+    let is_partial = matches!(measured, Err(Failure::Stopped(_))) && bench.results.keep_finished();
+    let stopped = if is_partial { measured } else { Ok(measured?) };
     let backend = bench.backend()?;
     let Bench { results, not_direct, .. } = bench;
     let environment = Environment {
@@ -113,6 +114,6 @@ pub(crate) fn run(args: &BenchArgs) -> Result<ExitCode, Failure> {
             file.replace(&page.html()?)?;
         }
     }
-    printed?;
+    stopped.and(printed)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -2,8 +2,8 @@
 
 use crate::lab::html::canvas::{Canvas, Drawn, FONT_SIZE, Side, draw, width_of};
 use crate::lab::html::colors::ChartColor;
-use crate::lab::html::scale::Scale;
-use crate::lab::report::quantity::count;
+use crate::lab::html::scale::{Scale, nines_of};
+use crate::lab::report::quantity::{count, micros};
 use crate::output::exit::Failure;
 
 #[derive(Clone, Debug)]
@@ -53,8 +53,18 @@ impl Lines {
         Lines { x, y: Axis::new(title, scale, show), curves, marks: None }
     }
 
+    /// A chart of latency by percentile, whose curves have quantiles as their x values.
+    pub(crate) fn of_tails(title: &str, curves: Vec<Curve>) -> Lines {
+        let last = curves.iter().flat_map(|it| &it.points).map(|it| it.0).fold(0.99, f64::max);
+        let show = |quantile: f64| format!("{} %", (quantile * 1e6).round() / 1e4);
+        let x = Axis::new(title, Scale::Tail { nines: nines_of(last) }, show);
+        Lines::new(x, curves, "latency", micros)
+    }
+
     /// Draws the chart with `size` in pixels. `label` is its text for screen readers.
     pub(crate) fn draw(&self, size: (f64, f64), label: &str) -> Result<String, Failure> {
+        // The names of many curves need more height.
+        let size = (size.0, size.1.max(self.curves.len() as f64 * NAMES_APART + 6.0 * FONT_SIZE));
         draw(size, label, |canvas| {
             let plot = self.plot(size);
             self.draw_y_axis(canvas, &plot)?;

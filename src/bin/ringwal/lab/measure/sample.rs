@@ -46,9 +46,8 @@ impl Latencies {
         Duration::from_nanos(late.fold(0, u64::saturating_add))
     }
 
-    /// The distribution: for each of [`QUANTILES`], the time in microseconds.
-    pub(crate) fn distribution(&self) -> Vec<(f64, f64)> {
-        QUANTILES.iter().filter_map(|&at| Some((at, self.micros_at(at)?))).collect()
+    pub(crate) fn distribution(&self) -> Distribution {
+        QUANTILES.map(|at| self.micros_at(at))
     }
 
     pub(crate) fn add(&mut self, other: &Latencies) {
@@ -60,9 +59,18 @@ impl Latencies {
     }
 }
 
+/// One in this many records of a window is timed, because reading the clock twice takes about as
+/// long as an append. Every full window has such a record, or a stall could go unseen.
+pub(crate) fn timed_every(window: usize) -> u64 {
+    window.min(16) as u64
+}
+
 /// The quantiles of a reported distribution. Most steps roughly halve the remaining tail.
 pub(crate) const QUANTILES: [f64; 14] =
     [0.0, 0.1, 0.25, 0.5, 0.75, 0.9, 0.95, 0.98, 0.99, 0.995, 0.998, 0.999, 0.9999, 1.0];
+
+/// The time in microseconds at each of [`QUANTILES`].
+pub(crate) type Distribution = [Option<f64>; QUANTILES.len()];
 
 /// The write counters of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -289,8 +297,7 @@ pub(crate) mod tests {
         assert!((beyond(0) - 12.001).abs() < 0.03, "{}", beyond(0));
         assert_eq!((beyond(6_000), latencies.count()), (0.0, 4));
         let distribution = latencies.distribution();
-        assert_eq!(distribution.len(), QUANTILES.len());
-        assert!(distribution.is_sorted_by(|one, next| one.1 <= next.1), "{distribution:?}");
+        assert!(distribution[0].is_some() && distribution.is_sorted(), "{distribution:?}");
     }
 
     #[test]

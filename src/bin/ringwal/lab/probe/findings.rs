@@ -7,7 +7,8 @@ use ringwal::Backend;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
-use crate::lab::measure::sample::{Figure, Latencies, Sample};
+use crate::lab::measure::rough::{is_rough, mark};
+use crate::lab::measure::sample::{Distribution, Figure, Latencies, Sample};
 use crate::lab::report::quantity::appenders;
 use crate::util::mount::Mount;
 
@@ -85,14 +86,17 @@ pub(crate) struct Times {
     pub(crate) p50: f64,
     pub(crate) p99: f64,
     pub(crate) max: f64,
+    pub(crate) distribution: Distribution,
 }
 
-/// With fewer samples, a p99 rests on fewer than ten of them.
-pub(crate) const SAMPLES_MIN: u64 = 1000;
-
 impl Times {
+    /// The p99 as `show` formats it, with a mark if it is rough.
+    pub(crate) fn p99_cell(&self, show: fn(f64) -> String) -> String {
+        format!("{}{}", mark(Figure::P99, self.count), show(self.p99))
+    }
+
     pub(crate) fn has_few_samples(&self) -> bool {
-        self.count < SAMPLES_MIN
+        is_rough(Figure::P99, self.count)
     }
 
     /// Returns `None` for an empty histogram.
@@ -103,6 +107,7 @@ impl Times {
             p50: latencies.micros_at(0.5)?,
             p99: latencies.micros_at(0.99)?,
             max: latencies.micros_at(1.0)?,
+            distribution: latencies.distribution(),
         })
     }
 }

@@ -4,24 +4,21 @@ use std::fmt;
 
 use crate::lab::measure::machine::facts;
 use crate::lab::measure::machine::facts::{Facts, known};
-use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, SAMPLES_MIN, Times};
+use crate::lab::measure::rough;
+use crate::lab::measure::sample::Figure;
+use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
-use crate::lab::probe::verdict::{KEEP_DEFAULTS, Verdict};
+use crate::lab::probe::verdict::{KEEP_DEFAULTS, Report};
 use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
 use crate::lab::report::rows::{printable, write_rows};
-
-/// The report. The verdict comes last, so that it stays on screen.
-pub(crate) struct Text<'a> {
-    pub(crate) findings: &'a Findings,
-    pub(crate) verdict: &'a Verdict,
-}
 
 const COLUMNS: usize = 100;
 const LABEL: usize = 12;
 
-impl fmt::Display for Text<'_> {
+/// The verdict comes last, so that it stays on screen.
+impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Text { findings, verdict } = self;
+        let Report { findings, verdict } = self;
         writeln!(f, "{} on {}\n", printable(&findings.dir), Date(findings.at))?;
         for (label, fact) in facts(findings) {
             write_wrapped(f, label, &fact)?;
@@ -43,7 +40,7 @@ impl fmt::Display for Text<'_> {
             write_wrapped(f, &label, &note)?;
         }
 
-        writeln!(f, "\n{}\n", verdict.summary)?;
+        writeln!(f, "\n{}\n", verdict.summary.replace(". ", ".\n"))?;
         for judged in &verdict.uses {
             let grade = judged.grade.to_string();
             write_wrapped(f, &grade, &format!("for {}: {}", judged.what, judged.reason))?;
@@ -100,13 +97,7 @@ fn percent(share: f64) -> String {
     }
 }
 
-const FEW_SAMPLES: &str = "~";
 const MERGED: &str = "*";
-
-fn p99_cell(times: &Times, time: fn(f64) -> String) -> String {
-    let mark = if times.has_few_samples() { FEW_SAMPLES } else { "" };
-    format!("{mark}{}", time(times.p99))
-}
 
 pub(crate) fn rate_cell(row: &DurableWrites) -> String {
     let mark = if row.is_merged() { MERGED } else { "" };
@@ -121,7 +112,7 @@ pub(crate) fn write_notes(findings: &Findings) -> Vec<(String, String)> {
             "The preallocated row is the fio job for etcd. Its fdatasync alone has p50 {}, p99 {} \
              and max {}.",
             Micros(sync.p50),
-            p99_cell(&sync, micros),
+            sync.p99_cell(micros),
             Micros(sync.max)
         );
         notes.push(("Raft".to_owned(), note));
@@ -146,13 +137,8 @@ pub(crate) fn write_notes(findings: &Findings) -> Vec<(String, String)> {
 pub(crate) fn few_samples_note<'a>(
     rows: impl Iterator<Item = &'a Times>,
 ) -> Option<(String, String)> {
-    let fewest = rows.filter(|it| it.has_few_samples()).map(|it| it.count).min()?;
-    let note = format!(
-        "A marked p99 rests on fewer than {} samples; the smallest count is {fewest}. Raise \
-         --secs.",
-        Count(SAMPLES_MIN as f64)
-    );
-    Some((format!("{FEW_SAMPLES} rough"), note))
+    let note = rough::note(Figure::P99, rows.map(|it| it.count).min()?)?;
+    Some(("~ rough".to_owned(), note))
 }
 
 /// The cells of a write, with latencies as `time` formats them.
@@ -164,7 +150,7 @@ pub(crate) fn write_cells(row: &DurableWrites, time: fn(f64) -> String) -> Vec<S
         row.job.method.name().to_owned(),
         row.job.depth.to_string(),
         time(times.p50),
-        p99_cell(times, time),
+        times.p99_cell(time),
         time(times.max),
         rate_cell(row),
         percent(row.late_share),
@@ -178,7 +164,7 @@ pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
         row.describe_appenders(),
         Count(row.per_second).to_string(),
         time(times.p50),
-        p99_cell(times, time),
+        times.p99_cell(time),
         time(times.max),
         percent(row.late_share),
         format!("{:.1}", row.records_per_batch),
@@ -187,7 +173,7 @@ pub(crate) fn log_cells(row: &LogLoad, time: fn(f64) -> String) -> Vec<String> {
 }
 
 /// Writes a label, followed by word-wrapped text.
-fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Result {
+pub(crate) fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Result {
     let indent = text.len() - text.trim_start().len();
     let mut line = format!("{label:<LABEL$} {}", " ".repeat(indent));
     let start = line.chars().count();
@@ -211,6 +197,7 @@ fn write_wrapped(f: &mut fmt::Formatter<'_>, label: &str, text: &str) -> fmt::Re
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::lab::probe::verdict::tests::report;
 
     struct Wrapped<'a>(&'a str, &'a str);
 
@@ -235,9 +222,7 @@ mod tests {
 
     #[test]
     fn merged_writes_and_few_samples_are_marked_and_explained() {
-        let text = |findings: &Findings| {
-            Text { findings, verdict: &crate::lab::probe::verdict::judge(findings) }.to_string()
-        };
+        let text = |findings: &Findings| report(findings.clone()).to_string();
         let mut findings = crate::lab::probe::verdict::tests::disk_of(400.0);
         assert!(!text(&findings).contains(['~', '*']));
         findings.writes[1].merged_share = Some(0.5);
@@ -260,8 +245,7 @@ mod tests {
         let mut findings = crate::lab::probe::verdict::tests::disk_of(400.0);
         findings.dir = "a\u{1b}[2J".to_owned();
         findings.mount.as_mut().unwrap().point = "/b\u{1b}[2J".into();
-        let verdict = crate::lab::probe::verdict::judge(&findings);
-        let text = Text { findings: &findings, verdict: &verdict }.to_string();
+        let text = report(findings).to_string();
         assert!(!text.contains('\u{1b}') && text.matches("[2J").count() == 2, "{text}");
     }
 }

@@ -3,6 +3,8 @@
 //! Ratios are computed within a round, from interleaved measurements, and the median is taken
 //! afterwards. Drift during the run then affects both sides equally.
 
+use std::collections::BTreeSet;
+
 use ringwal::{Backend, Metrics};
 
 use crate::lab::bench::aged::AgedResult;
@@ -13,17 +15,23 @@ use crate::lab::measure::case::{Case, Mode};
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;
+use crate::lab::measure::rough;
 use crate::lab::measure::sample::{Figure, Sample, median};
 
 /// The warning for a case that wrote more than was prepared.
 pub(crate) const OUTGROWN: &str = "a log wrote more than was prepared, and grew during the \
     measurement.";
 /// The warning for a case that could not keep up with its arrivals.
-pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived, so its latency \
-    grows with --secs. Lower --rate, or raise --window.";
+pub(crate) const OVERLOADED: &str = "a log acknowledged fewer records than arrived. Either the \
+    disk stalled, or the rate is too high and the latency grows with --secs. If that happens in \
+    every run, lower --rate or raise --window.";
 /// The warning for a throughput that the device's flush count cannot explain.
 pub(crate) const UNEXPLAINED: &str = "the device wrote out its cache too rarely for what was \
     acknowledged. The storage may be ignoring syncs.";
+
+/// The warning for a run that did not finish.
+pub(crate) const PARTIAL: &str = "a signal stopped the run. Cases can be missing, or have fewer \
+    rounds than were asked for.";
 
 /// The environment of a run.
 pub(crate) struct Environment<'a> {
@@ -136,9 +144,19 @@ pub(crate) struct Results {
     pub(crate) ages: Vec<AgedResult>,
     /// Baselines that were left out, and why.
     pub(crate) left_out: Vec<(&'static str, String)>,
+    /// Whether a signal stopped the run.
+    pub(crate) is_partial: bool,
 }
 
 impl CaseResult {
+    pub(crate) fn samples(&self) -> Vec<&Sample> {
+        self.rounds.iter().map(|round| &round.sample).collect()
+    }
+
+    pub(crate) fn wal_samples(&self) -> Vec<&Sample> {
+        self.rounds.iter().filter_map(|round| Some(&round.wal.as_ref()?.sample)).collect()
+    }
+
     pub(crate) fn median(&self, figure: Figure) -> Option<f64> {
         median(self.rounds.iter().map(|round| round.sample.figure(figure)))
     }
@@ -150,8 +168,7 @@ impl CaseResult {
 
     /// The median of a metric of the baseline WAL.
     pub(crate) fn wal_median(&self, figure: Figure) -> Option<f64> {
-        let of = |round: &CaseRound| round.wal.as_ref()?.sample.figure(figure);
-        median(self.rounds.iter().map(of))
+        median(self.wal_samples().iter().map(|sample| sample.figure(figure)))
     }
 
     pub(crate) fn compared(&self) -> u64 {
@@ -161,10 +178,13 @@ impl CaseResult {
     /// Whether the log, or one that it is compared with, fell behind the arrivals in any round.
     pub(crate) fn is_overloaded(&self) -> bool {
         let Some(rate) = self.case.rate() else { return false };
-        self.rounds.iter().any(|round| {
-            let wal = round.wal.iter().map(|wal| &wal.sample);
-            wal.chain(&round.on_std).chain([&round.sample]).any(|sample| sample.is_behind(rate))
-        })
+        self.all_samples().iter().any(|sample| sample.is_behind(rate))
+    }
+
+    /// The samples of the log and of those that it is compared with.
+    pub(crate) fn all_samples(&self) -> Vec<&Sample> {
+        let on_std = self.rounds.iter().filter_map(|round| round.on_std.as_ref()).collect();
+        [self.samples(), self.wal_samples(), on_std].concat()
     }
 
     pub(crate) fn is_outgrown(&self) -> bool {
@@ -178,15 +198,10 @@ impl CaseResult {
         })
     }
 
-    /// The strategies in use, in the order of the rounds, each once.
+    /// The strategies in use, each once.
     pub(crate) fn strategies(&self) -> String {
-        let mut names: Vec<&str> = Vec::new();
-        for name in self.rounds.iter().map(|round| round.backend.strategy.name()) {
-            if !names.contains(&name) {
-                names.push(name);
-            }
-        }
-        names.join("+")
+        let names = self.rounds.iter().map(|round| round.backend.strategy.name());
+        Vec::from_iter(BTreeSet::from_iter(names)).join("+")
     }
 }
 
@@ -215,6 +230,10 @@ impl CaseRound {
 }
 
 impl BaselineResult {
+    pub(crate) fn samples(&self) -> Vec<&Sample> {
+        self.rounds.iter().map(|(sample, _)| sample).collect()
+    }
+
     pub(crate) fn median(&self, figure: Figure) -> Option<f64> {
         median(self.rounds.iter().map(|(sample, _)| sample.figure(figure)))
     }
@@ -241,11 +260,33 @@ impl RecoveryResult {
 }
 
 impl Results {
+    /// Keeps the cases that had finished a round when a signal came. Returns whether there are any.
+    pub(crate) fn keep_finished(&mut self) -> bool {
+        self.is_partial = true;
+        self.cases.retain(|it| !it.rounds.is_empty());
+        self.ingests.retain(|it| !it.rounds.is_empty());
+        self.recoveries.retain(|it| !it.rounds.is_empty());
+        self.ages.iter_mut().for_each(|it| it.rows.retain(|row| !row.rounds.is_empty()));
+        self.ages.retain(|it| !it.rows.is_empty());
+        self.cases.len() + self.ingests.len() + self.recoveries.len() + self.ages.len() > 0
+    }
+
+    /// Explains the marks of rough percentiles.
+    fn rough_notes(&self) -> impl Iterator<Item = String> {
+        let mut samples = Vec::from_iter(self.cases.iter().flat_map(CaseResult::all_samples));
+        samples.extend(self.ingests.iter().flat_map(|it| &it.rounds).map(|round| &round.log));
+        // A longer run gives the sequential baselines no more samples.
+        let synced = self.baselines.iter().filter(|it| it.baseline.is_synced());
+        samples.extend(synced.flat_map(BaselineResult::samples));
+        let fewest = rough::fewest(&samples);
+        let notes = rough::TAILS.into_iter().filter_map(move |it| rough::note(it.0, fewest));
+        notes.map(|note| format!("~ rough: {note}"))
+    }
+
     /// The warnings about a run, one line each, for the terminal and the page.
     pub(crate) fn warnings(&self, environment: &Environment<'_>) -> Vec<String> {
-        let mut lines = Vec::from_iter(
-            environment.mount_warnings.iter().map(|why| format!("NOT DURABLE: {why}")),
-        );
+        let mut lines = Vec::from_iter(self.is_partial.then(|| format!("PARTIAL: {PARTIAL}")));
+        lines.extend(environment.mount_warnings.iter().map(|why| format!("NOT DURABLE: {why}")));
         lines.extend(environment.steal.warnings("benchmark"));
         let recoveries = self.recoveries.iter().flat_map(|result| &result.rounds);
         if let Some(reason) = recoveries.flat_map(|it| &it.not_direct).last() {
@@ -276,6 +317,7 @@ impl Results {
         {
             lines.push(format!("UNEXPLAINED: {UNEXPLAINED}"));
         }
+        lines.extend(self.rough_notes());
         lines
     }
 
@@ -294,12 +336,11 @@ impl Results {
         sample: Sample,
         unexplained: Option<bool>,
     ) {
-        let at = self.baselines.iter().position(|result| result.baseline == baseline);
-        let at = at.unwrap_or_else(|| {
-            self.baselines.push(BaselineResult { baseline, rounds: Vec::new() });
-            self.baselines.len() - 1
-        });
-        self.baselines[at].rounds.push((sample, unexplained));
+        let round = (sample, unexplained);
+        match self.baselines.iter_mut().find(|result| result.baseline == baseline) {
+            Some(result) => result.rounds.push(round),
+            None => self.baselines.push(BaselineResult { baseline, rounds: vec![round] }),
+        }
     }
 }
 
