@@ -22,7 +22,7 @@ use super::support::{Machine, TypeConfig};
 /// Opens the log of a node, and its group.
 pub fn open(disk: &SimDisk) -> io::Result<(RaftLogs, Group)> {
     // Small segments, so that names and seals are among the I/Os.
-    let streams = Streams::builder("raft").segment_bytes(8192).disk(disk).open();
+    let streams = Streams::builder("raft").segment_bytes(8192).disk(disk.holding_polls()).open();
     let logs = RaftLogs::new(streams.map_err(io::Error::other)?);
     let group = logs.group(7)?;
     Ok((logs, group))
