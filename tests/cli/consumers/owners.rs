@@ -204,7 +204,7 @@ mod rights {
             let mode = fs::metadata(&file).unwrap().mode();
             chmod(&file, 0o640);
             let refused = tail().unwrap();
-            assert_exit(&refused, 1);
+            assert_exit(&refused, 2);
             let said = stderr(&refused);
             assert!(said.contains(file.to_str().unwrap()) && said.contains("`chown`"), "{said}");
             chown(&file, Some(READER), None).unwrap();
