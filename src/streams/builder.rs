@@ -89,7 +89,7 @@ impl StreamsBuilder {
     /// [`Error::Option`], and as [`Streams::open`].
     pub fn open(self) -> Result<Streams> {
         let (engine, options) = self.checked()?;
-        Streams::new(Shared::open(engine, options, |log, replay| log.open_replaying(replay))?)
+        Streams::new(Shared::open(engine, options)?)
     }
 
     /// Validates the options.

@@ -13,13 +13,10 @@ pub(crate) use crate::streams::table::StreamCell;
 use crate::streams::table::StreamTable;
 use crate::sync::CachePadded;
 use crate::sync::plain::Mutex;
-use crate::{Builder, Log, RecordRef, Result};
+use crate::{Builder, Log, Result};
 
 /// The percentage of garbage at which compaction starts: each copied byte then frees another.
 const GARBAGE_PERCENT: u8 = 50;
-
-/// The callback that replay invokes with the location and bytes of each record.
-pub(crate) type OnRecord<'a> = &'a mut dyn FnMut(RecordRef, &[u8]) -> Result<()>;
 
 /// The options that streams add to the engine's.
 #[derive(Clone, Copy, Debug)]
@@ -45,15 +42,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    /// Opens the streams. `open_log` opens the engine's log and replays every record.
-    pub(crate) fn open(
-        engine: Builder,
-        options: StreamsOptions,
-        open_log: impl FnOnce(Builder, OnRecord<'_>) -> Result<Log>,
-    ) -> Result<Shared> {
+    /// Opens the engine's log, and replays every record.
+    pub(crate) fn open(engine: Builder, options: StreamsOptions) -> Result<Shared> {
         let dir = engine.options.dir.clone();
         let mut replay = Replay::default();
-        let log = open_log(engine, &mut |place, bytes| replay.take(&dir, place, bytes))?;
+        let log = engine.open_replaying(|place, bytes| replay.take(&dir, place, bytes))?;
         let mut streams = StreamTable::default();
         let mut accounts = Accounts::default();
         accounts.deletions.append(&mut replay.deletions);

@@ -43,19 +43,7 @@ impl Builder {
     /// [`InUse`](crate::ConsumerError::InUse) if an application's consumer is open; close it, and
     /// demote again. [`Error::NotALog`] if there is no log. Otherwise as [`open`](Self::open).
     pub fn demote(self) -> Result<Replica> {
-        Replica::demote(self.for_replica()?)
-    }
-}
-
-/// The earliest record to which a replica that ends at `last_seq` can be rewound. Before it, live
-/// data may be missing, because compaction has copied it forward and freed the originals.
-fn lowest_end(state: &State, last_seq: Seq) -> Seq {
-    state.whole_from().map_or(last_seq, |_| RetentionPoint::of(state).valid_from.min(last_seq))
-}
-
-impl Replica {
-    fn demote(builder: Builder) -> Result<Replica> {
-        let mut replica = Replica::new(builder);
+        let mut replica = Replica::new(self.for_replica()?);
         if !has_log(replica.options.shard, &recovery::list(&*replica.storage)?) {
             return Err(no_log_in(replica.dir(), "it has neither a segment nor a state file"));
         }
@@ -83,7 +71,15 @@ impl Replica {
         ballast::refill(&*replica.storage);
         Ok(replica)
     }
+}
 
+/// The earliest record to which a replica that ends at `last_seq` can be rewound. Before it, live
+/// data may be missing, because compaction has copied it forward and freed the originals.
+fn lowest_end(state: &State, last_seq: Seq) -> Seq {
+    state.whole_from().map_or(last_seq, |_| RetentionPoint::of(state).valid_from.min(last_seq))
+}
+
+impl Replica {
     /// Takes back the name under which the log followed before its promotion. Other logs may still
     /// have a cursor of that name, and refuse it to a replica that has not used it.
     fn restore_name(&mut self) -> Result<()> {
