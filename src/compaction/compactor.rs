@@ -59,7 +59,7 @@ impl Compactor {
         let mut scheduler = Scheduler::default();
         let failure = Arc::clone(&scheduler.failure);
         let log = &store.space().log;
-        let runner = if !is_on || log.holds_compaction() {
+        let runner = if log.take_hold_of_compaction() || !is_on {
             Runner::Off
         } else if log.is_simulated() {
             scheduler.is_simulated = true;

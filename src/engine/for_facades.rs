@@ -52,9 +52,9 @@ impl Log {
         self.shared().stepper.is_simulated()
     }
 
-    /// Whether a simulation has turned automatic compaction off.
-    pub(crate) fn holds_compaction(&self) -> bool {
-        self.shared().stepper.holds_compaction()
+    /// Whether a simulation has turned automatic compaction off for this open.
+    pub(crate) fn take_hold_of_compaction(&self) -> bool {
+        self.shared().stepper.take_hold_of_compaction()
     }
 
     /// Removes the records of freed segments from the files that were recycled: those in the pool,
@@ -103,10 +103,6 @@ impl Log {
     /// Closes the log as dropping its last handle does: in a waker, the ring thread takes over.
     #[cfg(feature = "machine")]
     pub(crate) fn close_on_drop(&self) -> Result<()> {
-        // A simulated log has no such thread, and the waker may be running inside its round.
-        if self.is_simulated() {
-            return self.close();
-        }
         self.inner.close()
     }
 

@@ -15,7 +15,6 @@ use crate::engine::options::Builder;
 use crate::engine::recovery::Skip;
 use crate::engine::supply::busy::BusyMode;
 use crate::error::Result;
-use crate::io::stepper::Rounds;
 use crate::io::{IoQueue, SimDisk, Storage, open_queue};
 
 impl Builder {
@@ -114,6 +113,6 @@ impl Log {
     /// Runs one step of the ring thread of a simulated log. Returns whether more work may remain,
     /// which is never the case on a real disk.
     pub fn step(&self) -> bool {
-        self.inner.stepped.as_ref().is_some_and(|stepped| stepped.step(None))
+        self.shared().stepper.step(None)
     }
 }

@@ -45,6 +45,13 @@ impl Rounds for Stepped {
     }
 }
 
+impl Drop for Stepped {
+    fn drop(&mut self) {
+        // A callback has dropped the last handle, and has left the close to the ring thread.
+        while !std::thread::panicking() && self.step(None) {}
+    }
+}
+
 impl Stepped {
     pub(crate) fn has_exited(&self) -> bool {
         self.threads.lock().is_none()

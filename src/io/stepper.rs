@@ -66,8 +66,14 @@ impl Stepper {
         self.place().is_some()
     }
 
-    pub(crate) fn holds_compaction(&self) -> bool {
-        self.place().is_some_and(|(logs, _)| logs.lock().holds_compaction)
+    /// Whether the log must not depend on the clock, or on a caller's own steps.
+    #[inline]
+    pub(crate) fn runs_by_itself(&self) -> bool {
+        self.place().is_some_and(|(logs, _)| !logs.lock().holds_polls)
+    }
+
+    pub(crate) fn take_hold_of_compaction(&self) -> bool {
+        self.place().is_some_and(|(logs, _)| std::mem::take(&mut logs.lock().holds_compaction))
     }
 
     fn rounds(&self) -> Option<Arc<dyn Rounds>> {
@@ -110,7 +116,7 @@ impl Stepper {
     /// The end of a poll that must wait for the log. The caller must hold no lock.
     #[inline]
     pub(crate) fn pending<T>(&self, waker: &Waker, reader: Option<Follows>) -> Poll<T> {
-        if self.place().is_some_and(|(logs, _)| !logs.lock().holds_polls) {
+        if self.runs_by_itself() {
             if self.step(reader) {
                 waker.wake_by_ref();
             } else {

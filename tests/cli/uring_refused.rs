@@ -186,7 +186,7 @@ fn append(dir: &Path, backend: &str) -> Command {
 /// The records need several segments, so the command cannot end before it has reserved one.
 fn append_segments(dir: &Path, backend: &str) -> Command {
     let mut command = append(dir, backend);
-    command.args(["--size", "100KiB", "--preallocate", "reserved"]);
+    command.args(["--size", "100KiB", "--preallocate", "reserve"]);
     command
 }
 

@@ -64,7 +64,8 @@ fn tails(log: &Log, disk: &SimDisk) -> [Tail; 2] {
 fn tasks_share_batches_and_a_seed_always_gives_the_same_run() {
     let run_with = |seed| {
         let disk = SimDisk::new(seed);
-        let log = Arc::new(builder(&disk).open().unwrap());
+        let delay = Duration::from_micros(seed % 2 * 100);
+        let log = Arc::new(builder(&disk).batch_delay(delay).open().unwrap());
         let seqs = in_tasks(&log, |log, number| async move {
             let seq = match number % 3 {
                 0 => log.append_async(RECORD).await,
@@ -125,6 +126,7 @@ fn the_tasks_of_each_kind_of_log_run_it_and_compact_it() {
 #[cfg(feature = "machine")]
 #[test]
 fn the_tasks_of_a_state_machine_run_it() {
+    use ringwal::MachineError;
     use ringwal::machine::{Durable, StateMachine};
 
     #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
@@ -149,6 +151,10 @@ fn the_tasks_of_a_state_machine_run_it() {
         assert_eq!(seen.concat().into_iter().max(), Some(TASKS * ROUNDS));
         lines.submit(&String::new()).unwrap().wait().unwrap();
     }
+    let lines = Durable::<Lines>::builder("sim").follower("absent", Duration::from_millis(10));
+    let lines = lines.disk(&SimDisk::new(1)).open().unwrap();
+    let unconfirmed = run(lines.execute_async(&String::new())).unwrap_err();
+    assert!(matches!(unconfirmed, ringwal::Error::Machine(MachineError::Unconfirmed { .. })));
 }
 
 #[test]
@@ -226,6 +232,40 @@ fn a_task_at_the_end_of_the_log_is_woken_by_a_record_that_nobody_waits_for() {
             reader.await.unwrap();
         });
         assert_eq!(log.consumers().list().unwrap()[0].committed.unwrap().seq().get(), 3);
+    }
+}
+
+#[test]
+fn a_callback_may_step_the_log_and_drop_its_last_handle() {
+    for seed in 0..20 {
+        let disk = SimDisk::new(seed);
+        let log = builder(&disk).open().unwrap();
+        let commits = Vec::from_iter((0..8).map(|_| log.submit(RECORD).unwrap()));
+        let (sender, stepped) = std::sync::mpsc::channel();
+        let pending = commits.iter().find(|commit| !commit.is_done()).unwrap();
+        pending.on_done(move |_| sender.send(log.step()).unwrap());
+        assert_eq!(commits[7].wait().unwrap(), Seq::new(8));
+        assert_eq!(stepped.try_recv(), Ok(false));
+        assert_eq!(builder(&disk).open().unwrap().durable_seq(), Seq::new(8));
+    }
+}
+
+#[test]
+fn a_failed_write_does_not_undo_the_later_commits_of_a_consumer() {
+    for (seed, call) in (0..30).flat_map(|seed| (0..8).map(move |call| (seed, call))) {
+        let disk = SimDisk::new(seed);
+        let log = builder(&disk).open().unwrap();
+        let mut consumer = log.consumer("a").unwrap();
+        let positions = [(); 2].map(|()| {
+            log.append("record").unwrap();
+            consumer.next().unwrap().unwrap().position()
+        });
+        disk.fail_at(call, SimFault::Errno(5));
+        let _may_fail = consumer.commit(positions[0]);
+        disk.heal();
+        consumer.commit(positions[1]).unwrap();
+        let resumed = builder(&disk.crash()).consumer("a").unwrap();
+        assert_eq!(resumed.next_seq(), Seq::new(3), "seed {seed}, call {call}");
     }
 }
 

@@ -78,7 +78,8 @@ impl OpenLog {
         let lock = Box::new(Release { state, files, _lock: lock });
         let current = thread::current().id();
         let is_ring_thread = |thread: &JoinHandle<()>| thread.thread().id() == current;
-        if running.thread.as_ref().is_some_and(|it| is_ring_thread(it) || may_block().is_err()) {
+        let has_ring = running.thread.is_some() || self.shared.stepper.is_simulated();
+        if running.thread.as_ref().is_some_and(is_ring_thread) || has_ring && may_block().is_err() {
             // A waker dropped the last handle, on the ring thread of this log or of another.
             // Waiting here could deadlock, so the ring thread finishes the close.
             self.shared.queue().freeze();

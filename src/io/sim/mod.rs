@@ -114,14 +114,15 @@ impl SimDisk {
         Stepper { log: Some((Arc::clone(&self.logs), shard)) }
     }
 
-    /// From now on, polling a future does not run a log of this disk. Unstable.
+    /// From now on, polling a future does not run a log of this disk, and a `batch_delay` takes
+    /// real time. Unstable.
     #[doc(hidden)]
     pub fn holding_polls(&self) -> &SimDisk {
         self.logs.lock().holds_polls = true;
         self
     }
 
-    /// A store or streams that are opened from now on compact only on request. Unstable.
+    /// The store or the streams that are opened next compact only on request. Unstable.
     #[doc(hidden)]
     pub fn holding_compaction(&self) -> &SimDisk {
         self.logs.lock().holds_compaction = true;

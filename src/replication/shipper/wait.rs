@@ -183,6 +183,9 @@ impl WalShipper {
             }
             if !is_simulated {
                 wait.watch()?;
+            } else if deadline.is_some() {
+                // No timer would wake the task.
+                context.waker().wake_by_ref();
             }
             self.consumers.stored().stepper().pending(context.waker(), None)
         })
