@@ -74,7 +74,9 @@ fn damage_is_found(dir: &Path, options: &str, is_mapped: bool) {
             assert!(is_found, "{check} of {bytes} bytes: {outcome:?}");
             if ["verify", "repair", "scrub"].contains(&check) && options == "loop" {
                 let pages = resource::cached_pages(segment).unwrap_or(u64::MAX);
-                assert!(pages >= cached_pages, "{check} has left {pages} of {cached_pages} pages");
+                // The kernel may reclaim some pages at any time. An eviction takes the whole file.
+                let pages_min = cached_pages / 10 * 9;
+                assert!(pages >= pages_min, "{check} has left {pages} of {cached_pages} pages");
             }
             overwrite(&image, &offsets, &mark);
         }
