@@ -49,7 +49,11 @@ fn pages_have_the_records_of_the_model() {
             let builder = Log::builder("sim").segment_bytes(SEGMENT_BYTES);
             let builder = builder.index_bytes(rng.pick(&[0, 1500, 1 << 20, 1 << 20]));
             let builder = builder.fast_open(rng.percent(50));
-            builder.durability(rng.pick(&[Synced, Written])).disk(&disk).open().unwrap()
+            builder
+                .durability(rng.pick(&[Synced, Written]))
+                .disk(disk.holding_compaction())
+                .open()
+                .unwrap()
         };
         let mut log = open(rng);
         // The values by sequence number, each with the first record of its batch.
@@ -147,8 +151,13 @@ fn a_store_iterates_over_the_values_of_the_model() {
     seeds::assert_each_seed(12, |seed| {
         let rng = &mut Rng::new(seed);
         let disk = SimDisk::new(seed);
-        let open =
-            || DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).disk(&disk).open().unwrap();
+        let open = || {
+            DataWal::builder("sim")
+                .segment_bytes(SEGMENT_BYTES)
+                .disk(disk.holding_compaction())
+                .open()
+                .unwrap()
+        };
         let values = |store: &DataWal| store.iter().unwrap().map(|it| Ok(it?.1));
         let mut store = open();
         let mut model = BTreeMap::new();
@@ -189,7 +198,13 @@ fn streams_iterate_over_the_entries_of_the_model() {
         let rng = &mut Rng::new(seed);
         let disk = SimDisk::new(seed);
         let builder = || Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
-        let open = || builder().cache_bytes((seed as usize % 2) << 17).disk(&disk).open().unwrap();
+        let open = || {
+            builder()
+                .cache_bytes((seed as usize % 2) << 17)
+                .disk(disk.holding_compaction())
+                .open()
+                .unwrap()
+        };
         let mut streams = open();
         // The first index of each stream, and its values by index.
         let mut model = [(0, Vec::new()), (0, Vec::new()), (0, Vec::new())];

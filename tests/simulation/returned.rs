@@ -9,11 +9,11 @@ use support::executor::run_stepped;
 const SEEDS: u64 = 8;
 
 fn store(disk: &SimDisk) -> DataWal {
-    DataWal::builder("sim").segment_bytes(64 << 10).disk(disk).open().unwrap()
+    DataWal::builder("sim").segment_bytes(64 << 10).disk(disk.holding_compaction()).open().unwrap()
 }
 
 fn streams(disk: &SimDisk) -> Streams {
-    Streams::builder("sim").segment_bytes(64 << 10).disk(disk).open().unwrap()
+    Streams::builder("sim").segment_bytes(64 << 10).disk(disk.holding_compaction()).open().unwrap()
 }
 
 #[test]

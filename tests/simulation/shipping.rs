@@ -39,7 +39,7 @@ fn the_replica_of_a_compacted_store_is_a_past_state_of_it_or_incomplete() {
     let (mut whole, mut incomplete) = (0, 0);
     seeds::assert_each_seed(6, |seed| {
         let (mut rng, mut disk) = (Rng::new(seed), SimDisk::new(!seed));
-        let store = stores.clone().disk(&SimDisk::new(seed)).open().unwrap();
+        let store = stores.clone().disk(SimDisk::new(seed).holding_compaction()).open().unwrap();
         let (shipper, mut states) = (WalShipper::new(store.consumers()), vec![Map::new()]);
         for round in 0..16 {
             for _ in 0..rng.below(8) {

@@ -74,13 +74,16 @@ impl Writer {
                 let store = DataWal::builder("sim")
                     .durability(Durability::Written)
                     .segment_bytes(bytes)
-                    .disk(disk)
+                    .disk(disk.holding_compaction())
                     .open()?;
                 let report = store.recovery().clone();
                 (Writer::Store(store), report)
             }
             Kind::Streams => {
-                let streams = Streams::builder("sim").segment_bytes(bytes).disk(disk).open()?;
+                let streams = Streams::builder("sim")
+                    .segment_bytes(bytes)
+                    .disk(disk.holding_compaction())
+                    .open()?;
                 (Writer::Streams(streams.clone()), streams.recovery().clone())
             }
             #[cfg(feature = "machine")]

@@ -136,7 +136,7 @@ pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mu
         }
         Kind::Kv => {
             let store = DataWal::builder("sim").segment_bytes(SEGMENT_BYTES).durability(durability);
-            let store = store.disk(disk).open().unwrap();
+            let store = store.disk(disk.holding_compaction()).open().unwrap();
             for _ in 0..steps {
                 store.put(rng.below(20).to_string(), text(rng)).unwrap();
             }
@@ -148,7 +148,8 @@ pub(super) fn write(disk: &SimDisk, kind: Kind, durability: Durability, rng: &mu
         }
         Kind::Streams => {
             let streams = Streams::builder("sim").segment_bytes(SEGMENT_BYTES);
-            let streams = streams.durability(durability).disk(disk).open().unwrap();
+            let streams =
+                streams.durability(durability).disk(disk.holding_compaction()).open().unwrap();
             for _ in 0..steps {
                 streams.stream(rng.below(3)).unwrap().append(text(rng)).unwrap();
             }

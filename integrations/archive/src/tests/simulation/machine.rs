@@ -228,7 +228,7 @@ impl World {
                 .shard(self.shard)
                 .recovery(policy);
             let builder = builder.segment_bytes(2 * SEGMENT_BYTES).reserve_segments(0);
-            return builder.disk(disk).open().map(Rc::new).map(Open::Kv);
+            return builder.disk(disk.holding_compaction()).open().map(Rc::new).map(Open::Kv);
         } else if self.kind == Kind::Streams {
             return self.open_streams(disk, policy).map(Open::Streams);
         } else if self.kind == Kind::Machine {

@@ -22,7 +22,7 @@ pub(super) fn content_of(model: &Model) -> Content {
 impl World {
     pub(super) fn open_streams(&self, disk: &SimDisk, policy: RecoveryPolicy) -> Result<Streams> {
         let builder = Streams::builder("sim").durability(Durability::Written).shard(self.shard);
-        builder.recovery(policy).segment_bytes(4096).disk(disk).open()
+        builder.recovery(policy).segment_bytes(4096).disk(disk.holding_compaction()).open()
     }
 
     /// Compacts the streams, or writes one record.
