@@ -222,6 +222,8 @@ impl World {
     }
 
     pub(super) fn open(&self, disk: &SimDisk, policy: RecoveryPolicy) -> Result<Open> {
+        // The model must see each record become durable.
+        let disk = disk.holding_polls();
         if self.kind == Kind::Kv {
             let builder = DataWal::builder("sim")
                 .durability(Durability::Written)
