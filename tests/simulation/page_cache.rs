@@ -80,7 +80,9 @@ fn a_recovery_leaves_no_lost_batch_in_the_cached_rest_of_a_block() {
         segment.sync().unwrap_err();
         let disk = disk.kill();
         let log = builder().disk(&disk).open().unwrap();
-        assert_eq!(builder().disk(&disk).verify().unwrap().last_seq, log.durable_seq());
+        // Unlike `verify`, this reads the cache.
+        let cached = builder().disk(&disk).read_only().unwrap();
+        assert_eq!(cached.recovery().unwrap().last_seq, log.durable_seq());
     });
 }
 
