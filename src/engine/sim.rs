@@ -8,7 +8,6 @@ use std::sync::Arc;
 use crate::engine::Log;
 use crate::engine::commit::policy::long_runs::RunMode;
 use crate::engine::copy::backup::{BackupReport, copy_on};
-use crate::engine::copy::salvage::Salvage;
 use crate::engine::copy::salvage::repair::Repair;
 use crate::engine::housekeeping::showing::ShownWatermark;
 use crate::engine::options::Builder;
@@ -76,14 +75,6 @@ impl Builder {
         let old = self.clone().consumers().stored();
         self.disk(new).consumers().stored().keep_consumers_of(&old)?;
         new.sync_dir()
-    }
-}
-
-impl Salvage {
-    /// [`write_to`](Salvage::write_to) an empty simulated disk. Unstable.
-    #[doc(hidden)]
-    pub fn write_to_disk(&self, disk: &SimDisk) -> Result<BackupReport> {
-        self.write_on(Box::new(disk.clone()))
     }
 }
 

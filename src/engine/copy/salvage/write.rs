@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::error::Result;
 use crate::format::{Checkpoint, Lineage};
 #[cfg(any(test, feature = "sim"))]
-use crate::io::Storage;
+use crate::io::SimDisk;
 use crate::kind::NO_LABEL;
 use crate::seq::Seq;
 
@@ -111,10 +111,11 @@ impl Salvage {
         Builder { options }.rebuild_below(self.first_seq(), Some(&source), self.inner)
     }
 
-    /// Like [`write_to`](Self::write_to), for any storage.
+    /// [`write_to`](Self::write_to) an empty simulated disk. Unstable.
     #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn write_on(&self, storage: Box<dyn Storage>) -> Result<BackupReport> {
-        let new = Rebuild::new(storage, &self.new_options(), self.first_seq())?;
+    #[doc(hidden)]
+    pub fn write_to_disk(&self, disk: &SimDisk) -> Result<BackupReport> {
+        let new = Rebuild::new(Box::new(disk.clone()), &self.new_options(), self.first_seq())?;
         self.fill(new, &|_| None, Rest::Nothing)?.finish()
     }
 
