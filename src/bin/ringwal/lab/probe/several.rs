@@ -62,7 +62,7 @@ impl Several<'_> {
         let mut run = run_facts(with_options::<ProbeArgs>(Vec::new()), findings.at);
         let colors = [Log, Other, Third, Bad, Fair, LogFaint].into_iter().cycle();
         for ((number, Report { findings, verdict }), color) in (1..).zip(self.disks).zip(colors) {
-            // A whole path would leave no room for the chart on a phone.
+            // A whole path would leave the chart too narrow on a phone.
             let end = findings.dir.rsplit(path::is_separator).find(|part| !part.is_empty());
             let name = format!("{number}: {:.12}", printable(end.unwrap_or(&findings.dir)));
             let times = verdict.uses[0].times;
