@@ -66,8 +66,8 @@ impl Clock {
 
 fn wall_nanos() -> u64 {
     let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-    let SimClock { wall_seconds, uptime: skipped, .. } = SimClock::get();
-    let error = wall_seconds.saturating_mul(1_000_000_000);
+    let SimClock { wall_seconds, wall_millis, uptime: skipped, .. } = SimClock::get();
+    let error = wall_seconds.saturating_mul(1_000_000_000).saturating_add(wall_millis * 1_000_000);
     nanos(since_epoch.unwrap_or_default() + skipped).saturating_add_signed(error)
 }
 
@@ -83,6 +83,8 @@ pub struct SimClock {
     pub uptime: Duration,
     /// The error of the wall clock.
     pub wall_seconds: i64,
+    /// A further error, for steps that are too small to be recorded.
+    pub wall_millis: i64,
     /// Replaces the id of the boot. 0 stands for a system that has none.
     pub boot: Option<u64>,
 }

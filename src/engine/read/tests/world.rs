@@ -112,8 +112,10 @@ impl World {
             }
             4 | 5 => {
                 log.close().unwrap();
-                // Log time does not record a step this small, so times fall between two epochs.
-                clock.wall_seconds -= rng.pick(&[0, 1, 3600]);
+                // Log time does not record a step of 700 ms, so times fall between two epochs. No
+                // steps add up to exactly a second, which is its tolerance: each reading of the
+                // clocks could then fall on either side, and change a record's time.
+                clock.wall_millis -= rng.pick(&[0, 700, 3_600_000]);
                 clock.boot = clock.boot.map(|boot| boot + rng.below(2));
                 clock.set();
                 *log = open(&self.builder, rng, &self.disk);

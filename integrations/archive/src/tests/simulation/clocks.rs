@@ -42,8 +42,8 @@ impl World {
     /// Makes the thread see the clock of machine `at`.
     pub(super) fn show_clock(&mut self, at: usize) {
         let Clock { error_seconds, boot, .. } = self.machines[at].clock;
-        SimClock { uptime: self.time.now.time, wall_seconds: error_seconds, boot: Some(boot) }
-            .set();
+        let uptime = self.time.now.time;
+        SimClock { uptime, wall_seconds: error_seconds, wall_millis: 0, boot: Some(boot) }.set();
         self.time.shown = at;
     }
 
