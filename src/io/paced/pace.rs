@@ -19,6 +19,10 @@ const RATE_MIN: f64 = 16e6;
 /// log's. Rounds must be long because large pieces make the commits complete in bursts. In a short
 /// round, one burst would look like a tail that falls behind, and enlarge the pieces again.
 const ROUND_BYTES: u64 = 16 << 20;
+/// The writer's progress is read each time that a job has transferred this much. Once a round would
+/// be too rare. A log that has only taken a bulk load knows no fast commit, so for a whole round,
+/// each piece would take as long as a commit of that load.
+const LOOK_BYTES: u64 = 1 << 20;
 
 /// What a pacer knows of the log's writer.
 #[derive(Clone, Copy, Debug, Default)]
@@ -36,8 +40,9 @@ pub(super) struct Pace {
     fitting_bytes: u64,
     required_bytes: u64,
     fastest_piece: Duration,
-    /// The writer's progress at the start of this round; `None` before the first.
-    writer: Option<Progress>,
+    commit_time: Duration,
+    /// What the writer had written at the start of this round; `None` before the first.
+    written_bytes: Option<u64>,
     /// What has been read or written since then.
     round_bytes: u64,
     is_tail: bool,
@@ -49,7 +54,8 @@ impl Pace {
             fitting_bytes: PIECE_BYTES_MIN,
             required_bytes: PIECE_BYTES_MIN,
             fastest_piece: Duration::MAX,
-            writer: None,
+            commit_time: Duration::ZERO,
+            written_bytes: None,
             round_bytes: 0,
             is_tail,
         }
@@ -71,8 +77,7 @@ impl Pace {
             // 65 MB/s. A piece that takes 2.5 times as long as the fastest one spends most of its
             // time on bytes. Where commits are slower still, a piece may take as long as one of
             // them: it waits behind a flush however small it is.
-            let commit_time = self.writer.unwrap_or_default().commit_time;
-            target = target.max(self.fastest_piece * 5 / 2).max(commit_time);
+            target = target.max(self.fastest_piece * 5 / 2).max(self.commit_time);
         } else if took > target || self.fitting_bytes >= UNAWAITED_BYTES_MAX {
             // The piece arrived while the reader's owner did something else, perhaps for an hour.
             // That time says nothing about the disk.
@@ -89,14 +94,16 @@ impl Pace {
     /// Counts `bytes` that were read or written. At the end of a round, it enlarges the pieces of a
     /// tail that has not gained on the log.
     pub(super) fn count_bytes(&mut self, bytes: u64, writer: impl FnOnce() -> Progress) {
+        let looks = self.round_bytes / LOOK_BYTES;
         self.round_bytes += bytes;
-        if self.writer.is_some() && self.round_bytes < ROUND_BYTES {
+        if self.written_bytes.is_some() && self.round_bytes / LOOK_BYTES == looks {
             return;
         }
         let writer = writer();
-        let before = self.writer.replace(writer).unwrap_or(writer);
-        let written_bytes = writer.written_bytes - before.written_bytes;
-        if written_bytes == 0 {
+        self.commit_time = writer.commit_time;
+        let before = *self.written_bytes.get_or_insert(writer.written_bytes);
+        let written_bytes = writer.written_bytes - before;
+        if self.round_bytes < ROUND_BYTES || written_bytes == 0 {
             // A round lasts until the writer's count takes a step. Otherwise most rounds would show
             // a gain, however fast the log grows.
             return;
@@ -107,6 +114,7 @@ impl Pace {
         let is_behind = self.is_tail && written_bytes >= self.round_bytes / 10 * 9;
         let bytes = if is_behind { self.required_bytes * 2 } else { self.required_bytes / 4 * 3 };
         self.required_bytes = bytes.clamp(PIECE_BYTES_MIN, 2 * PIECE_BYTES_MAX);
+        self.written_bytes = Some(writer.written_bytes);
         self.round_bytes = 0;
     }
 }
@@ -130,7 +138,7 @@ mod tests {
         step_bytes: u64,
     ) -> f64 {
         let (mut seconds, mut total) = (0.0, 0);
-        let before = pace.writer.unwrap_or_default();
+        let (before, commit_time) = (pace.written_bytes.unwrap_or(0), pace.commit_time);
         for _ in 0..10_000 {
             let bytes = pace.piece_bytes().unwrap_or(4 * PIECE_BYTES_MAX);
             let took = latency + bytes as f64 / disk_rate;
@@ -138,8 +146,7 @@ mod tests {
             seconds += took;
             total += bytes;
             let grown = (seconds * log_rate) as u64 / step_bytes * step_bytes;
-            let written_bytes = before.written_bytes + grown;
-            pace.count_bytes(bytes, || Progress { written_bytes, ..before });
+            pace.count_bytes(bytes, || Progress { written_bytes: before + grown, commit_time });
         }
         total as f64 / seconds
     }
@@ -162,6 +169,21 @@ mod tests {
         pace.count_piece(Duration::from_micros(100), true);
         read(&mut pace, 4e-3, 2e9, 6e6);
         assert_eq!(pace.piece_bytes(), Some(PIECE_BYTES_MAX));
+    }
+
+    #[test]
+    fn pieces_stay_small_if_a_fast_commit_follows_a_bulk_load() {
+        let mut pace = Pace::new(true);
+        let mut commit_time = Duration::from_millis(60);
+        let mut total = 0;
+        while total < ROUND_BYTES {
+            let bytes = pace.piece_bytes().unwrap();
+            assert!(bytes <= LOOK_BYTES, "after {total} bytes");
+            pace.count_bytes(bytes, || Progress { written_bytes: 0, commit_time });
+            pace.count_piece(Duration::from_secs_f64(1e-3 + bytes as f64 / 125e6), true);
+            commit_time = Duration::from_millis(2);
+            total += bytes;
+        }
     }
 
     #[test]
