@@ -49,7 +49,8 @@ fn a_consumer_commits_into_a_renamed_file_but_not_into_a_deleted_one() {
         let [dir, path, rotated] = ["log", "audit", "audit.1"].map(|it| parent.path().join(it));
         let log = Log::open(&dir).unwrap();
         let mut command = ringwal(&["tail", "--consumer", "audit", "--follow"], &dir);
-        command.args(option).stdout(appending(&path)).stderr(Stdio::piped());
+        let redirection = appending(&path);
+        command.args(option).stdout(redirection.try_clone().unwrap()).stderr(Stdio::piped());
         log.append("one").unwrap();
         let mut child = command.spawn().unwrap();
         poll_until(|| committed(&dir) == 1);
@@ -70,6 +71,9 @@ fn a_consumer_commits_into_a_renamed_file_but_not_into_a_deleted_one() {
 
         log.close().unwrap();
         let mut again = ringwal(&["tail", "--consumer", "audit"], &dir);
+        // A restart loop passes the same file to the next run.
+        assert_exit(&again.args(option).stdout(redirection).output().unwrap(), 1);
+        assert_eq!(committed(&dir), 2);
         assert_exit(&again.stdout(appending(&path)).output().unwrap(), 0);
         assert_eq!(fs::read_to_string(&path).unwrap(), "three\n");
     }

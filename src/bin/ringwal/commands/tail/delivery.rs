@@ -14,7 +14,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io;
+use std::io::{self, Read};
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -30,9 +30,11 @@ use crate::util::system::{Peer, stdout_backlog};
 /// The output between two looks at the reader, which bounds the list of unread records.
 const LOOK_BYTES: u64 = 64 << 10;
 
-/// Whether the output was a file with a name at the start. A program can read back a temporary file
-/// that has never had one.
-static HAD_NAME: OnceLock<bool> = OnceLock::new();
+/// Whether the output is a file whose records are lost if it has no name. Only a temporary file
+/// needs none: it has no name at the start, and is open for reading, so that a program can read it
+/// back. The redirection of a script or a restart loop, which a rotation has deleted since the last
+/// run, is open only for writing.
+static NEEDS_NAME: OnceLock<bool> = OnceLock::new();
 
 /// Refuses an output from which records can vanish. Nothing shows whether the reader of a pipe has
 /// processed what it has read, a terminal may lead to a pipe, as with `ssh -t`, and a closed output
@@ -60,9 +62,9 @@ pub(super) fn require_stream() -> Result<(), Failure> {
 
 /// Notes what [`secure_file`] must find before each commit.
 pub(super) fn note_file_name() -> io::Result<()> {
-    if let Some(file) = regular_stdout()? {
-        let has_name = has_name(&file)?;
-        HAD_NAME.get_or_init(|| has_name);
+    if let Some(mut file) = regular_stdout()? {
+        let is_temporary = !has_name(&file)? && matches!(file.read(&mut []), Ok(0));
+        NEEDS_NAME.get_or_init(|| !is_temporary);
     }
     Ok(())
 }
@@ -73,10 +75,11 @@ pub(super) fn secure_file() -> io::Result<()> {
     let Some(file) = regular_stdout()? else { return Ok(()) };
     file.sync_all()?;
     // After the sync, so that a deletion during that wait counts.
-    if HAD_NAME.get() == Some(&true) && !has_name(&file)? {
+    if NEEDS_NAME.get() == Some(&true) && !has_name(&file)? {
         return Err(io::Error::other(
             "the file has been deleted, so its last records are not committed; run the command \
-             again, and let a rotation restart it before it compresses or deletes the file",
+             again with a newly opened file, and let a rotation restart it before it compresses or \
+             deletes the file",
         ));
     }
     Ok(())
