@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use ringwal::{BackendKind, Durability, Log, Seq};
+use support::subprocess;
 
 use super::{LOG_BYTES, RECORD_BYTES, RECORDS, bytes_read, can_count, counter, large_log};
 use crate::command::{memory_dir, segments};
@@ -27,12 +28,16 @@ fn own_reads() -> [u64; 2] {
 
 #[test]
 fn stat_reads_a_few_batches_of_each_segment() {
-    if !can_count("stat_reads_a_few_batches_of_each_segment") {
+    const TEST: &str = "stat_reads_a_few_batches_of_each_segment";
+    if !can_count(TEST) {
         return;
     }
-    let parent = memory_dir();
+    // `stat` reads about each descriptor of the writer, so those of other tests would count.
+    let Some(parent) = subprocess::own_dir() else {
+        return subprocess::run(TEST, &memory_dir(), None, &[]);
+    };
     for durability in [Durability::Synced, Durability::Written] {
-        let dir = parent.path().join(format!("{durability:?}"));
+        let dir = parent.join(format!("{durability:?}"));
         let builder = Log::builder(&dir).backend(BackendKind::Std).durability(durability);
         // The watermark in `state` stays behind, so it is no guide to the end.
         let builder = builder.note_after(None).first_segment_bytes(SEGMENT_BYTES);
@@ -47,7 +52,7 @@ fn stat_reads_a_few_batches_of_each_segment() {
         assert_reads_little(&dir, &format!("{durability:?}, closed"));
     }
 
-    let dir = parent.path().join("imported");
+    let dir = parent.join("imported");
     let mut log = Log::builder(&dir).rebuild(Seq::FIRST).unwrap();
     for time_nanos in 1..=RECORDS {
         log.push(time_nanos, [[b'x'; RECORD_BYTES]]).unwrap();
