@@ -280,7 +280,7 @@ impl CursorDir {
             Error::Io { source, .. } if source.kind() == ErrorKind::PermissionDenied => {
                 let why = format!(
                     "{source}: this user may neither write the file nor replace it, as in a sticky \
-                     directory; use `chown` to give the consumer's files to this user"
+                     directory; use `chown` to give all files of the consumer to this user"
                 );
                 let source = std::io::Error::new(ErrorKind::PermissionDenied, why);
                 Error::io("replace", self.storage.dir().join(file_name), source)

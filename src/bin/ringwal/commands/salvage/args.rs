@@ -17,8 +17,8 @@ Examples:
 
 If a copy has the lost records, use `ringwal repair` instead.
 
-salvage reads the whole log at least twice, even with --dry-run. To write the new log, it reads the
-intact records again, and then verifies the result.
+salvage reads a closed, sound log once and any other several times, even with --dry-run. To write
+the new log, it reads the intact records again, and then verifies the result.
 
 --replace makes the new log inside DIR, and then moves the damaged one to a subdirectory, which it
 names. It deletes nothing, and leaves other files and shards as they are. It refuses while a writer,
