@@ -23,7 +23,7 @@ use ringwal::kv::DataWal;
 const ROUNDS: usize = 7;
 /// The length of one store's run in a round.
 const UNSYNCED_TIME: Duration = Duration::from_millis(400);
-const SYNCED_TIME: Duration = Duration::from_secs(20);
+const SYNCED_TIME: Duration = Duration::from_secs(30);
 /// The keys of a synced run. They take 12 MiB, so a compaction frees at most two segments.
 const SYNCED_KEYS: u64 = 100_000;
 /// Six segments, which take at least three compactions.
