@@ -8,7 +8,7 @@
 #
 # A disturbed run is repeated, at most three times. Nothing else causes a repetition, because one
 # that depended on the result would select lucky figures. If all four runs are disturbed, publish
-# none. The exit code is that of the last run.
+# none, and wait for a quieter time. The exit code is that of the last run.
 #
 # Build the benchmark first, or the build counts as part of the run.
 set -euo pipefail
