@@ -34,7 +34,7 @@ declare -A commands=(
     [bank]="env RINGWAL_BANK_SEED=$seed ci/bank.sh $(scaled 100)"
     [benchmarks]="cargo bench --locked --features cli --bench cases"
     [benchmarks-4ms]="slow_benchmarks 4ms loads"
-    [benchmarks-gp3]="slow_benchmarks gp3 loads ingest-consumer backlog beside standby puts"
+    [benchmarks-gp3]="slow_benchmarks gp3 loads ingest-consumer backlog beside compaction standby puts"
     [check]="ci/check.sh full"
     [container]="ci/container.sh"
     [container-runtimes]="scripts/container-runtimes.sh"

@@ -160,6 +160,7 @@ pub(crate) use engine::options::between;
 pub(crate) use engine::options::setters::engine_setters;
 pub(crate) use engine::read::neighbours::Neighbours;
 pub(crate) use engine::read::neighbours::prefetch::Prefetch;
+pub(crate) use engine::read::paced::IDLE_AFTER;
 pub(crate) use engine::read::paced::slots::SlotPacer;
 pub(crate) use engine::read::slot::Slot;
 #[cfg(feature = "datawal")]

@@ -12,11 +12,12 @@
 //! | `subject` | prepares and verifies a log |
 //! | `hand_written` | the baseline: a hand-written log with a writer thread, and its linked form |
 //! | `table` | the results |
-//! | `backlog`, `beside`, `growth`, `standby` | other cases with the same logs |
+//! | `backlog`, `beside`, `compaction`, `growth`, `standby` | other cases with the same logs |
 
 mod appenders;
 pub(crate) mod backlog;
 pub(crate) mod beside;
+pub(crate) mod compaction;
 pub(crate) mod growth;
 mod hand_written;
 mod load;

@@ -11,9 +11,9 @@
 //! The logs are on the disk of the build directory, or in `RINGWAL_BENCH_DIR`. Those of
 //! `contention`, `store-pauses` (4 GiB) and `streams-pauses`, and the copies of `standby` and
 //! `beside`, are in `/dev/shm`, or in `RINGWAL_BENCH_TMPFS`. `RINGWAL_BENCH_MIB` sets the size of
-//! the logs that are read, copied and opened; the default is 256. `replay` takes four times that,
-//! and `backlog` and `beside` half. `RINGWAL_BENCH_DISK`, which `scripts/slow-disk/run.sh` sets,
-//! selects the bounds for that disk.
+//! the logs that are read, copied and opened; the default is 256. `replay` and `compaction` take
+//! four times that, and `backlog` and `beside` half. `RINGWAL_BENCH_DISK`, which
+//! `scripts/slow-disk/run.sh` sets, selects the bounds for that disk.
 //!
 //! An argument such as `threads:200:1` replaces the default loads of the case `loads`, and
 //! `RINGWAL_BENCH_SECONDS` sets the time for each load.
@@ -62,12 +62,13 @@ use limit::limit;
 use rounds::{Figure, Outcome, Setup};
 #[cfg(target_os = "linux")]
 use {
-    loads::backlog::backlog, loads::beside::beside, loads::growth::growth, loads::loads,
-    loads::standby::standby, replay::replay,
+    loads::backlog::backlog, loads::beside::beside, loads::compaction::compaction,
+    loads::growth::growth, loads::loads, loads::standby::standby, replay::replay,
 };
 #[cfg(not(target_os = "linux"))]
 use {
-    skip as backlog, skip as beside, skip as growth, skip as loads, skip as replay, skip as standby,
+    skip as backlog, skip as beside, skip as compaction, skip as growth, skip as loads,
+    skip as replay, skip as standby,
 };
 
 #[cfg(not(ringwal_uring))]
@@ -78,14 +79,16 @@ fn limit(_: &Setup) -> Outcome<Vec<Figure>> {
 
 #[cfg(not(target_os = "linux"))]
 fn skip(_: &Setup) -> Outcome<Vec<Figure>> {
-    println!("SKIPPED backlog, beside, growth, loads, replay and standby: they need Linux");
+    println!(
+        "SKIPPED backlog, beside, compaction, growth, loads, replay, standby: they need Linux"
+    );
     Ok(Vec::new())
 }
 
 /// A case prints its details, and returns the figures that have a bound.
 type Case = fn(&Setup) -> Outcome<Vec<Figure>>;
 
-const CASES: [(&str, Case); 39] = [
+const CASES: [(&str, Case); 40] = [
     ("loads", loads),
     ("threads", command::threads),
     ("tasks", command::tasks),
@@ -101,6 +104,7 @@ const CASES: [(&str, Case); 39] = [
     ("retention", unattended::retention),
     ("backlog", backlog),
     ("beside", beside),
+    ("compaction", compaction),
     ("delay", delay::delay),
     ("held-segments", unattended::held_segments),
     ("follower", shipping::follower),

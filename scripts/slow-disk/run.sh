@@ -10,7 +10,7 @@
 #          turns a delay or a limit off
 #
 # The command finds the mount point in RINGWAL_BENCH_DIR, and the profile in RINGWAL_BENCH_DISK. The
-# disk is ext4 on a loop device, and takes 2 GiB of memory. It needs Linux, FUSE, a C compiler, and
+# disk is ext4 on a loop device, and takes 3 GiB of memory. It needs Linux, FUSE, a C compiler, and
 # root or sudo. The command itself runs as the caller.
 set -euo pipefail
 

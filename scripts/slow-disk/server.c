@@ -23,7 +23,7 @@
 
 typedef int64_t nanos;
 
-static const uint64_t DISK_BYTES = 2ULL << 30;
+static const uint64_t DISK_BYTES = 3ULL << 30;
 static const nanos MICROSECOND = 1000;
 static const nanos SECOND = 1000000000;
 // The idle time that a limit saves up for a burst.

@@ -6,13 +6,14 @@
 
 use std::mem::DropGuard;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TrySendError, bounded};
 
 use crate::compaction::scheduler::{Compact, Failure, LogVersion, Scheduler};
-use crate::compaction::throttle::Throttle;
+use crate::compaction::throttle::{Claim, Throttle};
 use crate::sync::plain::Mutex;
 use crate::wakers::{block_on, may_block};
 use crate::{COMPACTION_GAUGE, Error, FailureGauge, Log, Purpose, Result};
@@ -58,10 +59,13 @@ impl Compactor {
     pub(crate) fn start(store: &Arc<impl Compact>, is_on: bool) -> Result<Compactor> {
         let mut scheduler = Scheduler::default();
         let failure = Arc::clone(&scheduler.failure);
-        let log = &store.space().log;
-        let runner = if log.take_hold_of_compaction() || !is_on {
-            Runner::Off
-        } else if log.is_simulated() {
+        let space = store.space();
+        let log = &space.log;
+        if log.take_hold_of_compaction() || !is_on {
+            return Ok(Compactor { runner: Runner::Off, failure });
+        }
+        space.may_repeat_a_run.store(space.check_limit(store.live_bytes()), Ordering::Relaxed);
+        let runner = if log.is_simulated() {
             scheduler.is_simulated = true;
             Runner::Inline(Mutex::new(scheduler))
         } else {
@@ -90,9 +94,11 @@ impl Compactor {
         may_wait: impl Fn() -> Result<()>,
         mut attempt: impl FnMut() -> Result<T>,
     ) -> Result<T> {
-        if self.is_throttled(store) {
-            block_on(self.wait_for_credit(store, bytes(), may_wait()))?;
-        }
+        let _claim = if self.is_throttled(store) {
+            Some(block_on(self.wait_for_credit(store, bytes(), may_wait()))?)
+        } else {
+            None
+        };
         let mut retry = Retry { purpose, rounds: 0, requested: None };
         loop {
             let written = attempt();
@@ -114,9 +120,11 @@ impl Compactor {
         mut attempt: impl FnMut() -> F,
     ) -> Result<T> {
         // The rare waits are boxed to keep this future small.
-        if self.is_throttled(store) {
-            Box::pin(self.wait_for_credit(store, bytes(), Ok(()))).await?;
-        }
+        let _claim = if self.is_throttled(store) {
+            Some(Box::pin(self.wait_for_credit(store, bytes(), Ok(()))).await?)
+        } else {
+            None
+        };
         let mut retry = Retry { purpose, rounds: 0, requested: None };
         loop {
             let written = attempt().await;
@@ -157,19 +165,19 @@ impl Compactor {
         !matches!(self.runner, Runner::Off) && store.space().log.require_own_process().is_ok()
     }
 
-    async fn wait_for_credit(
+    async fn wait_for_credit<'s>(
         &self,
-        store: &impl Compact,
+        store: &'s impl Compact,
         bytes: u64,
         may_wait: Result<()>,
-    ) -> Result<()> {
+    ) -> Result<Claim<'s>> {
         let space = store.space();
         loop {
             space.log.require_own_process()?;
             let event = space.throttle.next_event(&space.log);
             self.check(store);
-            if space.throttle.try_admit(space.padded(bytes)) {
-                return Ok(());
+            if let Some(claim) = space.throttle.try_admit(bytes) {
+                return Ok(claim);
             }
             self.wake(store);
             may_wait.clone()?;
@@ -181,7 +189,7 @@ impl Compactor {
     /// once it has been refused before and after a round that changed nothing.
     async fn wait_for_space(&self, store: &impl Compact, retry: &mut Retry, waits: bool) -> bool {
         let space = store.space();
-        space.record_refusal();
+        space.throttle.record_refusal(&space.log);
         if !self.is_running(store) {
             return false;
         }
@@ -256,7 +264,7 @@ impl Compactor {
 
 fn run(store: &impl Compact, woken: &Receiver<()>, scheduler: &mut Scheduler) {
     // Releases waiting writers when the thread exits, even by a panic.
-    let _stop = DropGuard::new(&store.space().throttle, Throttle::stop);
+    let _stop = DropGuard::new(&*store.space().throttle, Throttle::stop);
     let mut deferred_until: Option<Instant> = None;
     loop {
         // Only writers wake this thread, but work also arises without them: garbage from before the

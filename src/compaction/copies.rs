@@ -8,7 +8,7 @@
 //!
 //! The caller must then sync the log before it retires the originals.
 
-use crate::compaction::group::Group;
+use crate::compaction::group::{GROUP_BYTES, Group};
 use crate::compaction::space::Space;
 use crate::{Attempted, Batch, Commit, Durability, Log, Payload, Result, Slot};
 
@@ -55,6 +55,8 @@ pub(crate) struct Copies<'a, L: Locations> {
     /// Each original that is not relocated yet, and the slot of its copy.
     moves: Vec<(L::Original, Slot)>,
     moves_bytes: u64,
+    /// How many bytes of copies may be in flight now, if they are paced.
+    piece_bytes: Option<u64>,
     last: Option<Commit>,
     /// The number of copies so far.
     pub(crate) records: u64,
@@ -72,6 +74,7 @@ impl<'a, L: Locations> Copies<'a, L> {
             candidates: Vec::new(),
             moves: Vec::new(),
             moves_bytes: 0,
+            piece_bytes: piece_bytes(space),
             last: None,
             records: 0,
             bytes: 0,
@@ -80,7 +83,7 @@ impl<'a, L: Locations> Copies<'a, L> {
 
     /// Adds the next record in log order. Copies the earlier ones first if their group is full.
     pub(crate) fn add(&mut self, slot: Slot, mut candidate: Candidate<L::Original>) -> Result<()> {
-        if self.group.begins_at(&slot, self.log) {
+        if self.group.begins_at(&slot, self.group_bytes(), self.log) {
             self.copy()?;
         }
         L::mark_as_copy(&mut candidate.1);
@@ -112,15 +115,22 @@ impl<'a, L: Locations> Copies<'a, L> {
             self.moves.push((original, copy));
         }
         self.locations.count(&self.moves[first..]);
-        self.space.record_copies(&self.log.slot_of(place)?, bytes);
+        let records = (self.moves.len() - first) as u64;
+        self.space.record_copies(&self.log.slot_of(place)?, records, bytes);
         self.bytes += bytes;
         self.moves_bytes += bytes;
         let last_seq = self.last.insert(commit).seq();
-        if self.moves_bytes >= COPIES_BYTES {
+        let in_flight_max = self.piece_bytes.unwrap_or(COPIES_BYTES).min(COPIES_BYTES);
+        if self.moves_bytes + self.group_bytes() > in_flight_max {
             self.log.wait_durable(last_seq)?;
             self.relocate()?;
         }
+        self.piece_bytes = piece_bytes(self.space);
         Ok(())
+    }
+
+    fn group_bytes(&self) -> u64 {
+        self.piece_bytes.unwrap_or(GROUP_BYTES).min(GROUP_BYTES)
     }
 
     /// Appends the candidates that are still live, if there are any, and drops the others.
@@ -157,4 +167,8 @@ impl<'a, L: Locations> Copies<'a, L> {
         self.moves_bytes = 0;
         Ok(())
     }
+}
+
+fn piece_bytes(space: &Space) -> Option<u64> {
+    space.pacer()?.next_piece_bytes()
 }

@@ -2,9 +2,9 @@
 //!
 //! No compaction copies records out of a segment that a consumer holds.
 //!
-//! Background compaction copies at most one byte for each byte of garbage, so the writes limit what
-//! it costs. A call of `compact` may copy every live record to remove a single dead one, and the
-//! program may repeat it at once. So it has two more rules:
+//! Background compaction copies at most 1.5 bytes for each byte of garbage, so the writes limit
+//! what it costs. A call of `compact` may copy every live record to remove a single dead one, and
+//! the program may repeat it at once. So it has two more rules:
 //!
 //! 1. It stops at a consumer that is open, even if that is over its limits. The copies of one call
 //!    can exceed any lag limit, and the next call would lose a follower that is busy reading them.
@@ -41,7 +41,7 @@ impl Space {
             Caller::Program => Seq::new(u64::MAX),
             Caller::Compactor => *self.called_through.lock(),
         };
-        if spared != Seq::NONE && self.is_disk_full() {
+        if spared != Seq::NONE && self.throttle.is_disk_full(&self.log) {
             spared = Seq::NONE;
         }
         self.log.first_held_segment(seq, spared)

@@ -4,7 +4,8 @@
 use crate::format::HEADER_SIZE;
 use crate::{Log, Seq, Slot};
 
-/// The usual size of a group. Writers of the same keys or streams wait while it is queued.
+/// The usual size of a group, unless a pacer asks for less. Writers of the same keys or streams
+/// wait while it is queued.
 pub(crate) const GROUP_BYTES: u64 = 256 << 10;
 const GROUP_RECORDS: usize = 4096;
 /// A group ends here whatever that costs. The largest batch of a store is about half of this.
@@ -23,12 +24,12 @@ pub(crate) struct Group {
 
 impl Group {
     /// Adds the next record in log order. Returns whether it begins a new group, so that the
-    /// earlier records must be copied first.
-    pub(crate) fn begins_at(&mut self, next: &Slot, log: &Log) -> bool {
-        self.add(next, log.backend().unit_bytes)
+    /// earlier records must be copied first. A group is full at `wanted_bytes`.
+    pub(crate) fn begins_at(&mut self, next: &Slot, wanted_bytes: u64, log: &Log) -> bool {
+        self.add(next, wanted_bytes, log.backend().unit_bytes)
     }
 
-    fn add(&mut self, next: &Slot, unit: u64) -> bool {
+    fn add(&mut self, next: &Slot, wanted_bytes: u64, unit: u64) -> bool {
         let header = HEADER_SIZE as u64;
         let block = next.place().offset().saturating_sub(header) / unit;
         let is_in_segment = next.segment() == self.segment;
@@ -40,7 +41,7 @@ impl Group {
         let is_paid =
             !is_in_segment || header + self.segment_bytes <= (block - self.first_block) * unit;
         let bytes = self.bytes + next.record_bytes();
-        let is_full = bytes > GROUP_BYTES || self.records >= GROUP_RECORDS;
+        let is_full = bytes > wanted_bytes || self.records >= GROUP_RECORDS;
         let begins = self.records > 0 && is_full && (is_paid || bytes > GROUP_BYTES_MAX);
         if begins {
             self.bytes = 0;
@@ -77,6 +78,7 @@ mod tests {
             batches in prop::collection::vec((1..3000_u64, 1..1000_u32), 1..12),
             original_unit in prop::sample::select(vec![1, 512, UNIT, 4 * UNIT]),
             dead_every in 2..100_000_u64,
+            wanted_bytes in GROUP_BYTES / 4..=GROUP_BYTES,
         ) {
             let (mut group, mut copies) = (Group::default(), vec![HEADER_SIZE as u64]);
             let (mut end, mut seq) = (0_u64, 1);
@@ -86,7 +88,7 @@ mod tests {
                     let slot = Slot::of(RecordRef::new(Seq::new(seq), Seq::FIRST, end, bytes));
                     let record_bytes = RECORD_HEAD_SIZE as u64 + u64::from(bytes);
                     if seq % dead_every != 0 {
-                        if group.add(&slot.unwrap(), UNIT) {
+                        if group.add(&slot.unwrap(), wanted_bytes, UNIT) {
                             copies.push(HEADER_SIZE as u64);
                         }
                         *copies.last_mut().unwrap() += record_bytes;

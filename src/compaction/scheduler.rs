@@ -262,9 +262,9 @@ mod tests {
         for _ in 0..4 {
             store.space.log.append([7; 4000]).unwrap();
         }
-        assert!(store.space.check_limit(0) && !store.space.throttle.try_admit(1));
+        assert!(store.space.check_limit(0) && store.space.throttle.try_admit(1).is_none());
         assert_eq!(round_during_backoff(&mut scheduler, &store), None);
-        assert!(store.space.throttle.try_admit(1));
+        assert!(store.space.throttle.try_admit(1).is_some());
         assert_eq!(round_during_backoff(&mut scheduler, &store), Some(BACKOFF));
     }
 }

@@ -3,13 +3,18 @@
 //! With a threshold of 50 % garbage, `L` live bytes and segments of `S` bytes:
 //!
 //! ```text
-//! log size   2 L + S            2 L + 2.5 S             2 L + 4 S
+//! log size   2 L - L/3          2 L - L/3 + 2.5 S       2 L + 4 S
 //!            compaction starts  writers are throttled   the documented bound
 //! ```
 //!
-//! The gap below the bound covers the copies of one segment, which exist next to their originals
-//! for a moment, and the writes between two checks. Throttled writers add up to `L / 16` while
-//! compaction moves through segments that are entirely live.
+//! A log frees only its oldest segments, so a compaction may have to copy all live records before
+//! it frees anything. Throttled writers add a third of those bytes meanwhile, and the start leaves
+//! that much space. With a fixed gap instead, writers would all but stop for a time that grows with
+//! the live data.
+//!
+//! The other 1.5 segments below the bound cover the copies of one segment, which exist next to
+//! their originals for a moment (`S`), the writes between two checks (`S/8`), and the credit that
+//! writers have saved (`3 S/8`).
 //!
 //! Sizes are bytes on disk: records, batch headers and padding. Segments that a reader pins or a
 //! consumer holds are not counted, because no compaction could free them; nor is a `backlog`.
@@ -19,20 +24,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::compaction::backlog::{Backlog, Held};
+use crate::compaction::credit::COMPACTED_PER_CREDIT;
 use crate::compaction::group::GROUP_BYTES;
+use crate::compaction::horizon::{Horizon, OpenId};
+use crate::compaction::pacing::Pacing;
 use crate::compaction::removals::Removals;
 use crate::compaction::retired::Retired;
 use crate::compaction::throttle::{Pressure, Throttle};
 use crate::format::HEADER_SIZE;
+use crate::io::paced::Pacer;
 use crate::sync::plain::Mutex;
 use crate::{Error, Log, Result, Segment, Seq, Slot, Truncated};
 
 /// The minimum number of times that usage is checked while one segment fills.
 const CHECKS_PER_SEGMENT: u64 = 8;
-/// Throttled writers may write one byte for this many bytes of segments that are compacted.
-const COMPACTED_PER_CREDIT: u64 = 16;
 /// The maximum size of a run in segments.
 const RUN_SEGMENTS: u64 = 8;
+/// The same in bytes, unless it has one segment. A run of several earns most of its credit only at
+/// its end, so it must be quick to read.
+const RUN_BYTES: u64 = 8 << 20;
 /// The percentage of garbage that justifies a compaction when disk space is short.
 const SHORTAGE_PERCENT: u8 = 10;
 
@@ -61,10 +71,12 @@ pub(crate) trait Tally {
 pub(crate) struct Space {
     pub(super) log: Log,
     pub(super) retired: Arc<Retired>,
-    pub(super) throttle: Throttle,
+    pub(super) throttle: Arc<Throttle>,
+    pub(super) pacing: Option<Pacing>,
+    open: OpenId,
     backlog: Backlog,
-    segment_bytes: u64,
-    /// The percentage of garbage above which compaction starts under normal pressure.
+    pub(super) segment_bytes: u64,
+    /// The percentage of garbage at which compaction starts at the latest.
     garbage_percent: u8,
     /// The base-2 logarithm of the bytes appended between two checks.
     step_log2: u32,
@@ -79,17 +91,20 @@ pub(crate) struct Space {
     /// The end of the log after the last call of `compact` that copied anything.
     pub(super) called_through: Mutex<Seq>,
     removals: Mutex<Removals>,
-    /// The end of the log when a write last found the disk full.
-    refused_at: Mutex<Option<Seq>>,
+    /// The log was opened above its limit, and no run has been retired since; see `credit`.
+    pub(super) may_repeat_a_run: AtomicBool,
 }
 
 impl Space {
     pub(crate) fn new(log: &Log, retired: &Arc<Retired>, garbage_percent: u8) -> Space {
         let segment_bytes = log.options().segment_bytes;
+        let throttle = Arc::new(Throttle::new(segment_bytes / 8 * 3, log.backend().unit_bytes));
         Space {
             log: log.clone(),
             retired: Arc::clone(retired),
-            throttle: Throttle::default(),
+            pacing: Pacing::new(log, &throttle),
+            throttle,
+            open: OpenId::next(),
             backlog: Backlog::default(),
             segment_bytes,
             garbage_percent,
@@ -101,17 +116,26 @@ impl Space {
             last_copied: Mutex::default(),
             removals: Mutex::default(),
             called_through: Mutex::new(Seq::NONE),
-            refused_at: Mutex::default(),
+            may_repeat_a_run: AtomicBool::new(false),
         }
     }
 
-    /// Records an append, given its last record. Usually this is a single atomic load.
+    /// Records an append, given its last record. Usually this is two atomic loads.
     #[inline(always)]
     pub(crate) fn record_append(&self, last: &Slot) {
+        self.record_growth(last, 0);
+    }
+
+    /// Writers pay for the log's growth up to `last`, except for `copies_bytes`.
+    #[inline(always)]
+    fn record_growth(&self, last: &Slot, copies_bytes: u64) {
         let end = last.place().offset() + last.record_bytes();
         let step = last.segment().get().rotate_left(32) ^ (end >> self.step_log2);
         if self.step.load(Ordering::Relaxed) != step {
             self.record_step(step, last.segment(), end);
+        }
+        if self.throttle.is_engaged() {
+            self.throttle.charge((last.segment(), end), copies_bytes);
         }
     }
 
@@ -125,12 +149,33 @@ impl Space {
         self.request_check();
     }
 
-    /// Records a batch of copies with `bytes` of records, given its last record.
-    pub(crate) fn record_copies(&self, last: &Slot, bytes: u64) {
-        self.record_append(last);
+    /// Records a batch of copies, given its last record, and the number and size of its records.
+    /// The caller holds no lock, because writers may wake.
+    pub(crate) fn record_copies(&self, last: &Slot, records: u64, bytes: u64) {
+        let batch_bytes = self.padded(HEADER_SIZE as u64 + bytes);
+        self.record_growth(last, batch_bytes);
+        if let Some(pacing) = &self.pacing {
+            pacing.count_copies(records);
+        }
+        self.copied(bytes);
         let mut copying = self.copying.lock();
         copying.record_bytes += bytes;
-        copying.overhead_bytes += self.padded(HEADER_SIZE as u64 + bytes) - bytes;
+        copying.overhead_bytes += batch_bytes - bytes;
+    }
+
+    /// The pacer of this log's compactions.
+    pub(crate) fn pacer(&self) -> Option<Arc<Pacer>> {
+        self.pacing.as_ref().map(|pacing| Arc::clone(&pacing.pacer))
+    }
+
+    /// The horizon of a call that begins when the log has reached `end`.
+    pub(crate) fn horizon(&self, end: Seq, erases_through: Seq) -> Horizon {
+        Horizon { open: self.open, end, erases_through }
+    }
+
+    /// `earlier`, if it belongs to this open of this log.
+    pub(crate) fn own_horizon(&self, earlier: Horizon) -> Option<Horizon> {
+        (earlier.open == self.open).then_some(earlier)
     }
 
     /// How far live bytes may fall before the caller should [request a check](Self::request_check).
@@ -229,7 +274,8 @@ impl Space {
     /// would then never be throttled, and never give a compaction the time to finish.
     pub(crate) fn excuse_garbage(&self, live: u64) {
         let bytes = self.log_bytes();
-        if bytes > self.target_bytes(live) + live / COMPACTED_PER_CREDIT + 4 * self.segment_bytes {
+        if bytes > self.throttled_bytes(live) + live / COMPACTED_PER_CREDIT + 4 * self.segment_bytes
+        {
             self.backlog.set(bytes - live, self.log.appended_seq());
         }
     }
@@ -245,9 +291,13 @@ impl Space {
         live + (u128::from(last.overhead_bytes) * u128::from(live) / u128::from(total)) as u64
     }
 
-    /// The percentage of garbage that justifies a compaction.
-    pub(crate) fn garbage_percent(&self, pressure: Pressure) -> u8 {
-        if pressure == Pressure::Normal { self.garbage_percent } else { SHORTAGE_PERCENT }
+    /// Whether segments of `bytes`, of which `live` are live, have enough garbage to be compacted.
+    pub(crate) fn has_enough_garbage(&self, pressure: Pressure, bytes: u64, live: u64) -> bool {
+        let start_bytes = match pressure {
+            Pressure::Normal => size_with(self.garbage_percent, live).min(self.latest_start(live)),
+            _ => size_with(SHORTAGE_PERCENT, live),
+        };
+        bytes > live && bytes >= start_bytes
     }
 
     /// Whether to compact segments of `bytes` that hold `live` of the log's `all_live` bytes.
@@ -258,17 +308,15 @@ impl Space {
         live: u64,
         all_live: u64,
     ) -> bool {
-        let percent = u128::from(self.garbage_percent(pressure));
-        let is_enough = |garbage: u64| u128::from(garbage) * 100 >= u128::from(bytes) * percent;
         let compacted = self.compacted_bytes(live, all_live);
         let gain = bytes.saturating_sub(compacted);
         match pressure {
             // Gaining one segment is then worth any amount of copying.
             Pressure::DiskFull | Pressure::DeleteRefused => {
-                gain > 0 && is_enough(gain) || gain >= self.segment_bytes
+                self.has_enough_garbage(pressure, bytes, compacted) || gain >= self.segment_bytes
             }
             Pressure::Normal | Pressure::LowSpace => {
-                is_enough(bytes.saturating_sub(live))
+                self.has_enough_garbage(pressure, bytes, live)
                     && gain >= self.segment_bytes.max(compacted / 16)
             }
         }
@@ -277,16 +325,20 @@ impl Space {
     /// Compares the log with its limit, engages or releases the throttle, and returns whether the
     /// limit is exceeded. Compaction [is worthwhile](Self::is_worthwhile) well below the limit.
     pub(super) fn check_limit(&self, live: u64) -> bool {
-        let limit = self.target_bytes(live) + self.segment_bytes * 5 / 2;
+        let limit = self.throttled_bytes(live) + self.segment_bytes * 5 / 2;
         let is_over = self.backlog.counted_bytes(&self.sizes()) > limit;
         self.throttle.set_over_limit(is_over);
         is_over
     }
 
-    /// The size that a log with `live` bytes may have, apart from a few segments.
-    fn target_bytes(&self, live: u64) -> u64 {
-        let live_percent = u64::from(100 - self.garbage_percent).min(50);
-        (live.saturating_mul(100) / live_percent).max(self.compacted_bytes(live, live) / 8 * 9)
+    /// The largest size from which a log can copy its `live` bytes and stay within its bound.
+    fn latest_start(&self, live: u64) -> u64 {
+        size_with(self.garbage_percent.max(50), live) - live / COMPACTED_PER_CREDIT
+    }
+
+    /// The size above which writers are throttled, apart from a few segments.
+    fn throttled_bytes(&self, live: u64) -> u64 {
+        self.latest_start(live).max(self.compacted_bytes(live, live) / 8 * 9)
     }
 
     /// The length of the *run* that `segments` start with: the segments to compact with one sync.
@@ -307,7 +359,7 @@ impl Space {
             let is_short = bytes < RUN_SEGMENTS * self.segment_bytes;
             live_sum += live(segment);
             bytes += self.padded(segment.bytes);
-            is_short && live_sum <= live_max
+            is_short && bytes <= RUN_BYTES && live_sum <= live_max
         };
         segments.iter().take_while(fits).count().max(1)
     }
@@ -319,6 +371,10 @@ impl Space {
         caller: Caller,
         work: impl Fn() -> Result<T>,
     ) -> Result<T> {
+        if let Some(pacing) = &self.pacing {
+            // Writes are what makes a background compaction due.
+            pacing.begin(caller == Caller::Compactor);
+        }
         let attempt = |may_wait| {
             *self.removals.lock() = Removals::new(may_wait);
             self.retired.restoring_emergency_segments(|| {
@@ -338,6 +394,7 @@ impl Space {
             outcome = attempt(false);
         }
         self.unblock_writes();
+        self.throttle.end_compaction();
         let copied = std::mem::take(&mut *self.copying.lock());
         if copied.record_bytes > 0 {
             *self.last_copied.lock() = copied;
@@ -348,88 +405,39 @@ impl Space {
         outcome
     }
 
-    pub(super) fn record_refusal(&self) {
-        *self.refused_at.lock() = Some(self.log.appended_seq());
-    }
-
-    /// Whether the log has not grown since it refused a write.
-    fn is_refusing(&self) -> bool {
-        let refused_at = *self.refused_at.lock();
-        refused_at.is_some_and(|seq| seq == self.log.appended_seq())
-    }
-
-    /// Whether writes are refused, or soon will be.
-    pub(super) fn is_disk_full(&self) -> bool {
-        self.is_refusing() || self.log.lacks_disk_space()
-    }
-
     /// Calls [`Retired::unblock`] if the log has not grown since it refused a write. With nothing
     /// left to copy, no compaction finds the disk full, and writes would be refused forever.
     pub(super) fn unblock_writes(&self) {
-        if self.is_refusing() {
+        if self.throttle.is_refusing(&self.log) {
             self.retired.unblock();
         }
     }
 
-    /// Grants writers credit for keys or streams that a compaction has looked through. Without it,
-    /// they would stop for the whole scan. The caller holds no lock, because writers may wake.
-    pub(crate) fn scanned(&self, items: u64) {
-        self.throttle.grant(items / COMPACTED_PER_CREDIT);
-    }
-
-    /// Begins to compact a run of `segments`.
-    pub(crate) fn pace(&self, segments: usize) -> Pace<'_> {
-        let bytes_per_credit = COMPACTED_PER_CREDIT * segments as u64;
-        Pace { space: self, bytes_per_credit, reached: (Seq::NONE, 0), granted: 0 }
-    }
-}
-
-/// The progress of a compaction through one run, and the credit that writers get for it.
-pub(crate) struct Pace<'a> {
-    space: &'a Space,
-    bytes_per_credit: u64,
-    /// The segment and the offset at the last grant.
-    reached: (Seq, u64),
-    granted: u64,
-}
-
-impl Pace<'_> {
-    /// The compaction has read up to `slot`. The caller holds no lock, because writers may wake.
-    pub(crate) fn reach(&mut self, slot: &Slot) {
-        // A segment of small records takes a second to copy. Writers get one block at a time, so
-        // that they slow down instead of stopping. Nothing is freed yet, so they get the credit of
-        // at most one segment in advance.
-        let segment = slot.segment();
-        let offset = slot.place().offset();
-        let from = if segment == self.reached.0 { self.reached.1 } else { 0 };
-        let credit = offset.saturating_sub(from) / self.bytes_per_credit;
-        if credit >= self.space.padded(1) {
-            self.reached = (segment, offset);
-            self.granted += credit;
-            self.space.throttle.grant(credit);
-        }
-    }
-
-    /// Retires the run's first segments, whose copies are durable, and grants the remaining credit.
-    /// Adds the segments that this removes to `done`.
-    pub(crate) fn retire(self, run: &[Segment], done: &mut impl Tally) -> Result<()> {
-        let space = self.space;
-        let last = run.last().expect("a run has at least one segment");
-        let last_seq = last.last_seq.expect("only sealed segments are compacted");
-        let bytes: u64 = run.iter().map(|segment| space.padded(segment.bytes)).sum();
-        space.retired.retire_before(last_seq.next());
-        let is_due = space.removals.lock().is_due_after(bytes, &space.log);
+    /// Retires the segments up to `last_seq`, which have `bytes`, and adds the segments that this
+    /// removes to `done`.
+    pub(super) fn retire_through(
+        &self,
+        last_seq: Seq,
+        bytes: u64,
+        done: &mut impl Tally,
+    ) -> Result<()> {
+        self.retired.retire_before(last_seq.next());
+        let is_due = self.removals.lock().is_due_after(bytes, &self.log);
         if is_due {
-            done.add_freed(space.retired.free()?);
+            done.add_freed(self.retired.free()?);
             // Writers are not throttled for what still counts as held, and a pass can take long.
-            space.update_held();
+            self.update_held();
         }
-        let mut appended = space.appended.lock();
+        let mut appended = self.appended.lock();
         *appended = appended.split_off(&last_seq.next());
         drop(appended);
-        space.request_check();
-        space.throttle.set_stalled(false);
-        space.throttle.grant((bytes / COMPACTED_PER_CREDIT).saturating_sub(self.granted));
+        self.request_check();
+        self.throttle.set_stalled(false);
         Ok(())
     }
+}
+
+/// The least size at which segments with `live` bytes have `garbage_percent` of garbage.
+fn size_with(garbage_percent: u8, live: u64) -> u64 {
+    live.saturating_mul(100).div_ceil(u64::from(100 - garbage_percent))
 }

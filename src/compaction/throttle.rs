@@ -3,19 +3,23 @@
 //! 1. The throttle is *engaged* while the log exceeds its space limit and compaction is able to
 //!    reduce it. A compactor that has failed or stopped never holds writers back.
 //! 2. While it is engaged, a write needs credit. Compaction grants credit in proportion to its
-//!    progress, so a writer waits until sixteen times its size is compacted, not for a whole pass.
+//!    progress, so a writer waits until a few times its size is compacted, not for a whole pass.
+//!    Writers can save some credit during a compaction, and lose it at its end.
 //! 3. The compactor works in numbered rounds, one per wakeup. A writer that found the disk full
 //!    requests a round and retries until that round has ended.
 //! 4. Every change is an event that wakes all waiters. The lock is a leaf, and is not held while a
 //!    waker is cloned, woken or dropped.
 
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
 use crate::sync::plain::Mutex;
 use crate::wakers::{Key, Wakers};
-use crate::{Log, Purpose};
+use crate::{Log, Purpose, Seq};
+
+/// Writers are short of credit if they have less than one part in this many of what they may save.
+const SHORT_PART: i64 = 8;
 
 /// How urgently disk space is needed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,10 +34,14 @@ pub(crate) enum Pressure {
     DeleteRefused,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Throttle {
     /// Changed only under the lock; read without it on every write.
     is_engaged: AtomicBool,
+    credit_max: i64,
+    unit_bytes: u64,
+    /// The size of the writes that were admitted and have not returned; see [`Claim`].
+    claimed_bytes: AtomicU64,
     state: Mutex<State>,
 }
 
@@ -45,6 +53,10 @@ struct State {
     is_stopped: bool,
     /// The bytes that may be written while the throttle is engaged. A large write overdraws it.
     credit: i64,
+    /// The segment and the offset up to which the log's growth is charged, while it is engaged.
+    charged_to: Option<(Seq, u64)>,
+    /// The end of the log when a write last found the disk full.
+    refused_at: Option<Seq>,
     /// What the writes that were refused since the last round began have reported.
     refusals: Pressure,
     rounds_begun: u64,
@@ -53,7 +65,32 @@ struct State {
     waiters: Wakers,
 }
 
+/// Keeps the credit for a write from the time that it is admitted. Only its append shows what it
+/// costs, and until then, a single byte of credit would admit every waiting writer.
+pub(super) struct Claim<'a> {
+    throttle: &'a Throttle,
+    bytes: u64,
+}
+
+impl Drop for Claim<'_> {
+    fn drop(&mut self) {
+        // This wakes no waiter. The next grant does, or the end of the round.
+        self.throttle.claimed_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
 impl Throttle {
+    /// Writers can save `credit_max` bytes of credit. A segment has whole blocks of `unit_bytes`.
+    pub(super) fn new(credit_max: u64, unit_bytes: u64) -> Throttle {
+        Throttle {
+            is_engaged: AtomicBool::new(false),
+            credit_max: credit_max.cast_signed(),
+            unit_bytes,
+            claimed_bytes: AtomicU64::new(0),
+            state: Mutex::default(),
+        }
+    }
+
     #[inline]
     pub(super) fn is_engaged(&self) -> bool {
         self.is_engaged.load(Ordering::Relaxed)
@@ -73,6 +110,18 @@ impl Throttle {
         self.update(|state| state.credit = state.credit.saturating_add_unsigned(credit));
     }
 
+    /// Drops the credit that writers have saved. It must not let them past the limit while no
+    /// compaction runs.
+    pub(super) fn end_compaction(&self) {
+        let mut state = self.state.lock();
+        state.credit = state.credit.min(0);
+    }
+
+    /// Whether writers wait for credit, or soon will.
+    pub(super) fn is_short_of_credit(&self) -> bool {
+        self.is_engaged() && self.state.lock().credit <= self.credit_max / SHORT_PART
+    }
+
     /// A stalled compaction does not hold writers back.
     pub(super) fn set_stalled(&self, is_stalled: bool) {
         self.update(|state| state.is_stalled = is_stalled);
@@ -83,16 +132,58 @@ impl Throttle {
         self.update(|state| state.is_stopped = true);
     }
 
-    /// Whether a write of `bytes` may proceed. Charges it if the throttle is engaged.
-    pub(super) fn try_admit(&self, bytes: u64) -> bool {
-        let mut state = self.state.lock();
-        if self.is_engaged() {
-            if state.credit <= 0 {
-                return false;
-            }
-            state.credit = state.credit.saturating_sub_unsigned(bytes);
+    /// Admits a write of about `bytes`, unless it must wait for credit.
+    pub(super) fn try_admit(&self, bytes: u64) -> Option<Claim<'_>> {
+        let state = self.state.lock();
+        let claimed_bytes = self.claimed_bytes.load(Ordering::Relaxed);
+        if self.is_engaged() && state.credit <= claimed_bytes.cast_signed() {
+            return None;
         }
-        true
+        self.claimed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        Some(Claim { throttle: self, bytes })
+    }
+
+    /// Charges the writers for the log's growth up to `end`, a segment and an offset, except for
+    /// `copies_bytes` of it.
+    ///
+    /// A write's size does not tell its cost. It takes a whole block if it is synced alone, and no
+    /// more than its own bytes if it shares a batch. The sum does not depend on the order of the
+    /// calls, which may differ from that of the appends.
+    #[cold]
+    pub(super) fn charge(&self, end: (Seq, u64), copies_bytes: u64) {
+        let mut state = self.state.lock();
+        if !self.is_engaged() {
+            return;
+        }
+        let Some(before) = state.charged_to else {
+            state.charged_to = Some(end);
+            return;
+        };
+        let growth = if end <= before {
+            0
+        } else if end.0 == before.0 {
+            end.1 - before.1
+        } else {
+            before.1.next_multiple_of(self.unit_bytes) - before.1 + end.1
+        };
+        state.charged_to = Some(end.max(before));
+        state.credit += copies_bytes.cast_signed() - growth.cast_signed();
+    }
+
+    pub(super) fn record_refusal(&self, log: &Log) {
+        let appended_seq = log.appended_seq();
+        self.state.lock().refused_at = Some(appended_seq);
+    }
+
+    /// Whether the log has not grown since it refused a write.
+    pub(super) fn is_refusing(&self, log: &Log) -> bool {
+        let refused_at = self.state.lock().refused_at;
+        refused_at.is_some_and(|seq| seq == log.appended_seq())
+    }
+
+    /// Whether writes are refused, or soon will be.
+    pub(super) fn is_disk_full(&self, log: &Log) -> bool {
+        self.is_refusing(log) || log.lacks_disk_space()
     }
 
     /// Reports a full disk. Returns the number of the round that will handle it.
@@ -132,8 +223,10 @@ impl Throttle {
         change(&mut state);
         let is_engaged = state.is_over_limit && !state.is_stalled && !state.is_stopped;
         if !is_engaged {
-            state.credit = 0;
+            state.credit = state.credit.max(0);
+            state.charged_to = None;
         }
+        state.credit = state.credit.min(self.credit_max);
         self.is_engaged.store(is_engaged, Ordering::Relaxed);
         state.events += 1;
         let mut waiters = state.waiters.take();
@@ -182,27 +275,4 @@ impl Drop for NextEvent<'_> {
 
 #[cfg(test)]
 #[cfg(feature = "sim")]
-mod tests {
-    use crate::SimDisk;
-    use crate::kv::{DataWal, WriteBatch};
-
-    #[test]
-    fn writers_get_credit_while_a_segment_is_copied() {
-        let disk = SimDisk::new(7);
-        disk.set_unit(4096);
-        let store = DataWal::builder("sim").disk(disk.holding_polls()).open().unwrap();
-        let mut batch = WriteBatch::new();
-        for key in 0..2048_u32 {
-            batch.put(key.to_le_bytes(), [7; 1024]).unwrap();
-        }
-        store.write(batch.put(0_u32.to_le_bytes(), "again").unwrap()).unwrap();
-        let throttle = &store.store().space.throttle;
-        throttle.set_over_limit(true);
-        let before = throttle.state.lock().events;
-        assert_eq!(store.compact().unwrap().freed_segments, 1);
-        let state = throttle.state.lock();
-        // One for each page of the index, and one for each 16 blocks.
-        assert!(state.events - before >= 64 + 30, "{} grants", state.events - before);
-        assert!((128 << 10..136 << 10).contains(&state.credit), "{}", state.credit);
-    }
-}
+mod tests;

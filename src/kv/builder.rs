@@ -122,13 +122,14 @@ impl DataWalBuilder {
         self
     }
 
-    /// Starts background compaction once this percentage of the log is garbage, 10 to 90, and the
-    /// garbage would fill a segment; 50 by default. `None` leaves compaction to
-    /// [`DataWal::compact`]. Garbage is everything on disk but the live records: overwritten
-    /// values, deletes, batch headers and padding.
+    /// The percentage of garbage at which background compaction starts at the latest, 10 to 90; 50
+    /// by default. `None` leaves compaction to [`DataWal::compact`]. Garbage is everything on disk
+    /// but the live records: overwritten values, deletes, batch headers and padding. Compaction
+    /// also waits until the garbage would fill a segment.
     ///
     /// This also [bounds disk use](crate::kv#disk-space). Above 50 percent, the bound's factor for
-    /// the live bytes rises to `100 / (100 - percent)`.
+    /// the live bytes rises to `100 / (100 - percent)`. Compaction starts a third of the live bytes
+    /// below the bound if that comes first, so by default at 40 percent.
     pub fn compact_above_percent(mut self, percent: Option<u8>) -> DataWalBuilder {
         self.options.compact_percent = percent;
         self

@@ -32,7 +32,7 @@ use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
 
 use crate::compaction::{
-    Caller, Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally,
+    Caller, Candidate, Compact, Copies, Horizon, Locations, Pressure, RunCredit, Space, Tally,
 };
 use crate::kv::compact::damage::Damaged;
 use crate::kv::copy::CopyStats;
@@ -45,6 +45,9 @@ use crate::wakers::may_block;
 use crate::{Error, Result, Segment, Seq, Slot, Truncated};
 
 /// The result of [`DataWal::compact`](crate::kv::DataWal::compact).
+///
+/// `+=` adds the counts of two results, and sets `deleted_remain` if either has it. To continue the
+/// sum is to continue the later call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Compacted {
@@ -56,12 +59,14 @@ pub struct Compacted {
     /// and are not counted.
     pub freed_bytes: u64,
     /// Whether the store's directory may still have records that were deleted or overwritten before
-    /// the call. If a consumer or a snapshot holds them, compact again once it no longer does.
+    /// the call. If a consumer or a snapshot holds them, pass this result to
+    /// [`continue_compaction`](crate::kv::DataWal::continue_compaction) later.
     ///
     /// It is also true while the directory has a file that is kept as
     /// [evidence](crate::manual::retention#deleted-data), such as `torn-*`, whatever that contains.
     /// `compact` never deletes those, so only their removal clears the flag.
     pub deleted_remain: bool,
+    horizon: Horizon,
 }
 
 impl From<Truncated> for Compacted {
@@ -82,6 +87,7 @@ impl AddAssign for Compacted {
         self.freed_segments += other.freed_segments;
         self.freed_bytes += other.freed_bytes;
         self.deleted_remain |= other.deleted_remain;
+        self.horizon = self.horizon.later(other.horizon);
     }
 }
 
@@ -107,10 +113,13 @@ pub(crate) struct Original {
 }
 
 impl Store {
-    /// Removes all dead records, and reports whether any remain.
-    pub(crate) fn compact_all(&self) -> Result<Compacted> {
-        let done = self.compact(Goal::ALL_GARBAGE)?;
-        Ok(Compacted { deleted_remain: done.deleted_remain || self.log.has_evidence()?, ..done })
+    /// Removes the records that were dead at the `earlier` call, or else those that are dead now,
+    /// and reports whether any remain.
+    pub(crate) fn compact_all(&self, earlier: Compacted) -> Result<Compacted> {
+        let horizon = self.space.own_horizon(earlier.horizon);
+        let done = self.compact(Goal { horizon, ..Goal::ALL_GARBAGE })?;
+        let is_in_log = self.log.first_seq() <= done.horizon.erases_through;
+        Ok(Compacted { deleted_remain: is_in_log || self.log.has_evidence()?, ..done })
     }
 
     /// Compacts as far as the [`CompactionPlan`] says.
@@ -118,10 +127,7 @@ impl Store {
         self.check_usable()?;
         may_block()?;
         let _only_one = self.compacting.lock();
-        let done = self.space.compaction(goal.caller, || self.compact_as_planned(goal))?;
-        // The plan does not look into segments that are retired and still held.
-        let is_held = self.log.first_seq() < self.retired.before();
-        Ok(Compacted { deleted_remain: done.deleted_remain || is_held, ..done })
+        self.space.compaction(goal.caller, || self.compact_as_planned(goal))
     }
 
     fn compact_as_planned(&self, goal: Goal) -> Result<Compacted> {
@@ -141,7 +147,7 @@ impl Store {
             // `DataWal::compact` promises a sync even if it compacts nothing.
             self.log.flush()?;
         }
-        done.deleted_remain = plan.last_with_dead.is_some_and(|it| it >= self.retired.before());
+        done.horizon = plan.horizon;
         Ok(done)
     }
 
@@ -170,14 +176,14 @@ impl Store {
     /// compacted alone, so that it cannot keep the segments before it.
     fn compact_run(&self, run: &[Segment], done: &mut Compacted) -> Result<usize> {
         let mut copies = Copies::new(self, &self.log, &self.space);
-        let mut pace = self.space.pace(run.len());
+        let mut credit = self.space.begin_run(run);
         let mut total = SegmentScan::default();
         let mut count = 0;
         let mut damaged = Damaged::new();
         for segment in run {
             let last_seq = segment.last_seq.expect("only sealed segments are compacted");
             let mut scan = SegmentScan::default();
-            match self.copy_in_order(segment, &mut scan, &mut copies, &mut pace) {
+            match self.copy_in_order(segment, &mut scan, &mut copies, &mut credit) {
                 Err(Error::Corrupt(_)) if count > 0 => break,
                 Err(Error::Corrupt(_)) => {
                     copies.finish()?;
@@ -208,7 +214,7 @@ impl Store {
         let Copies { records, bytes, .. } = copies;
         let copied = CopyStats { keys: records, records, bytes };
         self.index.sums.remove(total.records, total.bytes);
-        pace.retire(&run[..count], done)?;
+        credit.retire(&run[..count], done)?;
         *done += Compacted { copied, ..Compacted::default() };
         Ok(count)
     }
@@ -219,15 +225,15 @@ impl Store {
         segment: &Segment,
         scan: &mut SegmentScan,
         copies: &mut Copies<'_, Store>,
-        pace: &mut Pace<'_>,
+        credit: &mut RunCredit<'_>,
     ) -> Result<()> {
         let first_seq = segment.first_seq.max(self.log.first_seq());
-        let mut reader = self.log.reader_from(first_seq)?.unpaced();
+        let mut reader = self.log.reader_from(first_seq)?.paced_by(self.space.pacer());
         while Some(reader.next_seq()) <= segment.last_seq {
             let Some(record) = reader.next().transpose()? else { break };
             self.check_open()?;
             let slot = self.log.slot_of(record.record_ref())?;
-            pace.reach(&slot);
+            credit.reach(&slot);
             scan.records += 1;
             scan.bytes += slot.record_bytes();
             let Some((key, _)) = pair(record.data()) else { continue };
@@ -352,9 +358,13 @@ impl Compact for Store {
     }
 
     fn compact_under(&self, pressure: Pressure) -> Result<()> {
-        let garbage_percent = Some(self.space.garbage_percent(pressure));
-        let is_thorough = pressure >= Pressure::DiskFull;
-        self.compact(Goal { garbage_percent, is_thorough, caller: Caller::Compactor }).map(drop)
+        let goal = Goal {
+            pressure: Some(pressure),
+            is_thorough: pressure >= Pressure::DiskFull,
+            caller: Caller::Compactor,
+            horizon: None,
+        };
+        self.compact(goal).map(drop)
     }
 }
 

@@ -61,8 +61,7 @@
 //!
 //! - Near the bound, writes get backpressure: they proceed only as compaction makes progress.
 //!   [`try_submit`](DataWal::try_submit) returns [`QueueFull`](crate::Error::QueueFull) instead of
-//!   waiting. Throttled writes add at most a sixteenth of the live bytes, and writes that are
-//!   already in progress can add their own size.
+//!   waiting. Writes that are already in progress can exceed the bound by their own size.
 //! - A write that finds the disk full waits for a compaction and retries. It fails with
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough; see
 //!   [Planning disk space](crate::manual::full_disks#planning-disk-space).

@@ -5,7 +5,7 @@
 
 use std::collections::HashMap;
 
-use crate::compaction::{Caller, GROUP_BYTES};
+use crate::compaction::{Caller, GROUP_BYTES, Horizon, Pressure};
 use crate::kv::store::Store;
 use crate::{Result, Segment, Seq};
 
@@ -17,25 +17,27 @@ const PADDING_FACTOR: u64 = 2;
 /// Which segments are worth compacting.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Goal {
-    /// Those with at least this percentage of garbage on disk.
-    pub(crate) garbage_percent: Option<u8>,
+    /// Those with enough garbage on disk to start a compaction under this pressure.
+    pub(crate) pressure: Option<Pressure>,
     /// Those that have any dead record or are mostly padding.
     pub(crate) is_thorough: bool,
     /// But none that this caller must leave to a consumer.
     pub(crate) caller: Caller,
+    /// And none beyond the horizon of the call that this one continues.
+    pub(crate) horizon: Option<Horizon>,
 }
 
 impl Goal {
     pub(crate) const ALL_GARBAGE: Goal =
-        Goal { garbage_percent: None, is_thorough: true, caller: Caller::Program };
+        Goal { pressure: None, is_thorough: true, caller: Caller::Program, horizon: None };
 }
 
 #[derive(Debug)]
 pub(crate) struct CompactionPlan {
     /// The last record of the last segment that is worth compacting, if any is.
     pub(crate) last_seq: Option<Seq>,
-    /// The first record of the last segment with a dead record, even if a consumer holds it.
-    pub(crate) last_with_dead: Option<Seq>,
+    /// It includes the segments that a consumer holds.
+    pub(crate) horizon: Horizon,
     pub(crate) caller: Caller,
     live: HashMap<Seq, Live>,
 }
@@ -78,27 +80,34 @@ impl CompactionPlan {
             last_seq(segment).next().get().saturating_sub(segment.first_seq.max(first_seq).get())
         };
         let has_dead = |segment: &Segment| live[&segment.first_seq].records < records(segment);
+        let horizon = goal.horizon.unwrap_or_else(|| {
+            // The scan does not look into segments that are retired and still held.
+            let retired = store.retired.before().prev();
+            let last_with_dead = segments.iter().rfind(|it| has_dead(it));
+            store.space.horizon(appended, last_with_dead.map_or(retired, last_seq))
+        });
         let held = store.space.held_for(goal.caller)?;
         let is_worth = |&(at, segment): &(usize, &Segment)| {
             let live = live.get(&segment.first_seq).copied().unwrap_or_default();
             let bytes = store.space.padded(segment.bytes);
-            let garbage = bytes.saturating_sub(live.bytes);
-            let is_above = |percent| garbage > 0 && garbage * 100 >= bytes * u64::from(percent);
+            let is_enough = |pressure| store.space.has_enough_garbage(pressure, bytes, live.bytes);
             // Each open starts a segment, so short runs leave files that could share a block.
             let shares_a_block = segment.last_seq.is_some()
                 && at > 0
                 && segments[at - 1].last_seq.is_some()
                 && store.space.padded(segments[at - 1].bytes + segment.bytes)
                     == store.space.padded(1);
-            let has_garbage = has_dead(segment) || is_padding[at] || shares_a_block;
+            let must_erase = has_dead(segment) && segment.first_seq <= horizon.erases_through;
+            let has_garbage = must_erase || is_padding[at] || shares_a_block;
             records(segment) > 0
+                && horizon.covers(segment)
                 && !held.contains(segment)
-                && (goal.garbage_percent.is_some_and(is_above) || goal.is_thorough && has_garbage)
+                && (goal.pressure.is_some_and(is_enough) || goal.is_thorough && has_garbage)
         };
         let last = segments.iter().enumerate().rfind(is_worth);
         Ok(CompactionPlan {
             last_seq: last.map(|(_, segment)| last_seq(segment)),
-            last_with_dead: segments.iter().rfind(|it| has_dead(it)).map(|it| it.first_seq),
+            horizon,
             caller: goal.caller,
             live,
         })

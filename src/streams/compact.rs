@@ -21,12 +21,12 @@
 //! [`Entries`]: crate::streams::Entries
 
 use std::cmp::max_by_key;
-use std::ops::RangeInclusive;
+use std::ops::{AddAssign, RangeInclusive};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::compaction::{
-    Caller, Candidate, Compact, Copies, Locations, Pace, Pressure, Space, Tally,
+    Caller, Candidate, Compact, Copies, Horizon, Locations, Pressure, RunCredit, Space, Tally,
 };
 use crate::streams::damaged::DamagedEntry;
 use crate::streams::record::mark_as_copy;
@@ -44,6 +44,9 @@ const LOCKED_RECORDS: u64 = 4096;
 const SCANNED_PER_GRANT: u64 = 4096;
 
 /// The result of [`Streams::compact`](crate::streams::Streams::compact).
+///
+/// `+=` adds the counts of two results, and sets `deleted_remain` if either has it. To continue the
+/// sum is to continue the later call.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Compacted {
@@ -56,13 +59,26 @@ pub struct Compacted {
     pub freed_segments: u64,
     /// The size of those segments.
     pub freed_bytes: u64,
-    /// Whether the log's directory may still have records of a deleted stream. If a consumer or
-    /// [`Entries`](crate::streams::Entries) hold them, compact again once they no longer do.
+    /// Whether the log's directory may still have records of a stream that was deleted before the
+    /// call. If a consumer or [`Entries`](crate::streams::Entries) hold them, pass this result to
+    /// [`continue_compaction`](crate::streams::Streams::continue_compaction) later.
     ///
     /// It is also true while the directory has a file that is kept as
     /// [evidence](crate::manual::retention#deleted-data), such as `torn-*`, whatever that contains.
     /// `compact` never deletes those, so only their removal clears the flag.
     pub deleted_remain: bool,
+    horizon: Horizon,
+}
+
+impl AddAssign for Compacted {
+    fn add_assign(&mut self, other: Compacted) {
+        self.copied_records += other.copied_records;
+        self.copied_bytes += other.copied_bytes;
+        self.freed_segments += other.freed_segments;
+        self.freed_bytes += other.freed_bytes;
+        self.deleted_remain |= other.deleted_remain;
+        self.horizon = self.horizon.later(other.horizon);
+    }
 }
 
 impl Tally for Compacted {
@@ -80,29 +96,42 @@ pub(crate) struct Found {
 }
 
 impl Shared {
-    /// Compacts the segments that are worth it, and removes the records of deleted streams.
-    pub(crate) fn compact(&self) -> Result<Compacted> {
-        let done = self.compact_once(Pressure::DiskFull, Caller::Program)?;
+    /// Compacts the segments that are worth it, and removes the records of the streams that were
+    /// deleted at the `earlier` call, or else of those that are deleted now.
+    pub(crate) fn compact(&self, earlier: Compacted) -> Result<Compacted> {
+        // Check before taking any lock: in a forked child, a lock may be held forever.
+        self.check_usable()?;
+        let horizon = self.space.own_horizon(earlier.horizon).unwrap_or_else(|| {
+            let last_deletion = self.accounts.lock().deletions.last().copied();
+            self.space.horizon(self.log.appended_seq(), last_deletion.unwrap_or(Seq::NONE))
+        });
+        let done = self.compact_once(Pressure::DiskFull, Some(horizon))?;
         // A freed segment lives on if its file was recycled, also by an earlier compaction.
         let first_seq = self.log.first_seq();
-        let is_freed = |segment: &Seq| *segment < first_seq;
-        if self.accounts.lock().deletions.first().is_some_and(is_freed) {
+        if self.accounts.lock().has_freed_deletion(first_seq, horizon.erases_through) {
             self.log.remove_recycled()?;
-            self.accounts.lock().deletions.retain(|segment| !is_freed(segment));
+            self.accounts.lock().mark_erased_before(first_seq);
         }
-        let is_in_log = !self.accounts.lock().deletions.is_empty();
-        Ok(Compacted { deleted_remain: is_in_log || self.log.has_evidence()?, ..done })
+        let is_in_log = !self.accounts.lock().is_erased(horizon.erases_through);
+        Ok(Compacted { deleted_remain: is_in_log || self.log.has_evidence()?, horizon, ..done })
     }
 
-    /// Only one thread compacts at a time. The compactor treats deleted streams like any garbage.
-    fn compact_once(&self, pressure: Pressure, caller: Caller) -> Result<Compacted> {
+    /// Only one thread compacts at a time. Only a call of the program has a `horizon`; the
+    /// compactor treats deleted streams like any garbage.
+    fn compact_once(&self, pressure: Pressure, horizon: Option<Horizon>) -> Result<Compacted> {
         self.check_usable()?;
         may_block()?;
+        let caller = if horizon.is_some() { Caller::Program } else { Caller::Compactor };
         let _only_one = self.compacting.lock();
-        self.space.compaction(caller, || self.compact_for(pressure, caller))
+        self.space.compaction(caller, || self.compact_for(pressure, caller, horizon))
     }
 
-    fn compact_for(&self, pressure: Pressure, caller: Caller) -> Result<Compacted> {
+    fn compact_for(
+        &self,
+        pressure: Pressure,
+        caller: Caller,
+        horizon: Option<Horizon>,
+    ) -> Result<Compacted> {
         let mut done = Compacted::default();
         done.add_freed(self.retired.free()?);
         if !self.space.may_continue(caller)? {
@@ -131,11 +160,13 @@ impl Shared {
             self.space.sealed_segments()
         } else {
             // Listed first, so that none is sealed after the look at the consumers.
-            let usage = self.sealed_usage();
+            let mut usage = self.sealed_usage();
+            usage.retain(|(segment, _)| horizon.is_none_or(|it| it.covers(segment)));
             self.worth_among(usage, pressure, self.space.held_for(caller)?)
         };
-        if caller == Caller::Program {
-            segments = max_by_key(segments, self.through_deletions()?, Vec::len);
+        if let Some(horizon) = horizon {
+            let erased = self.through_deletions(horizon.erases_through)?;
+            segments = max_by_key(segments, erased, Vec::len);
         }
         while !segments.is_empty() {
             let count = self.scan_len(&segments);
@@ -190,11 +221,11 @@ impl Shared {
             let (run, rest) = segments.split_at(self.space.run_len(segments, live));
             let last = run[run.len() - 1].first_seq;
             let in_run = std::iter::from_fn(|| found.next_if(|next| next.slot.segment() <= last));
-            let mut pace = self.space.pace(run.len());
-            let damaged = self.copy_all(in_run, &mut pace, done)?;
+            let mut credit = self.space.begin_run(run);
+            let damaged = self.copy_all(in_run.collect(), &mut credit, done)?;
             let stuck_at = damaged.first().map(|(found, _)| found.slot.segment());
             let intact = run.partition_point(|it| stuck_at.is_none_or(|at| it.first_seq < at));
-            self.retire(&run[..intact], pace, done)?;
+            self.retire(&run[..intact], credit, done)?;
             self.require_none(damaged)?;
             if !self.space.may_continue(caller)? {
                 return Ok(false);
@@ -207,17 +238,20 @@ impl Shared {
     /// Copies and relocates the live records (steps 1 and 2). Returns those that are damaged.
     fn copy_all(
         &self,
-        records: impl Iterator<Item = Found>,
-        pace: &mut Pace<'_>,
+        records: Vec<Found>,
+        credit: &mut RunCredit<'_>,
         done: &mut Compacted,
     ) -> Result<Vec<(Found, Corruption)>> {
         let mut copies = Copies::new(self, &self.log, &self.space);
         let mut damaged = Vec::new();
-        for next in records {
+        let slots: Vec<Slot> = records.iter().map(|found| found.slot).collect();
+        let mut pacer = self.log.slots_paced_by(self.space.pacer());
+        for (at, next) in records.into_iter().enumerate() {
             if self.is_closing() {
                 return Err(Error::Closed);
             }
-            pace.reach(&next.slot);
+            pacer.reach(&slots[at..]);
+            credit.reach(&next.slot);
             match self.log.read(next.slot.place()) {
                 Err(Error::Corrupt(damage)) => damaged.push((next, damage)),
                 read => copies.add(next.slot, (next, read?.into_data()))?,
@@ -249,13 +283,13 @@ impl Shared {
     }
 
     /// Syncs, and retires these segments (step 3). No live record is in them or in earlier ones.
-    fn retire(&self, run: &[Segment], pace: Pace<'_>, done: &mut Compacted) -> Result<()> {
+    fn retire(&self, run: &[Segment], credit: RunCredit<'_>, done: &mut Compacted) -> Result<()> {
         // The run is empty if its first segment has a damaged record.
         let Some(last) = run.last() else { return Ok(()) };
         let last_seq = last.last_seq.expect("only sealed segments are compacted");
         self.log.flush()?;
         self.accounts.lock().forget_before(last_seq.next());
-        pace.retire(run, done)
+        credit.retire(run, done)
     }
 
     /// The live records of a range of segments, in log order. The cost depends on their number and
@@ -345,7 +379,7 @@ impl Compact for Shared {
             self.seal_if_worthwhile(pressure)?;
             self.space.find_held();
         }
-        self.compact_once(pressure, Caller::Compactor).map(drop)
+        self.compact_once(pressure, None).map(drop)
     }
 
     fn on_pause(&self) {

@@ -175,8 +175,8 @@ impl Streams {
 
     /// Frees the disk space of truncated records while reads and writes continue. This call
     /// compacts the oldest segments if a tenth of them is garbage; [background
-    /// compaction](crate::streams#disk-space) waits for half, unless disk space is short. Live
-    /// records are copied forward, into emergency segments if the disk is full.
+    /// compaction](crate::streams#disk-space) waits for two fifths, unless disk space is short.
+    /// Live records are copied forward, into emergency segments if the disk is full.
     ///
     /// It also removes the records of deleted streams from every file of the log, and reports
     /// whether [any remain](Compacted::deleted_remain). A log frees only its oldest segments, so
@@ -185,6 +185,7 @@ impl Streams {
     ///
     /// It [stops early](crate::manual::retention#calling-compact) at a consumer, and beside
     /// unfinished [`Entries`](crate::streams::Entries), for which it waits up to a second.
+    /// [`continue_compaction`](Self::continue_compaction) then finishes it.
     ///
     /// A crash at any moment leaves the same streams.
     ///
@@ -194,7 +195,38 @@ impl Streams {
     /// and all later ones stay until it is truncated; see [`damaged`](Self::damaged).
     /// [`Error::NoSpace`], [`Error::Closed`], [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
-        self.open.compact()
+        self.open.compact(Compacted::default())
+    }
+
+    /// Continues the call of [`compact`](Self::compact) that returned `earlier`. It copies nothing
+    /// out of the segments that began after that call, and
+    /// [`deleted_remain`](Compacted::deleted_remain) concerns only the streams that were deleted by
+    /// then. So this loop ends although other streams keep being deleted, and it copies each live
+    /// record at most twice:
+    ///
+    /// ```
+    /// let dir = tempfile::tempdir()?;
+    /// let streams = ringwal::streams::Streams::open(dir.path())?;
+    /// let tenant = streams.stream("tenant 7")?;
+    /// tenant.append("an address")?;
+    /// tenant.delete()?;
+    /// let mut done = streams.compact()?;
+    /// while done.deleted_remain {
+    ///     std::thread::sleep(std::time::Duration::from_secs(1));
+    ///     done = streams.continue_compaction(done)?;
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// A consumer that has stopped, or a file that is kept as evidence, keeps the loop waiting.
+    ///
+    /// With a default result, or one from another log or an earlier open, it acts as `compact`.
+    ///
+    /// # Errors
+    ///
+    /// As [`compact`](Self::compact).
+    pub fn continue_compaction(&self, earlier: Compacted) -> Result<Compacted> {
+        self.open.compact(earlier)
     }
 
     /// The damaged live records that stopped the last compaction, in log order. No later segment is

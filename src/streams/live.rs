@@ -83,6 +83,8 @@ pub(crate) struct Accounts {
     /// The segments with the deletion of a stream whose records may still be in a file. One that is
     /// freed stays here until the recycled files are removed too.
     pub(crate) deletions: BTreeSet<Seq>,
+    /// The segments before this one are freed, and no recycled file has their records.
+    erased_before: Seq,
     /// The damaged live records that stopped the last compaction, sorted by sequence number.
     pub(crate) damaged: Vec<(u64, DamagedEntry)>,
 }
@@ -109,6 +111,24 @@ impl Accounts {
         all.add(self.adopted.in_segment(segment));
         let records = all.records.saturating_sub(dead.records);
         Count { records, bytes: all.bytes.saturating_sub(dead.bytes) }
+    }
+
+    /// Whether the segment `deletion` is in no file any more. [`Seq::NONE`] names no segment.
+    pub(crate) fn is_erased(&self, deletion: Seq) -> bool {
+        deletion == Seq::NONE || deletion < self.erased_before
+    }
+
+    /// Whether a recycled file may have a deleted stream, in a log that begins at `first_seq`.
+    /// `awaited` is a segment with a deletion, for which a later one may stand by now.
+    pub(crate) fn has_freed_deletion(&self, first_seq: Seq, awaited: Seq) -> bool {
+        let is_freed = |segment: Seq| segment < first_seq && !self.is_erased(segment);
+        is_freed(awaited) || self.deletions.first().is_some_and(|&oldest| is_freed(oldest))
+    }
+
+    /// Notes that no file has the segments before `seq`.
+    pub(crate) fn mark_erased_before(&mut self, seq: Seq) {
+        self.erased_before = self.erased_before.max(seq);
+        self.deletions = self.deletions.split_off(&seq);
     }
 
     /// Drops the counts of the retired segments before `seq`.

@@ -109,12 +109,12 @@
 //! # Disk space
 //!
 //! A background thread frees truncated records. It copies the live records of the oldest segments
-//! forward once half of those segments is garbage, or a tenth if disk space is short. That
+//! forward once two fifths of those segments are garbage, or a tenth if disk space is short. That
 //! [bounds the log's size](crate::manual::retention#the-size-bound).
 //!
 //! - Near the bound, all changes get backpressure, including truncations: they proceed only as
-//!   compaction makes progress. Throttled writes add at most a sixteenth of the live bytes, and
-//!   writes that are already in progress can add their own size.
+//!   compaction makes progress. Writes that are already in progress can exceed the bound by their
+//!   own size.
 //! - A change that finds the disk full waits for a compaction and retries. It fails with
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough; see
 //!   [Planning disk space](crate::manual::full_disks#planning-disk-space).

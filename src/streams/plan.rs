@@ -38,11 +38,14 @@ impl Shared {
         !self.worth_among(self.sealed_usage(), pressure, self.space.held()).is_empty()
     }
 
-    /// The segments up to the last deletion that no consumer holds. A deletion follows every record
-    /// of its stream, and is freed with them, so none is a reason to copy twice.
-    pub(crate) fn through_deletions(&self) -> Result<Vec<Segment>> {
+    /// The segments up to the last deletion that no consumer holds, among those up to the segment
+    /// `newest`. A deletion follows every record of its stream, and is freed with them, so none is
+    /// a reason to copy twice.
+    pub(crate) fn through_deletions(&self, newest: Seq) -> Result<Vec<Segment>> {
+        if newest == Seq::NONE {
+            return Ok(Vec::new());
+        }
         let deletions = self.accounts.lock().deletions.clone();
-        let Some(&newest) = deletions.last() else { return Ok(Vec::new()) };
         let mut segments = self.space.seal_through(newest, Caller::Program)?;
         let last = segments.iter().rposition(|it| deletions.contains(&it.first_seq));
         segments.truncate(last.map_or(0, |at| at + 1));

@@ -15,7 +15,7 @@ use crate::sync::CachePadded;
 use crate::sync::plain::Mutex;
 use crate::{Builder, Log, Result};
 
-/// The percentage of garbage at which compaction starts: each copied byte then frees another.
+/// The percentage of garbage that the log's size bound allows. Compaction starts before it.
 const GARBAGE_PERCENT: u8 = 50;
 
 /// The options that streams add to the engine's.

@@ -10,6 +10,7 @@ use ringwal::streams::Streams;
 use ringwal::{ConsumerOptions, Consumers, Error, Log, SimDisk};
 use support::catch_up;
 
+mod continued;
 mod explicit;
 
 const RECORDS: u8 = 24;

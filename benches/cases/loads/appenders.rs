@@ -140,12 +140,24 @@ pub(super) fn paced(
 
 /// [`paced`] for any call that submits a record.
 pub(super) fn paced_into<'a>(
-    mut submit: impl FnMut(&mut [u8]) -> Outcome<Ticket<'a>>,
+    submit: impl FnMut(&mut [u8]) -> Outcome<Ticket<'a>>,
     record_bytes: usize,
     gap: Duration,
     seed: u64,
     is_over: impl Fn() -> bool,
 ) -> Outcome<f64> {
+    let latencies = paced_latencies(submit, record_bytes, gap, seed, is_over)?;
+    Ok(latencies.iter().sum::<Duration>().as_secs_f64() * 1e3 / latencies.len() as f64)
+}
+
+/// Like [`paced_into`], but returns each latency.
+pub(super) fn paced_latencies<'a>(
+    mut submit: impl FnMut(&mut [u8]) -> Outcome<Ticket<'a>>,
+    record_bytes: usize,
+    gap: Duration,
+    seed: u64,
+    is_over: impl Fn() -> bool,
+) -> Outcome<Vec<Duration>> {
     let mut record = vec![FILLER; record_bytes];
     let mut latencies = Vec::new();
     Arrivals::new(gap, INGEST_WINDOW_BYTES / record_bytes, seed).run(
@@ -154,7 +166,7 @@ pub(super) fn paced_into<'a>(
         |ticket, due| Timed { submitted: due, ticket }.wait(&mut latencies),
         Into::into,
     )?;
-    Ok(latencies.iter().sum::<Duration>().as_secs_f64() * 1e3 / latencies.len() as f64)
+    Ok(latencies)
 }
 
 fn window(log: &Subject, plan: Plan, records: usize) -> Outcome<Vec<Duration>> {

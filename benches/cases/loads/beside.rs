@@ -12,8 +12,7 @@ use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use ringwal::kv::{DataWal, WriteBatch};
-use ringwal::{Durability, Log};
+use ringwal::Log;
 
 use crate::loads::appenders::paced_into;
 use crate::loads::load::Load;
@@ -100,7 +99,6 @@ pub(crate) fn beside(setup: &Setup) -> Outcome<Vec<Figure>> {
             figures.push(Figure::new(name, ratio, Bound::Cost(goal)));
         }
     }
-    compaction(setup, backlog)?;
     // Other disks have no goal.
     Ok(if setup.disk == "gp3" { figures } else { Vec::new() })
 }
@@ -221,35 +219,4 @@ fn count(records: impl Iterator<Item = Outcome<impl AsRef<[u8]>>>) -> Outcome<u6
 
 fn count_in_log(dir: &Path) -> Outcome<u64> {
     count(Log::builder(dir).read_only()?.map(|record| Ok(record?.data().to_vec())))
-}
-
-/// Puts of new keys beside the compaction of a store in which every second record is dead. It has
-/// no goal, because compaction is not paced: writers may have to wait for it.
-fn compaction(setup: &Setup, backlog: u64) -> Outcome<()> {
-    let dir = setup.new_dir()?;
-    let store = DataWal::builder(dir.path()).compact_above_percent(None).open()?;
-    let mut keys = 0_u64;
-    let put = |key: u64, durability| -> Outcome<Ticket<'_>> {
-        let mut batch = WriteBatch::new();
-        batch.put(key.to_le_bytes(), numbered::<RECORD_BYTES>(key))?;
-        Ok(Ticket::Ringwal(store.at(durability).submit(&batch)?))
-    };
-    while keys < backlog / 2 {
-        keys += 1;
-        put(keys, Durability::Written)?;
-        put(keys, Durability::Written)?;
-    }
-    store.fsync()?;
-    let mut put_next = |_: &mut [u8]| {
-        keys += 1;
-        put(keys, Durability::Synced)
-    };
-    let alone = serve(&mut put_next, LOW_RATE, idle)?;
-    let beside = serve(&mut put_next, LOW_RATE, || Ok(store.compact().map(drop)?))?;
-    println!("a store at {LOW_RATE} MB/s takes {:.2} ms alone:", alone.mean_millis);
-    beside.print("compaction", &alone);
-    store.close()?;
-    let store = DataWal::open(dir.path())?;
-    count((1..=keys).map(|key| Ok(store.get(key.to_le_bytes())?.ok_or("a key is lost")?)))?;
-    Ok(())
 }

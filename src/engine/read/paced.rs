@@ -4,8 +4,8 @@
 //! - `slots`: paces an iterator over the records of a store.
 //! - `output`: paces the writes of a store's export.
 //!
-//! A compaction is not paced, because writers may be waiting for it. Nor is anything on a file
-//! server, whose pieces may not stay in the cache and would be read twice: FUSE drops a file's
+//! A compaction brings its own pacer, because writers may be waiting for it. Nothing is paced on a
+//! file server, whose pieces may not stay in the cache and would be read twice: FUSE drops a file's
 //! pages each time that it is opened, and some mounts cache nothing.
 
 mod output;
@@ -26,11 +26,12 @@ use crate::io::{Access, Storage, StorageFile, StorageView};
 use crate::segment::name::parse_segment;
 use crate::shard::ShardId;
 
+pub(crate) use writer::IDLE_AFTER;
 use writer::WriterElsewhere;
 
 impl Log {
     /// This log as a pacer sees it; `None` if its readers are not paced.
-    pub(super) fn as_writer(&self) -> Option<Arc<dyn Writer>> {
+    pub(crate) fn as_writer(&self) -> Option<Arc<dyn Writer>> {
         let is_paced = has_page_cache(&*self.inner.storage) && !self.backend().is_remote;
         is_paced.then(|| Arc::clone(&self.inner.shared) as _)
     }

@@ -9,6 +9,7 @@
 //! | a read through the page cache | prefetched, while the caller verifies the one before it |
 //! | a direct read | a part of that read |
 //! | a copy's write | written back before the next one |
+//! | a compaction's append | durable before the next one |
 //!
 //! 1. Pacing changes no byte and no error. A prefetch is only a hint to the kernel, and the result
 //!    comes from the same read as without it.
@@ -76,6 +77,11 @@ impl Pacer {
     /// For a reader that follows the log (invariant 2).
     pub(crate) fn of_tail(writer: Arc<dyn Writer>) -> Arc<Pacer> {
         Pacer::with(writer, Pace::new(true))
+    }
+
+    /// For a job that appends what it reads to the same log.
+    pub(crate) fn of_compaction(writer: Arc<dyn Writer>) -> Arc<Pacer> {
+        Pacer::with(writer, Pace::of_compaction())
     }
 
     fn with(writer: Arc<dyn Writer>, pace: Pace) -> Arc<Pacer> {
@@ -164,6 +170,13 @@ impl Pacer {
         }
         job.dirty_bytes = dirty_bytes;
         Ok(())
+    }
+
+    /// The size of the next piece, for a job that divides its transfers itself; `None` if it is not
+    /// paced now.
+    pub(crate) fn next_piece_bytes(&self) -> Option<u64> {
+        let mut job = self.job.lock();
+        if self.paces(&mut job, 0) { job.pace.piece_bytes() } else { None }
     }
 }
 

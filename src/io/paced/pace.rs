@@ -15,6 +15,11 @@ const PIECE_TIME_MIN: Duration = Duration::from_millis(1);
 /// The bytes per second that a reader aims for even if another program saturates the disk. Every
 /// piece is slow then, and the smallest size would starve the reader: 64 KiB in 20 ms is 3 MB/s.
 const RATE_MIN: f64 = 16e6;
+/// A compaction's piece is at most this large, or what this rate moves during a commit. Its time
+/// does not show its cost: it is read while a copy is written, and a commit waits for both. On a
+/// cloud volume, pieces that were sized by their time alone made the commits 2.5 times as slow.
+const COMPACTION_BYTES: f64 = (128 << 10) as f64;
+const COMPACTION_RATE: f64 = 60e6;
 /// Each time that a tail has read this much, a *round* ends, and its progress is compared with the
 /// log's. Rounds must be long because large pieces make the commits complete in bursts. In a short
 /// round, one burst would look like a tail that falls behind, and enlarge the pieces again.
@@ -46,6 +51,7 @@ pub(super) struct Pace {
     /// What has been read or written since then.
     round_bytes: u64,
     is_tail: bool,
+    is_compaction: bool,
 }
 
 impl Pace {
@@ -58,7 +64,20 @@ impl Pace {
             written_bytes: None,
             round_bytes: 0,
             is_tail,
+            is_compaction: false,
         }
+    }
+
+    pub(super) fn of_compaction() -> Pace {
+        Pace { is_compaction: true, ..Pace::new(false) }
+    }
+
+    fn fitting_bytes_max(&self) -> u64 {
+        if !self.is_compaction {
+            return PIECE_BYTES_MAX;
+        }
+        let bytes = COMPACTION_BYTES.max(COMPACTION_RATE * self.commit_time.as_secs_f64());
+        PIECE_BYTES_MAX.min(bytes as u64)
     }
 
     /// Whole blocks; `None` if a tail must not be paced.
@@ -88,7 +107,7 @@ impl Pace {
         let scaled = self.fitting_bytes as f64 * target.div_duration_f64(took).sqrt();
         let wanted = scaled.max(RATE_MIN * took.as_secs_f64()) as u64;
         let bytes = wanted.min(2 * self.fitting_bytes);
-        self.fitting_bytes = bytes.clamp(PIECE_BYTES_MIN, PIECE_BYTES_MAX);
+        self.fitting_bytes = bytes.clamp(PIECE_BYTES_MIN, self.fitting_bytes_max());
     }
 
     /// Counts `bytes` that were read or written. At the end of a round, it enlarges the pieces of a

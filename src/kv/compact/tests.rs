@@ -98,10 +98,14 @@ fn copies_wait_for_the_disk_before_they_are_far_ahead_of_it() {
     let wal = wal.open().unwrap();
     let store = wal.store();
     wal.put("k", vec![7; COPIES_BYTES as usize / 2]).unwrap();
-    let mut copies = Copies::new(store, &store.log, &store.space);
-    for is_far_ahead in [false, true] {
-        add(&mut copies, store, "k");
-        copies.copy().unwrap();
-        assert_eq!(store.log.durable_seq() == store.log.appended_seq(), is_far_ahead);
-    }
+    let copy_twice = || {
+        let mut copies = Copies::new(store, &store.log, &store.space);
+        for is_far_ahead in [false, true] {
+            add(&mut copies, store, "k");
+            copies.copy()?;
+            assert_eq!(store.log.durable_seq() == store.log.appended_seq(), is_far_ahead);
+        }
+        Ok(Compacted::default())
+    };
+    store.space.compaction(Caller::Program, copy_twice).unwrap();
 }

@@ -69,7 +69,8 @@ impl DataWal {
     ///
     /// It [stops early](crate::manual::retention#calling-compact) at a consumer, and beside a
     /// snapshot or an iterator, for which it waits up to a second. The result says whether
-    /// [dead records remain](Compacted::deleted_remain).
+    /// [dead records remain](Compacted::deleted_remain), which
+    /// [`continue_compaction`](Self::continue_compaction) then removes.
     ///
     /// A crash at any moment leaves the same keys and values. When this returns, everything written
     /// so far is durable.
@@ -82,7 +83,36 @@ impl DataWal {
     /// or deleted. Damage to dead records is not an error. [`Error::Closed`] or
     /// [`Error::Poisoned`].
     pub fn compact(&self) -> Result<Compacted> {
-        self.store.compact_all()
+        self.store.compact_all(Compacted::default())
+    }
+
+    /// Continues the call of [`compact`](Self::compact) that returned `earlier`. It leaves out the
+    /// segments that began after that call, and [`deleted_remain`](Compacted::deleted_remain)
+    /// concerns only the records that were dead by then. So this loop ends although other keys keep
+    /// being overwritten, and it copies each live record at most twice:
+    ///
+    /// ```
+    /// let dir = tempfile::tempdir()?;
+    /// let store = ringwal::kv::DataWal::open(dir.path())?;
+    /// store.put("user 7", "an address")?;
+    /// store.delete("user 7")?;
+    /// let mut done = store.compact()?;
+    /// while done.deleted_remain {
+    ///     std::thread::sleep(std::time::Duration::from_secs(1));
+    ///     done = store.continue_compaction(done)?;
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// A consumer that has stopped, or a file that is kept as evidence, keeps the loop waiting.
+    ///
+    /// With a default result, or one from another store or an earlier open, it acts as `compact`.
+    ///
+    /// # Errors
+    ///
+    /// As [`compact`](Self::compact).
+    pub fn continue_compaction(&self, earlier: Compacted) -> Result<Compacted> {
+        self.store.compact_all(earlier)
     }
 
     /// The damaged live records that stopped the last compaction, in log order. The other live

@@ -7,6 +7,12 @@ use crate::SimDisk;
 use crate::io::Storage;
 use crate::streams::{SegmentUse, StreamBatch, Streams};
 
+impl Streams {
+    pub(crate) fn shared(&self) -> &Shared {
+        &self.open
+    }
+}
+
 fn open(disk: &SimDisk) -> Streams {
     Streams::builder("sim").segment_bytes(64 << 10).disk(disk.holding_compaction()).open().unwrap()
 }
@@ -43,7 +49,7 @@ fn on_a_full_disk_compaction_is_due_as_soon_as_it_frees_something_and_no_sooner(
 }
 
 #[test]
-fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
+fn with_room_on_the_disk_a_quarter_of_garbage_starts_no_compaction() {
     let disk = SimDisk::new(7);
     let streams = open(&disk);
     for nth in 0..200 {
@@ -56,7 +62,7 @@ fn with_room_on_the_disk_each_copied_byte_frees_another_one() {
     assert!(!streams.open.is_due(Pressure::Normal));
     (1..3).for_each(|id| streams.stream(id).unwrap().delete().unwrap());
     assert!(streams.open.is_due(Pressure::Normal));
-    let done = streams.open.compact_once(Pressure::Normal, Caller::Compactor).unwrap();
+    let done = streams.open.compact_once(Pressure::Normal, None).unwrap();
     assert!((1..=done.freed_bytes / 2).contains(&done.copied_bytes), "{done:?}");
 }
 
@@ -287,6 +293,6 @@ fn a_record_that_is_deleted_after_it_was_chosen_is_not_copied() {
     assert!(!chosen.is_empty());
     stream.delete().unwrap();
     let last = open.log.appended_seq();
-    open.copy_all(chosen.into_iter(), &mut open.space.pace(1), &mut Compacted::default()).unwrap();
+    open.copy_all(chosen, &mut open.space.begin_run(&[]), &mut Compacted::default()).unwrap();
     assert_eq!(open.log.appended_seq(), last);
 }

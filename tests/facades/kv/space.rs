@@ -86,6 +86,27 @@ fn every_form_of_write_is_held_to_the_space_bound() {
 }
 
 #[test]
+fn a_lone_writer_that_syncs_each_put_is_held_to_the_bound_even_if_it_keeps_reopening() {
+    // Each put takes a block, so these write the live bytes twice.
+    let puts = 16 * segment_bytes() / support::cached_unit_bytes().max(4096);
+    for puts_per_open in [puts, 5] {
+        let dir = tempfile::tempdir().unwrap();
+        let mut store = open(dir.path());
+        for n in 0..16 {
+            store.put(key(n), vec![7; segment_bytes() as usize * 15 / 32]).unwrap();
+        }
+        for nth in 1..=puts {
+            store.at(Durability::Synced).put("hot", "value").unwrap();
+            assert_bounded(&store);
+            if nth % puts_per_open == 0 {
+                store.close().unwrap();
+                store = open(dir.path());
+            }
+        }
+    }
+}
+
+#[test]
 fn a_snapshot_does_not_block_writers() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path());

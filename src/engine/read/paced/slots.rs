@@ -108,8 +108,13 @@ impl std::panic::RefUnwindSafe for SlotPacer {}
 
 impl Log {
     pub(crate) fn slot_pacer(&self) -> SlotPacer {
+        self.slots_paced_by(self.as_writer().map(Pacer::new))
+    }
+
+    /// Like [`slot_pacer`](Self::slot_pacer), with the pacer of a compaction.
+    pub(crate) fn slots_paced_by(&self, pacer: Option<Arc<Pacer>>) -> SlotPacer {
         let segments = Segments::Live(Arc::clone(&self.inner.shared));
-        SlotPacer::new(self.as_writer().map(Pacer::new), &self.inner.files, segments)
+        SlotPacer::new(pacer, &self.inner.files, segments)
     }
 }
 

@@ -107,16 +107,15 @@ fn each_bulk_read_is_paced_beside_appends_and_none_without_them() {
 }
 
 #[test]
-fn a_short_read_and_a_compaction_wait_for_no_piece() {
+fn a_short_read_waits_for_no_piece() {
     let dir = tempfile::tempdir().unwrap();
-    let Some(log) = filled("a_short_read_and_a_compaction", dir.path()) else { return };
+    let Some(log) = filled("a_short_read_waits_for_no_piece", dir.path()) else { return };
     set_active(&log, true);
     let mut reader = log.reader().unwrap();
     for first in [1, 30, 2] {
         reader.seek(Seq::new(first));
         assert_eq!(pieces_of(|| assert_eq!(reader.by_ref().take(3).flatten().count(), 3)), 0);
     }
-    assert_eq!(pieces_of(|| assert_all(log.reader().unwrap().unpaced())), 0);
 }
 
 #[test]

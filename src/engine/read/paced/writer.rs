@@ -26,7 +26,7 @@ use crate::shard::ShardId;
 use crate::sync::plain::Mutex;
 
 /// Pacing ends if no batch has been written for this long, because it then protects no append.
-const IDLE_AFTER: Duration = Duration::from_secs(1);
+pub(crate) const IDLE_AFTER: Duration = Duration::from_secs(1);
 
 /// The time between two looks. Each makes the writer's next write update its inode.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);

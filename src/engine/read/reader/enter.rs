@@ -16,7 +16,7 @@ use crate::engine::for_readers::sparse_index::Neighbours;
 use crate::engine::recovery::SegmentInfo;
 use crate::error::{Error, Result};
 use crate::io::StorageFile;
-use crate::io::paced::PacedFile;
+use crate::io::paced::{PacedFile, Pacer};
 use crate::segment::reader::SegmentScanner;
 use crate::segment::seek::{Boundary, Found, Seek, Shape, first_header};
 use crate::segment::window::{WINDOW_BYTES, Window};
@@ -93,9 +93,9 @@ impl Reader {
         Arc::new(PacedFile::new(file, end, pacer))
     }
 
-    /// The same reader without a pacer, for a compaction.
-    pub(crate) fn unpaced(self) -> Reader {
-        Reader { pacer: None, ..self }
+    /// The same reader with the pacer of a compaction.
+    pub(crate) fn paced_by(self, pacer: Option<Arc<Pacer>>) -> Reader {
+        Reader { pacer, ..self }
     }
 
     /// Searches `segment` for the batch of record `seq`, and returns the segment's salt too. `None`
