@@ -8,7 +8,7 @@ use crate::engine::commit::shared_state::RecentWindow;
 use crate::engine::consumer::hold::Intent;
 use crate::engine::options::Durability;
 use crate::engine::read::tail::Span;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::segment::name::is_evidence;
 use crate::seq::Seq;
 
@@ -45,6 +45,14 @@ impl Log {
     pub(crate) fn has_evidence(&self) -> Result<bool> {
         let shard = self.options().shard;
         Ok(self.inner.storage.list()?.iter().any(|name| is_evidence(shard, name)))
+    }
+
+    /// Lets [`health`](Self::health) know that a facade returns `error` to its caller.
+    #[cold]
+    pub(crate) fn report_refusal(&self, error: &Error) {
+        if error.is_out_of_space() {
+            self.shared().queue().report_refusal();
+        }
     }
 
     /// Whether the log is on a simulated disk, where no other thread can end a wait.

@@ -103,7 +103,18 @@ impl Log {
 
     /// Runs one step of the ring thread of a simulated log. Returns whether more work may remain,
     /// which is never the case on a real disk.
+    ///
+    /// A full log that has no work looks for space, as a real one does once a second. That updates
+    /// its [`health`](Self::health).
     pub fn step(&self) -> bool {
-        self.shared().stepper.step(None)
+        let shared = self.shared();
+        if shared.stepper.step(None) {
+            return true;
+        }
+        // The look ends within this call, or a loop of steps on a full disk never would.
+        if self.is_simulated() && shared.look_for_space() {
+            shared.stepper.run_until(|| !shared.stepper.step(None));
+        }
+        false
     }
 }

@@ -8,7 +8,7 @@ use crate::engine::commit::committer::Shared;
 use crate::engine::commit::ring_thread::RingThread;
 use crate::engine::commit::ring_thread::control::Control;
 use crate::engine::housekeeping::showing::ShownWatermark;
-use crate::io::stepper::{Follows, ROUNDS_MAX, Rounds};
+use crate::io::stepper::{Follows, ROUNDS_MAX, Rounds, stuck};
 use crate::io::{SimDisk, SimQueue, SimWake};
 use crate::sync::plain::Mutex;
 
@@ -77,10 +77,10 @@ impl Stepped {
         let committer = self.shared.committer();
         let queue = self.shared.queue();
         let watermarks = &self.shared.watermarks;
-        assert!(!committer.has_waiters(), "deadlock: a submitted batch has no answer");
-        assert!(queue.is_empty(), "deadlock: a queued batch has no answer");
-        assert!(queue.wait_list.is_empty(), "deadlock: an appender still waits for capacity");
-        assert_eq!(watermarks.waiting(), 0, "deadlock: a flush has no answer");
-        assert_eq!(watermarks.following(), 0, "deadlock: a tail still waits");
+        assert!(!committer.has_waiters(), "{}", stuck("a submitted batch has no answer"));
+        assert!(queue.is_empty(), "{}", stuck("a queued batch has no answer"));
+        assert!(queue.wait_list.is_empty(), "{}", stuck("an appender still waits for capacity"));
+        assert_eq!(watermarks.waiting(), 0, "{}", stuck("a flush has no answer"));
+        assert_eq!(watermarks.following(), 0, "{}", stuck("a tail still waits"));
     }
 }

@@ -20,6 +20,16 @@ use crate::wakers::{may_block, run_callback};
 /// The most rounds that one blocking call may take.
 pub(crate) const ROUNDS_MAX: u64 = 1 << 20;
 
+/// The message for a wait that nothing will end. The log cannot distinguish it from a wait for
+/// another thread, which would succeed on a real disk, so the message names both causes.
+pub(crate) fn stuck(what: &str) -> String {
+    format!(
+        "{what}. If a second thread uses this log, that is the cause: a simulated log cannot wait \
+         for another thread, so make its blocking calls from one thread at a time. Otherwise this \
+         is a deadlock"
+    )
+}
+
 /// The ring thread of a simulated log.
 pub(crate) trait Rounds: Send + Sync {
     /// Runs one round. Returns false if the log has nothing to do, not even for `reader`.
@@ -100,7 +110,11 @@ impl Stepper {
             if done() {
                 return;
             } else if !self.rounds().is_some_and(|log| log.step(None)) {
-                self.give_up("deadlock: a call waits for the log, and nothing will wake the log");
+                // Another thread may have run the last round since the check.
+                if done() {
+                    return;
+                }
+                self.give_up(&stuck("a call waits for the log, and nothing will wake the log"));
             }
         }
         self.give_up("livelock: a call waits for the log, which never becomes idle");

@@ -271,8 +271,7 @@ impl At<'_> {
         let attempt = || store.submit_async(&write);
         let taken =
             self.wal.compactor.write_async(store, write.purpose(), || write.bytes(), attempt).await;
-        self.wal.check_live_bytes();
-        taken?.map(|(commit, _)| commit).ok_or(Error::BatchEmpty)
+        self.finish(taken)?.map(|(commit, _)| commit).ok_or(Error::BatchEmpty)
     }
 
     fn submit_batch(&self, batch: &WriteBatch, waits: bool) -> Result<Commit> {
@@ -286,8 +285,7 @@ impl At<'_> {
         let attempt = || store.submit(&write, if waits { log.admission() } else { log.at_once() });
         let commit =
             self.wal.compactor.write(store, write.purpose(), || write.bytes(), may_wait, attempt);
-        self.wal.check_live_bytes();
-        commit
+        self.finish(commit)
     }
 
     fn apply<R: Records>(&self, write: &Write<'_, R>) -> Result<Newest> {
@@ -299,8 +297,7 @@ impl At<'_> {
             may_block,
             || store.write(write),
         );
-        self.wal.check_live_bytes();
-        newest
+        self.finish(newest)
     }
 
     async fn apply_async<R: Records>(self, write: &Write<'_, R>) -> Result<Newest> {
@@ -308,8 +305,14 @@ impl At<'_> {
         let attempt = || store.write_async(write);
         let newest =
             self.wal.compactor.write_async(store, write.purpose(), || write.bytes(), attempt).await;
+        self.finish(newest)
+    }
+
+    /// Follows every write, with its final outcome.
+    #[inline(always)]
+    fn finish<T>(&self, written: Result<T>) -> Result<T> {
         self.wal.check_live_bytes();
-        newest
+        written.inspect_err(|error| self.wal.store.log.report_refusal(error))
     }
 
     /// Encodes a put, or a delete if there is no value.

@@ -320,6 +320,17 @@ impl<S: StateMachine> Durable<S> {
         self.log().metrics()
     }
 
+    /// Whether commands are accepted. Like [`Log::health`], this never waits, not even for the
+    /// state. It says nothing about a follower.
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::health`]; [`MachineError::Panicked`]; or the error of a snapshot for which
+    /// commands are refused until it is complete.
+    pub fn health(&self) -> Result<()> {
+        self.machine().health()
+    }
+
     /// Why every call fails, if it does: [`MachineError::Panicked`], or the error that has poisoned
     /// the log. Like [`Log::failure`], this never waits, not even for the state.
     pub fn failure(&self) -> Option<Arc<Error>> {

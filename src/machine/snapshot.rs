@@ -343,7 +343,10 @@ impl<S: StateMachine> Snapshots<S> {
         let executed = self.machine.submit(command, caller).await;
         let is_due = match &executed {
             Ok(executed) => executed.grown_bytes >= self.due_bytes.load(Ordering::Relaxed),
-            Err(error) => matches!(error, Error::NoSpace { .. }),
+            Err(error) => {
+                self.machine.log.report_refusal(error);
+                matches!(error, Error::NoSpace { .. })
+            }
         };
         if is_due && let Some(thread) = self.thread.get() {
             thread.unpark();

@@ -278,6 +278,15 @@ impl Streams {
         self.open.log.metrics()
     }
 
+    /// Whether the log accepts writes; see [`Log::health`](crate::Log::health).
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::health`](crate::Log::health). Reads and truncations still work on a full disk.
+    pub fn health(&self) -> Result<()> {
+        self.open.log.health()
+    }
+
     /// The error that has poisoned the log, if any; see [`Log::failure`](crate::Log::failure).
     pub fn failure(&self) -> Option<Arc<Error>> {
         self.open.log.failure()

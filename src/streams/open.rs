@@ -69,10 +69,10 @@ impl OpenStreams {
             .compactor
             .write_async(&*self.shared, request.purpose, || request.bytes(), attempt)
             .await;
-        let Some(again) = self.last_resort(request, &written) else { return written };
+        let Some(again) = self.last_resort(request, &written) else { return self.finish(written) };
         let written = self.shared.submit_async(again).await;
         self.compactor.report_disk_full(&*self.shared);
-        written
+        self.finish(written)
     }
 
     fn with_last_resort<T>(
@@ -88,10 +88,16 @@ impl OpenStreams {
             may_block,
             attempt,
         );
-        let Some(again) = self.last_resort(request, &written) else { return written };
+        let Some(again) = self.last_resort(request, &written) else { return self.finish(written) };
         let written = write(&self.shared, again);
         self.compactor.report_disk_full(&*self.shared);
-        written
+        self.finish(written)
+    }
+
+    /// Follows every write, with its final outcome.
+    #[inline(always)]
+    fn finish<T>(&self, written: Result<T>) -> Result<T> {
+        written.inspect_err(|error| self.log.report_refusal(error))
     }
 
     /// Compaction normally restores the emergency segment for truncations. If a record stops

@@ -345,6 +345,15 @@ impl WalHandle {
         self.log.metrics()
     }
 
+    /// Whether the log accepts writes; see [`Log::health`](crate::Log::health).
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::health`](crate::Log::health).
+    pub fn health(&self) -> Result<()> {
+        self.log.health()
+    }
+
     /// The error that has poisoned the log, if any; see [`Log::failure`](crate::Log::failure).
     pub fn failure(&self) -> Option<Arc<Error>> {
         self.log.failure()

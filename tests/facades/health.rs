@@ -1,15 +1,17 @@
-//! What a health check sees of a log that has failed.
+//! What a health check sees of a log that has failed, is closed or is full.
 
+mod kinds;
+mod space;
+
+use std::assert_matches;
 use std::cell::Cell;
-use std::fmt::Debug;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
-use ringwal::kv::DataWal;
 use ringwal::machine::{Durable, StateMachine};
-use ringwal::streams::Streams;
-use ringwal::wal::{SignalEvent, WalConfig, WalHandle};
-use ringwal::{Error, Log, MachineError, Result, SimDisk, SimFault};
+use ringwal::{Error, Log, MachineError, SimDisk, SimFault};
+
+use self::kinds::{KINDS, Kind, Place};
 
 #[derive(Clone, Default, serde::Serialize, serde::Deserialize)]
 struct Sum(u64);
@@ -23,57 +25,48 @@ impl StateMachine for Sum {
     }
 }
 
-#[track_caller]
-fn assert_shows_failure<L: Debug, T>(
-    open: impl Fn(&SimDisk) -> Result<L>,
-    write: impl Fn(&L, u64) -> Result<T>,
-    failure: fn(&L) -> Option<Arc<Error>>,
-) {
-    let disk = SimDisk::new(1);
-    let log = open(&disk).unwrap();
-    write(&log, 1).unwrap();
-    assert!(failure(&log).is_none() && !format!("{log:?}").contains("failure: Some"));
+#[test]
+fn every_kind_of_log_shows_the_error_that_has_poisoned_it() {
+    for kind in KINDS {
+        let disk = SimDisk::new(1);
+        let log = kind.open(Place::Simulated(&disk));
+        log.write(100).unwrap();
+        log.health().unwrap();
+        assert!(log.failure().is_none() && !format!("{log:?}").contains("failure: Some"));
 
-    disk.fail_at(disk.calls(), SimFault::Errno(libc::EIO));
-    let Some(Error::Poisoned(cause)) = (2..100).find_map(|number| write(&log, number).err()) else {
-        panic!("the log is not poisoned");
-    };
-    let calls = disk.calls();
-    assert!(Arc::ptr_eq(&failure(&log).unwrap(), &cause));
-    assert!(format!("{log:?}").contains(&format!("failure: Some({cause:?})")));
-    assert_eq!(disk.calls(), calls);
+        disk.fail_at(disk.calls(), SimFault::Errno(libc::EIO));
+        let Some(Error::Poisoned(cause)) = (0..100).find_map(|_| log.write(100).err()) else {
+            panic!("{kind:?} is not poisoned");
+        };
+        let calls = disk.calls();
+        assert!(Arc::ptr_eq(&log.failure().unwrap(), &cause));
+        assert_matches!(log.health(), Err(Error::Poisoned(it)) if Arc::ptr_eq(&it, &cause));
+        assert!(format!("{log:?}").contains(&format!("failure: Some({cause:?})")));
+        assert_eq!(disk.calls(), calls);
+        if kind != Kind::Events {
+            log.close().unwrap_err();
+            assert_matches!(log.health(), Err(Error::Poisoned(_)), "{kind:?}");
+        }
+    }
 }
 
 #[test]
-fn every_kind_of_log_shows_the_error_that_has_poisoned_it() {
-    assert_shows_failure(
-        |disk| Log::builder("sim").disk(disk).open(),
-        |log, number| log.append(number.to_le_bytes()),
-        Log::failure,
-    );
-    let config = WalConfig { dir: "sim".into(), ..WalConfig::default() };
-    assert_shows_failure(
-        |disk| Ok(WalHandle::builder(config.clone()).disk(disk).open()?.0),
-        |wal, entity_id| {
-            wal.append(SignalEvent { entity_id, signal_type: 0, weight: 1.0, timestamp_nanos: 5 })
-        },
-        WalHandle::failure,
-    );
-    assert_shows_failure(
-        |disk| DataWal::builder("sim").disk(disk).open(),
-        |store, number| store.put(number.to_le_bytes(), "value"),
-        DataWal::failure,
-    );
-    assert_shows_failure(
-        |disk| Streams::builder("sim").disk(disk).open(),
-        |streams, number| streams.stream(number)?.append("entry"),
-        Streams::failure,
-    );
-    assert_shows_failure(
-        |disk| Durable::<Sum>::builder("sim").disk(disk).open(),
-        |machine, number| machine.execute(&number),
-        Durable::failure,
-    );
+fn no_kind_of_log_is_healthy_after_a_close() {
+    // The shutdown of an event log takes its only handle.
+    for kind in KINDS.into_iter().filter(|kind| *kind != Kind::Events) {
+        for is_full in [false, true] {
+            let disk = SimDisk::new(1);
+            let log = kind.open(Place::Simulated(&disk));
+            log.write(100).unwrap();
+            if is_full {
+                disk.set_capacity(Some(disk.used_bytes()));
+                log.fill(20_000);
+                disk.set_capacity(None);
+            }
+            log.close().unwrap();
+            assert_matches!(log.health(), Err(Error::Closed), "{kind:?}");
+        }
+    }
 }
 
 #[test]
@@ -99,6 +92,7 @@ fn a_state_machine_shows_that_a_command_has_panicked() {
     let failure = machine.failure().unwrap();
     assert!(matches!(*failure, Error::Machine(MachineError::Panicked { .. })), "{failure}");
     assert!(format!("{machine:?}").contains("the sum fits"));
+    assert_matches!(machine.health(), Err(Error::Machine(MachineError::Panicked { .. })));
 }
 
 /// A state whose `apply` says that it has begun, and then waits.
@@ -134,6 +128,7 @@ fn the_health_check_of_a_state_machine_does_not_wait_for_the_state() {
         });
         has_begun.recv().unwrap();
         assert!(machine.failure().is_none() && format!("{machine:?}").contains("failure: None"));
+        machine.health().unwrap();
         resume.send(()).unwrap();
     });
 }

@@ -368,3 +368,30 @@ fn replica_frees_space(dir: &Path, backend: BackendKind) {
     take_free_space(dir);
     Log::builder(dir).demote().unwrap();
 }
+
+#[test]
+fn at_a_quota_deletes_survive_the_looks_for_space_and_the_store_recovers_without_a_put() {
+    let test =
+        "at_a_quota_deletes_survive_the_looks_for_space_and_the_store_recovers_without_a_put";
+    run_case(test, recovers_at_a_quota, Some(BTRFS));
+}
+
+fn recovers_at_a_quota(dir: &Path, backend: BackendKind) {
+    let dir = with_quota(dir);
+    let store = DataWal::builder(&dir).backend(backend).delete_missing(true);
+    let store = store.compact_above_percent(None).open().unwrap();
+    fill(&dir, |nth| store.put(nth.to_le_bytes(), VALUE));
+    let emergency_segments = store.stats().reserve_segments;
+    support::repeat_while(|| {
+        store.delete([7; 30_000]).unwrap();
+        store.stats().reserve_segments == emergency_segments
+    });
+    let refused = store.metrics().spares_refused;
+    support::poll_until(|| store.metrics().spares_refused > refused);
+    store.delete("missing").unwrap();
+    assert!(matches!(store.health(), Err(Error::NoSpace { .. })));
+
+    btrfs(&["qgroup", "limit", "none"], dir.parent().unwrap());
+    support::poll_until(|| store.health().is_ok());
+    store.put("key", VALUE).unwrap();
+}

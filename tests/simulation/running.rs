@@ -279,3 +279,25 @@ fn a_disk_that_holds_polls_commits_nothing_for_them() {
     }
     assert_eq!(log.flush().unwrap(), Seq::new(2));
 }
+
+#[test]
+fn a_wait_that_only_a_second_thread_could_end_panics_and_names_that_cause() {
+    let log = builder(&SimDisk::new(1)).open().unwrap();
+    let panic = std::panic::catch_unwind(|| log.run_until(|| log.durable_seq() > Seq::NONE));
+    let message = panic.unwrap_err().downcast::<String>().unwrap();
+    assert!(message.contains("a second thread uses this log, that is the cause"), "{message}");
+}
+
+#[test]
+fn tasks_and_blocking_calls_may_use_the_log_from_other_threads() {
+    let log = builder(&SimDisk::new(1)).open().unwrap();
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();
+    runtime.block_on(async {
+        let append = |log: Log| async move { log.append_async("from a task").await.unwrap() };
+        let tasks: tokio::task::JoinSet<_> = (0..20).map(|_| append(log.clone())).collect();
+        tasks.join_all().await;
+        let log = log.clone();
+        tokio::task::spawn_blocking(move || log.append("blocking")).await.unwrap().unwrap();
+    });
+    assert_eq!(log.durable_seq(), Seq::new(21));
+}

@@ -224,8 +224,8 @@ impl<'a> Admission<'a> {
             Err(Blocked::SeqsExhausted) => Err(seqs_exhausted(&queue)),
             Err(Blocked::Capacity) => Err(Error::QueueFull),
             Err(Blocked::Segment) => {
-                let refusal = queue.supply.take_refusal().map(|it| queue.explain(it));
-                shared.metrics().appends_refused += u64::from(refusal.is_some());
+                let refusal = queue.supply.take_refusal();
+                let refusal = refusal.map(|it| queue.refuse(it, &mut shared.metrics()));
                 drop(queue);
                 shared.wake_ring();
                 Err(refusal.unwrap_or(Error::QueueFull))

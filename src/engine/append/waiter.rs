@@ -66,8 +66,7 @@ impl<'a> Waiter<'a> {
             }
             Err(Blocked::Segment) => {
                 if let Err(refusal) = queue.supply.may_wait(&mut self.request, wanted_by_others) {
-                    self.shared.metrics().appends_refused += 1;
-                    return Attempt::Done(Err(queue.explain(refusal)));
+                    return Attempt::Done(Err(queue.refuse(refusal, &mut self.shared.metrics())));
                 }
                 // Every attempt requests a spare again, and the ring thread may be asleep.
                 true

@@ -2,7 +2,8 @@
 //! second writer has opened them.
 //!
 //! Writes and syncs of such a file succeed, so the commit path never notices. This looks at the
-//! files on a timer instead, and opens none for writing.
+//! files on a timer instead, and opens none for writing. On the same timer, a full log looks for
+//! space.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -60,6 +61,7 @@ impl FileCheck {
                 shared.wake_ring();
             }
             self.give_up_linked_spares(shared);
+            shared.look_for_space();
         }
         let checked = shared.or_poison(checked);
         let next = |is_over| if is_over { self.pass_at } else { Instant::now() + STEP_INTERVAL };

@@ -113,6 +113,17 @@ impl Supply {
         self.refusals.is_full && self.refusals.was_by_disk && self.refusals.attempt.is_on_demand
     }
 
+    /// The cause of the last refusal, unless that is out of date.
+    pub(crate) fn refusal(&self) -> Option<&Error> {
+        self.refusals.cause.as_ref()
+    }
+
+    /// Whether the spare that was refused last was no larger than a batch of `bytes` would get.
+    pub(crate) fn has_refused_ordinary(&self, bytes: u64) -> bool {
+        let attempt = self.refusals.attempt;
+        attempt.is_on_demand && (!attempt.is_oversize || attempt.bytes <= bytes)
+    }
+
     /// The number of refusals that do not concern an append that arrives now. That includes the
     /// spare in preparation, because its allocation may predate freed disk space.
     fn refusals_so_far(&self) -> u64 {
@@ -171,12 +182,16 @@ impl Supply {
         Ok(())
     }
 
-    /// The error for the append that has just found no segment. If it can never fit in the spool,
-    /// the `refusal` would make the caller retry for ever. Permits have reserved `reserved_bytes`.
-    pub(crate) fn explain(&self, refusal: Error, reserved_bytes: u64) -> Error {
+    /// The size of the append that has just found no segment. Permits have `reserved_bytes`.
+    pub(crate) fn last_need(&self, reserved_bytes: u64) -> u64 {
         // The refused spare may have been for a larger append, so its size does not decide. Nor do
         // the permits, for which a request includes up to twice their bytes.
-        let bytes = self.demand.last_need.saturating_sub(2 * reserved_bytes);
+        self.demand.last_need.saturating_sub(2 * reserved_bytes)
+    }
+
+    /// The error for a refused append of `bytes`. If it can never fit in the spool, the `refusal`
+    /// would make the caller retry for ever.
+    pub(crate) fn explain(&self, refusal: Error, bytes: u64) -> Error {
         if let (Error::LogFull { .. }, Some(quota)) = (&refusal, self.gate.quota())
             && bytes.next_multiple_of(quota.block_bytes) > quota.spare_bytes_max
         {

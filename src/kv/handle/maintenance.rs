@@ -161,6 +161,15 @@ impl DataWal {
         self.store.log.metrics()
     }
 
+    /// Whether the log accepts writes; see [`Log::health`](crate::Log::health).
+    ///
+    /// # Errors
+    ///
+    /// As [`Log::health`](crate::Log::health). Reads and deletes still work on a full disk.
+    pub fn health(&self) -> Result<()> {
+        self.store.log.health()
+    }
+
     /// The error that has poisoned the log, if any; see [`Log::failure`](crate::Log::failure).
     pub fn failure(&self) -> Option<Arc<Error>> {
         self.store.log.failure()

@@ -236,7 +236,7 @@ fn compactions_that_copy_nearly_everything_do_not_eat_up_the_emergency_segments(
     }
 }
 
-/// Follows "Planning disk space" in the manual.
+/// Follows "Plan disk space" in the manual.
 #[test]
 fn a_mass_delete_fits_on_the_smallest_disk_once_its_view_is_dropped() {
     const SEGMENT_BYTES: u64 = 256 << 10;

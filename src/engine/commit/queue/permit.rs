@@ -9,15 +9,9 @@
 
 use crate::engine::commit::queue::WriteQueue;
 use crate::engine::commit::queue::batch::{Blocked, PermitBytes, WaiterKind};
-use crate::error::Error;
 use crate::format::HEADER_SIZE;
 
 impl WriteQueue {
-    /// The supply's `refusal`, as it applies to the append that has just found no segment.
-    pub(crate) fn explain(&self, refusal: Error) -> Error {
-        self.supply.explain(refusal, self.reserved_bytes as u64)
-    }
-
     /// Reserves capacity and segment space for `payload` bytes: for a caller, or for the copy of a
     /// large append.
     pub(crate) fn acquire_permit(
@@ -71,7 +65,7 @@ impl WriteQueue {
 
     /// Whether `need` bytes and all permit bytes fit in one segment, either the active one or a
     /// spare. They cannot be split between the two, because permits may be used in any order.
-    fn has_segment_for(&self, need: u64) -> bool {
+    pub(super) fn has_segment_for(&self, need: u64) -> bool {
         let all = need + self.reserved_bytes as u64;
         let is_in_active = |active| self.next_offset(active) + all <= active.size;
         !self.writes_to_emergency_segment() && self.active.as_ref().is_some_and(is_in_active)
