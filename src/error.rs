@@ -118,7 +118,8 @@ pub enum Error {
         limit: u64,
     },
     /// The process that opened the handle forked, and this is the child. Only the parent may use
-    /// the handle; every call in the child fails and does nothing.
+    /// the handle; every call in the child fails and does nothing, and dropping it does no I/O. The
+    /// child holds none of its parent's locks, and may open handles of its own.
     ///
     /// This protection has limits:
     ///

@@ -64,7 +64,7 @@
 //!   waiting. Writes that are already in progress can exceed the bound by their own size.
 //! - A write that finds the disk full waits for a compaction and retries. It fails with
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough; see
-//!   [Planning disk space](crate::manual::full_disks#planning-disk-space).
+//!   [Plan disk space](crate::manual::production#plan-disk-space).
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
 //!   and the [emergency segments](DataWalBuilder::reserve_segments).
 //! - The bound excludes segments that a [`Snapshot`] pins or a consumer holds, and is not enforced

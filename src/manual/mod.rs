@@ -1,6 +1,7 @@
 //! The manual.
 //!
-//! - **Start:** [Getting started](getting_started), [Durability](durability), [Glossary](glossary)
+//! - **Start:** [Getting started](getting_started), [Going to production](production),
+//!   [Durability](durability), [Glossary](glossary)
 //! - **Build:** [State machines](machine), [Async tasks](tasks), [Consumers](consumers),
 //!   [Spools](spools), [Event log](events), [Key-value store](kv), [Streams](streams),
 //!   [Shards](shards), [Raft](raft), [Testing your service](testing), [Tuning](tuning)
@@ -49,6 +50,7 @@ pages! {
     machine: "machine.md",
     measurements: "measurements.md",
     monitoring: "monitoring.md",
+    production: "production.md",
     raft: "raft.md",
     recovery: "recovery.md",
     replication: "replication.md",

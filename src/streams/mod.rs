@@ -117,7 +117,7 @@
 //!   own size.
 //! - A change that finds the disk full waits for a compaction and retries. It fails with
 //!   [`NoSpace`](crate::Error::NoSpace) only if compaction cannot free enough; see
-//!   [Planning disk space](crate::manual::full_disks#planning-disk-space).
+//!   [Plan disk space](crate::manual::production#plan-disk-space).
 //! - Preallocated files come on top of the bound: the unused end of the active segment, one spare,
 //!   two emergency segments for a full disk, and [recycled
 //!   segments](StreamsBuilder::recycle_segments).

@@ -120,6 +120,55 @@ impl Builder {
     /// - [`Error::NoSpace`]; [`Error::Io`], including when truncations interrupt 100 attempts.
     ///
     /// After an error, the unfinished copy is removed.
+    ///
+    /// # Private copies
+    ///
+    /// These sections add rare cases to the [rules](crate::manual::backup#permissions) for every
+    /// kind of copy. If the directory of a private copy exists, the result depends on its mode:
+    ///
+    /// | its mode | the command |
+    /// |---|---|
+    /// | gives other users no access, as 0750 does | keeps it: you have chosen its readers |
+    /// | lets everybody write | keeps it for other programs, and makes each file private |
+    /// | lets the group write, as 0775 does | removes the access of other users |
+    /// | is any other, such as 0755 | removes the access of the group and of other users |
+    ///
+    /// The command also makes each file private instead if the directory is another user's, or
+    /// would lose its setgid bit.
+    ///
+    /// # Files of other users
+    ///
+    /// If the creator of a log's file cannot give it the owner or the group of `state`, its access
+    /// control list names them instead.
+    ///
+    /// A consumer or an archiver that can only read the log replaces its own files if another user
+    /// has made them. It cannot on NFS or SMB, or in a sticky directory, so there give it
+    /// `consumer-NAME.*` with `chown`.
+    ///
+    /// # Where an access control list cannot be set
+    ///
+    /// A file that cannot get its list gets narrower rights, with a warning. If that could lock the
+    /// service out, `repair` and the commands that replace a log refuse, and you must run them as
+    /// root or as the owner of `state`. On FUSE, which may ignore a list, these commands always
+    /// need one of those two users. A writer or a consumer does not refuse. So if a consumer runs
+    /// as `billing` on a file system without lists, add the user `orders` to the group of that
+    /// consumer, or the service cannot read its cursor.
+    ///
+    /// In a user namespace, as in a rootless container, a process can neither give a file to an
+    /// unmapped user nor name that user in a list. Unmapped users appear there as 65534, so a new
+    /// file gets that id only if the process, or the real owner of `state`, has it.
+    ///
+    /// To admit unmapped users, give the log's directory a default list with the entries of
+    /// `state`, which new files inherit. **The directory's list then decides which unmapped users
+    /// have access**: if it names `alice` and `state` names `bob`, a new segment admits `alice`. A
+    /// copy that is made in the namespace inherits no list, and is private.
+    ///
+    /// Other kinds of list, as on macOS and NFSv4, are not read, so the mode alone decides, and **a
+    /// copy can be more open than its source**. If a POSIX list cannot be read, only the owner has
+    /// access.
+    ///
+    /// Under Landlock, a copy needs the right `REFER`, because it is moved out of a temporary
+    /// directory.
     pub fn backup_to(self, target: impl AsRef<Path>) -> Result<BackupReport> {
         self.backup_below(target.as_ref(), None)
     }
