@@ -102,6 +102,10 @@ pub struct LogStats {
     is_outline: bool,
     /// Whether a scan has reached the end since the last cut, so that further batches are new.
     has_caught_up: bool,
+    /// The last record that the newest cut has kept.
+    last_kept: Option<Seq>,
+    /// The bytes that an outline may still read through in this refresh, before it skips again.
+    walk_bytes_left: u64,
 }
 
 /// One segment of [`LogStats`].
@@ -170,7 +174,7 @@ impl Builder {
     /// Like [`stats`](Self::stats), from the first and the last header of each segment. Only for
     /// the command.
     ///
-    /// The histograms have only the batches that a refresh adds. A segment's `batches`,
+    /// The histograms have only the batches that a refresh sees. A segment's `batches`,
     /// `record_bytes`, `padding_bytes` and earliest and latest time leave out the skipped batches,
     /// so nothing may be deleted on their evidence.
     ///
@@ -185,7 +189,8 @@ impl Builder {
     fn collect_stats(self, is_outline: bool, on_header: &mut OnHeader<'_>) -> Result<LogStats> {
         let shard = self.options.shard;
         let storage: Arc<dyn Storage> = self.same_log()?;
-        // An outline reads too little to delay an append.
+        // The first scan of an outline reads too little to delay an append, and pacing would
+        // prefetch what it skips.
         let storage = if is_outline { storage } else { paced(storage, shard) };
         let mut stats = LogStats {
             kind: None,
@@ -209,8 +214,13 @@ impl Builder {
             stored_last_seq: Seq::NONE,
             is_outline,
             has_caught_up: false,
+            last_kept: None,
+            walk_bytes_left: 0,
         };
         stats.read(on_header)?;
+        if is_outline {
+            stats.storage = paced(stats.storage, shard);
+        }
         Ok(stats)
     }
 }
@@ -239,6 +249,23 @@ impl LogStats {
     /// As [`Builder::stats`]; [`Error::Io`] if the log was moved, replaced or rolled back.
     pub fn refresh(&mut self) -> Result<()> {
         self.read(&mut |_, _, _| ())
+    }
+
+    /// Refreshes an outline. If the log has been cut since the last call, returns the last record
+    /// that the newest cut has kept. Only for the command.
+    ///
+    /// After about `walk_bytes_max`, it skips the batches of the remaining segments. Otherwise a
+    /// log that grows faster than it can be read would make each refresh longer than the last.
+    ///
+    /// # Errors
+    ///
+    /// As [`refresh`](Self::refresh).
+    #[doc(hidden)]
+    pub fn refresh_outline(&mut self, walk_bytes_max: u64) -> Result<Option<Seq>> {
+        let cuts = self.cuts;
+        self.walk_bytes_left = walk_bytes_max;
+        self.refresh()?;
+        Ok(if self.cuts == cuts { None } else { self.last_kept })
     }
 
     /// What [`Log::truncate_before`](crate::Log::truncate_before) would free, once the last segment
@@ -351,10 +378,14 @@ impl LogStats {
             // Segments may have been replaced by others with the same names.
             self.segments.clear();
             self.has_caught_up = false;
-            self.batch_records = Histogram::default();
-            self.batch_bytes = Histogram::default();
+            // Only an outline does not count the remaining batches again.
+            if !self.is_outline {
+                self.batch_records = Histogram::default();
+                self.batch_bytes = Histogram::default();
+            }
         }
         self.cuts = cuts;
+        self.last_kept = state.and_then(|state| state.cuts.newest()).map(Seq::new);
         let last_seq = state.map_or(0, |state| {
             state.checkpoint.as_ref().map_or(0, |last| last.seq).max(state.last_seq)
         });
@@ -380,7 +411,7 @@ impl LogStats {
             return Ok(false);
         };
         segment.file_bytes = file.bytes()?;
-        let skips = self.is_outline && !self.has_caught_up;
+        let skips = self.is_outline && (!self.has_caught_up || self.walk_bytes_left == 0);
         let mut window = Window::default();
         let mut walked_bytes = 0;
         while segment.headers.next_seq() <= limit
@@ -412,6 +443,7 @@ impl LogStats {
                 walked_bytes += header.frame_bytes();
             }
         }
+        self.walk_bytes_left = self.walk_bytes_left.saturating_sub(walked_bytes);
         // No batch will follow the last padding of a finished segment, so it counts as unused.
         let is_finished = is_sealed || self.is_closed;
         let end = if is_finished { segment.batches_end } else { segment.bytes };

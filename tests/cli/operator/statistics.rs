@@ -1,6 +1,8 @@
 //! `stat`: single and repeated reports, and the disk use of each stream.
 
 mod outline;
+#[cfg(target_os = "linux")]
+mod watch;
 
 use std::fs;
 

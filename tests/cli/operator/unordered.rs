@@ -99,5 +99,6 @@ fn each_batch_is_selected_and_counted_by_its_own_time() {
     let records = Log::builder(&dir).read_only().unwrap();
     let times = Vec::from_iter(records.map(|record| time::show(record.unwrap().time_nanos())));
     let page = stdout(&run(&["stat"], &dir));
-    assert!(page.contains(&format!("{} to {}", times[2], times[1])), "{page}");
+    assert!(page.contains(&format!("first batch {}, last batch {}", times[0], times[4])), "{page}");
+    assert!(!page.contains("written"), "{page}");
 }

@@ -34,10 +34,15 @@ Examples:
   ringwal stat /srv/log --streams
 
 stat reads the first and the last batch header of each segment. So it finds a segment that is gone
-or shortened, but damage inside one needs `ringwal verify`. An import's other batches can have times
-outside those that it shows. `ringwal inspect --stats` has the batches, the records' bytes and the
-padding. To find the last snapshot of a state machine, stat reads the whole log. It takes no lock
-and can run while the log is being written.
+or shortened, but damage inside one needs `ringwal verify`. Its times are those of the first and the
+last batch, and an import's others can lie outside them. `ringwal inspect --stats` has the range of
+times, the batches, the records' bytes and the padding. To find the last snapshot of a state
+machine, stat reads the whole log. It takes no lock and can run while the log is being written.
+
+--watch counts records by their sequence numbers, so it includes any that Log::restart_at skips. It
+cannot see batches that are freed between two lines, and beyond 64 MiB a second it may skip some. It
+then estimates the other columns from the batches that it has seen, and marks them with ~. After a
+truncate_after, the records are an estimate too.
 
 For a spool, \"in use\" counts what it cannot free yet: the segments that are still needed, with
 their padding, and its other files except spares. Delivered segments that it could free do not
@@ -51,9 +56,9 @@ covers, version, bytes, first_seq, last_seq, time_nanos; not with --watch), held
 that needs the oldest segment; not with --watch), replaced (path, bytes), closed, replica,
 incomplete, state_lost, losses (a count), spares, spare_bytes, segments (path, records, bytes,
 file_bytes, and the first and last fields). With --watch, for the batches since its start:
-batch_records and batch_bytes (count, mean, p50, p99, max). With --streams: live_bytes, log_bytes,
-streams (stream, first_index, next_index, live_bytes, oldest_segment). \"Monitoring\" in the manual
-has the fields for free space and consumers.
+batch_records and batch_bytes (count, mean, p50, p99, max), and batches_estimated. With --streams:
+live_bytes, log_bytes, streams (stream, first_index, next_index, live_bytes, oldest_segment).
+\"Monitoring\" in the manual has the fields for free space and consumers.
 
 missing lists records that no segment's headers reach. Batch sizes exclude padding, and their
 percentiles are upper bounds within a factor of two. writer_pid can also be null for a writer in
@@ -130,9 +135,9 @@ pub(crate) fn run(args: &StatArgs) -> Result<ExitCode, Failure> {
             print(format_args!("{}\n", exact(report)))?;
         }
         (true, Some(every)) => {
-            watch::each(&mut stats, every, |stats, _| {
+            watch::each(&mut stats, every, |stats, figures| {
                 let report = show::to_json(&dir, stats, writer(), None, None, &Health::default());
-                watch::json_line(stats, report)
+                watch::json_line(stats, figures, report)
             })?;
         }
         (false, watch) => {

@@ -71,8 +71,10 @@ impl Page<'_> {
         if stats.records() == 0 {
             return Ok(());
         }
-        let (oldest, newest) = time_span(stats);
-        writeln!(f, "written:    {} to {}", time::show(oldest), time::show(newest))?;
+        // These are no range, because the times of an import can be in any order.
+        let (first, last) = times(stats);
+        let (first, last) = (time::show(first), time::show(last));
+        writeln!(f, "times:      first batch {first}, last batch {last}")?;
         let sum = |of: fn(&SegmentStats) -> u64| stats.segments.iter().map(of).sum::<u64>();
         let (files, used) = (sum(|it| it.file_bytes), sum(|it| it.bytes));
         writeln!(
@@ -184,7 +186,7 @@ impl Page<'_> {
         if segments.is_empty() {
             return Ok(());
         }
-        writeln!(f, "\n{:>20} {:>12} {:>12}  last written", "first record", "records", "bytes")?;
+        writeln!(f, "\n{:>20} {:>12} {:>12}  last batch", "first record", "records", "bytes")?;
         let is_long = segments.len() > LISTED_MAX && !self.all;
         let shown = if is_long { LISTED_MAX / 2 } else { segments.len() };
         segments[..shown].iter().try_for_each(|segment| fmt_segment(f, segment))?;
@@ -198,13 +200,13 @@ impl Page<'_> {
 }
 
 fn fmt_segment(f: &mut fmt::Formatter<'_>, segment: &SegmentStats) -> fmt::Result {
-    let written = match segment.records {
+    let last_batch = match segment.records {
         0 => "nothing yet".to_owned(),
         _ => time::show(segment.last_time_nanos),
     };
     writeln!(
         f,
-        "{:>20} {:>12} {:>12}  {written}",
+        "{:>20} {:>12} {:>12}  {last_batch}",
         segment.first_seq,
         segment.records,
         BinaryBytes(segment.bytes).to_string(),
@@ -284,11 +286,4 @@ fn segment_to_json(segment: &SegmentStats) -> Value {
         "first_time_nanos": segment.first_time_nanos,
         "last_time_nanos": segment.last_time_nanos,
     })
-}
-
-/// The earliest and the latest time at the ends of the segments. An import's are in no order.
-fn time_span(stats: &LogStats) -> (u64, u64) {
-    let written = stats.segments.iter().filter(|segment| segment.records > 0);
-    let times = written.flat_map(|segment| [segment.first_time_nanos, segment.last_time_nanos]);
-    (times.clone().min().unwrap_or(0), times.max().unwrap_or(0))
 }
