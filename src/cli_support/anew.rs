@@ -6,6 +6,7 @@ use crate::cli_support::kept::kept_consumers;
 use crate::cli_support::replaced::describe;
 use crate::cli_support::{MakeError, Maker, NewLog, Replacement, log_dir};
 use crate::error::{Error, ReplicationError, Result};
+use crate::io::Disk;
 use crate::shard::ShardId;
 use crate::wakers::block_on;
 use crate::{Builder, Log, Replaced};
@@ -40,22 +41,25 @@ impl Anew {
         Ok(anew)
     }
 
+    /// Whether the log is damaged on the disk. Ask this before opening it: an open can take a good
+    /// copy from the page cache, and it refuses a log that is not a replica, although a damaged one
+    /// cannot be demoted. The open reports any other error.
+    pub fn is_damaged(&self) -> bool {
+        let disk = Disk::keeping_cache(&log_dir(&self.dir));
+        self.log(&self.dir).verify_disk(&disk, |_| ()).is_ok_and(|it| it.corruption.is_some())
+    }
+
     /// Whether `error` shows that only a new replica can follow the source.
     pub fn is_needed(&self, error: &Error) -> bool {
-        use ReplicationError::{Diverged, Gap, LateStart, NotReplica, OtherLog, Superseded};
-        match error.root_cause() {
+        use ReplicationError::{Diverged, Gap, LateStart, OtherLog, Superseded};
+        matches!(
+            error.root_cause(),
             Error::Corrupt(_)
-            | Error::OutOfRange { op: "rewind", .. }
-            | Error::Replication(
-                Diverged { .. } | Gap { .. } | LateStart { .. } | OtherLog | Superseded { .. },
-            ) => true,
-            // An ordinary log may be the leader, so it must be demoted first. A damaged one cannot
-            // be.
-            Error::Replication(NotReplica { .. }) => {
-                self.log(&self.dir).verify().is_ok_and(|found| found.corruption.is_some())
-            }
-            _ => false,
-        }
+                | Error::OutOfRange { op: "rewind", .. }
+                | Error::Replication(
+                    Diverged { .. } | Gap { .. } | LateStart { .. } | OtherLog | Superseded { .. },
+                )
+        )
     }
 
     /// Replaces the replica with the one that `copy` makes and closes in the directory that it is

@@ -99,6 +99,75 @@ fn every_verdict_is_that_of_the_disk_and_a_salvage_keeps_the_cached_records() {
 }
 
 #[test]
+fn promote_refuses_hidden_damage_until_the_cached_records_have_repaired_it() {
+    let test = "promote_refuses_hidden_damage_until_the_cached_records_have_repaired_it";
+    let script = r#"
+        "$0" demote disk/log >/dev/null 2>&1
+        hide $RECORD
+        step promote disk/log
+        step salvage disk/log --to saved
+        step repair disk/log --from saved
+        step promote disk/log
+        remount
+        step verify disk/log --json
+        rm -r saved"#;
+    let expected: [&[&str]; 5] = [
+        &["ringwal salvage disk/log --to NEWDIR", "ringwal repair disk/log --from", "exit 1"],
+        &["saved:   40 records", "exit 0"],
+        &["repaired:", "exit 0"],
+        &["its next record is 41", "exit 0"],
+        &[r#""records":40"#, "exit 0"],
+    ];
+    // An open would evict the last segment, and with it the only good copy of record 205.
+    for (disk, record) in [(EXT4, "order-105"), (EXT4, "order-205"), (BTRFS, "order-105")] {
+        check(test, disk, &script.replace("$RECORD", record), &expected);
+    }
+}
+
+#[test]
+fn a_damaged_replica_without_a_copy_becomes_the_leader_through_a_salvage() {
+    let script = r#"
+        "$0" demote disk/log >/dev/null 2>&1
+        spoil order-105
+        remount
+        step promote disk/log
+        step salvage disk/log --to saved --skip-damage
+        step restore saved disk/log
+        step append disk/log --generate 1"#;
+    let expected: [&[&str]; 4] = [
+        &["ringwal restore NEWDIR disk/log", "exit 1"],
+        &["saved:   39 records"],
+        &["exit 0"],
+        &["exit 0"],
+    ];
+    check("a_damaged_replica_without_a_copy_becomes_the_leader", EXT4, script, &expected);
+}
+
+#[test]
+fn without_direct_io_promote_warns_and_evicts_no_sealed_segment() {
+    let script = r#"
+        "$0" demote disk/log >/dev/null 2>&1
+        hide order-105
+        step promote disk/log
+        step dump disk/log"#;
+    let expected: [&[&str]; 2] = [&[WARNING, "exit 0"], &["order-105", "exit 0"]];
+    check("without_direct_io_promote_warns", JOURNALED, script, &expected);
+}
+
+#[test]
+fn a_replica_with_hidden_damage_is_started_anew() {
+    let script = r#"
+        cp -a disk/log leader
+        "$0" demote disk/log >/dev/null 2>&1
+        hide order-105
+        step follow disk/log --name db2 --once --start-anew -- "$0" ship leader
+        remount
+        step promote disk/log"#;
+    let expected: [&[&str]; 2] = [&["a new one is made", "exit 0"], &["record is 41", "exit 0"]];
+    check("a_replica_with_hidden_damage_is_started_anew", EXT4, script, &expected);
+}
+
+#[test]
 fn inspect_shows_the_bytes_that_are_on_the_disk() {
     let script = "
         hide order-105

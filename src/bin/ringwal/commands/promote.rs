@@ -1,16 +1,19 @@
 //! `ringwal promote`: makes a replica an ordinary log.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use ringwal::replication::ShardId;
+use ringwal::cli_support::Disk;
+use ringwal::replication::{Replica, ShardId};
 use ringwal::{ConsumerInfo, Error, Log, Seq};
 use serde_json::json;
 
-use crate::options::log_dir::{log_dir, require_log};
-use crate::output::advice::shard_option;
+use crate::options::log_dir::{log_dir, require_log, writer_of};
+use crate::output::advice::{log_arguments, shard_option};
+use crate::output::damage::warn_if_cached;
 use crate::output::exit::Failure;
 use crate::output::json::exact;
+use crate::output::reading::verified;
 use crate::output::stdio::{print, say, say_also};
 use crate::util::text::count;
 
@@ -27,6 +30,9 @@ Examples:
 Stop the leader and `ringwal follow` first. Nothing prevents the old leader and the promoted \
 replica from both accepting appends. Followers and archives that have seen the new leader \
 refuse the old one, and `ringwal demote` makes that a replica.
+
+The whole replica is first verified from the disk, without evicting it from the page cache. Damage \
+is refused with exit code 1, and the message says how to repair or salvage the replica.
 
 A replica that is known to lack records of its leader is refused with exit code 1, unless \
 --max-loss allows it. The JSON field missing_records counts them. A replica knows only what the \
@@ -60,14 +66,7 @@ pub(crate) struct PromoteArgs {
 pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
-    let opened = Log::builder(&dir).shard(shard).fast_open(args.fast_open).replica();
-    if let Err(Error::Locked { .. }) = opened {
-        say_also(
-            "ringwal: if `ringwal follow` is running on this replica, stop it with SIGTERM or \
-             through its supervisor, and promote again",
-        );
-    }
-    let replica = opened?;
+    let replica = open(args, &dir, shard).inspect_err(|error| advise(error, &args.dir))?;
     let consumers = replica.consumers();
     // These only serve the report, so they must not stop a failover.
     let own = consumers.list().or_else(|_| consumers.list()).unwrap_or_default();
@@ -123,6 +122,47 @@ pub(crate) fn run(args: &PromoteArgs) -> Result<ExitCode, Failure> {
         print(format!("promoted {}; its next record is {}\n", args.dir.display(), last.next()))?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Opens the replica, after a verification unless the user has declined that.
+fn open(args: &PromoteArgs, dir: &Path, shard: ShardId) -> ringwal::Result<Replica> {
+    let log = || Log::builder(dir).shard(shard).fast_open(true);
+    if !args.fast_open {
+        // An open refuses these at once, so a failover need not wait for the whole read.
+        if writer_of(dir, shard).is_some() || !log().consumers().is_replica()? {
+            log().replica()?;
+        }
+        // An open would take the sealed segments from the page cache, and the new leader could then
+        // fail to open after a reboot. It also evicts the last segment, so it must come second: the
+        // cache may have the only good copy of a record.
+        let disk = Disk::keeping_cache(dir);
+        if let Some(damage) = verified(&disk, dir, shard)?.corruption {
+            return Err(Error::Corrupt(damage));
+        }
+        warn_if_cached(disk.has_read_cache());
+    }
+    log().replica()
+}
+
+/// Prints the next step, if the replica in `dir` is in use or damaged.
+fn advise(error: &Error, dir: &Path) {
+    if let Error::Locked { .. } = error {
+        say_also(
+            "ringwal: if `ringwal follow` is running on this replica, stop it with SIGTERM or \
+             through its supervisor, and promote again",
+        );
+    } else if matches!(error, Error::Corrupt(_)) || error.is_unreadable() {
+        let dir = log_arguments(dir);
+        say_also(format_args!(
+            "ringwal: the replica is damaged or unreadable, and was not promoted\n\
+             first:   copy it before a reboot, as the page cache may have what the disk has \
+             lost:\n         ringwal salvage {dir} --to NEWDIR\n\
+             next:    repair it from that copy, the old leader or a backup, and promote \
+             again:\n         ringwal repair {dir} --from COPY\n\
+             or else: make the salvaged log the leader, without the lost records:\n         \
+             ringwal restore NEWDIR {dir}"
+        ));
+    }
 }
 
 fn parse_loss(text: &str) -> Result<u64, &'static str> {

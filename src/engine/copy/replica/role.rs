@@ -243,11 +243,29 @@ impl Replica {
     /// Pass 0, unless the service [confirms its writes]. Then pass `u64::MAX`: the replica has
     /// every confirmed write, but often knows of later ones.
     ///
-    /// The leader's consumers become the log's own, at the positions that the follower last
-    /// received. The [manual](crate::manual::failover#consumers-after-a-promotion) says which
-    /// cursor is kept if the replica has one of the same name. If the call is interrupted, repeat
-    /// it.
+    /// The leader's [consumers](crate::manual::failover#consumers-after-a-promotion) become the
+    /// log's own, at the positions that the follower last received. If the call is interrupted,
+    /// repeat it.
     ///
+    /// If the replica has an application's consumer of the same name, one of the two cursors is
+    /// kept. Suppose that the leader's consumer has committed record 100:
+    ///
+    /// | the replica's consumer | kept cursor | because |
+    /// |---|---|---|
+    /// | is stopped, and has committed record 80 | the replica's | 81 skips nothing for either |
+    /// | is stopped, and has committed record 120 | the leader's | 101 skips nothing for either |
+    /// | is stopped, and is unreliable | the leader's | its position means nothing |
+    /// | is running, and began at record 101 or earlier | the replica's | it gets 101 and the rest |
+    /// | is running, and began later or cannot resume | the leader's | it may never get 101 |
+    ///
+    /// A consumer *begins* where it is created or reset. It is *unreliable* if it has not committed
+    /// since then, exceeds its limits, or [cannot resume]. If the leader's consumer cannot resume,
+    /// its cursor is always kept, so that you get its error.
+    ///
+    /// This call verifies no record, and an open may take sealed segments from the page cache. To
+    /// find damage on the disk, as `ringwal promote` does, call [`Builder::verify`] first.
+    ///
+    /// [cannot resume]: crate::manual::consumers#when-a-consumer-cannot-resume
     /// [confirms its writes]: crate::manual::replication#confirmed-writes
     ///
     /// # Errors

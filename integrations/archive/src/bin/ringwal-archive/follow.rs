@@ -58,6 +58,9 @@ pub(crate) async fn follow(
     let mut pauses = PAUSES;
     let mut retries = 0;
     let following = async {
+        if let Some(anew) = anew.take_if(|it| it.is_damaged()) {
+            start_anew(&archive, anew, identity).await?;
+        }
         loop {
             // A replica accepts nothing after a failed write, so it is kept only after a success.
             let caught_up = async {

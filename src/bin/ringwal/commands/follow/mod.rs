@@ -70,7 +70,9 @@ fn follow_or_replace(
 ) -> Result<(), Failure> {
     let mut follow = |stage: Stage<'_>| follow_with_retries(args, stage, stop, report);
     if let Some(anew) = anew {
-        let is_replaced = follow(Stage::OnTrial(&anew))? == Ended::NeedsNewReplica
+        let is_needed =
+            anew.is_damaged() || follow(Stage::OnTrial(&anew))? == Ended::NeedsNewReplica;
+        let is_replaced = is_needed
             && anew.replace_blocking(|dir| {
                 follow(Stage::Beside(dir)).map(|ended| ended == Ended::CaughtUp)
             })?;
