@@ -28,12 +28,11 @@ use std::path::Path;
 
 use crate::error::warnings::warn_and_trace;
 use crate::filesystem::is_fuse;
-use crate::io::dir::owner::{Owner, UNMAPPED};
+use crate::io::dir::owner::{Owner, ROOT, UNMAPPED};
 use crate::io::dir::process::loses_setgid;
 use crate::io::dir::rights::{READ, Rights, WRITE};
 use crate::sys::open_file;
 
-pub(crate) const ROOT: u32 = 0;
 pub(crate) const SETGID: u32 = 0o2000;
 const NO_LIST: &str = "their access control list cannot be set, as in a user namespace or on a \
                        file system without lists";
@@ -133,13 +132,20 @@ impl Grant {
         if given.admits_service && !is_in_doubt {
             return Ok(given);
         }
-        let reason = if user == UNMAPPED || user == ROOT && self.rights.gid() == UNMAPPED {
+        let reason = if user == UNMAPPED {
             format!(
                 "the log's service might be unable to open the new files, because this user \
-                 namespace may not map the owner or the group of `state`; the log is unchanged, so \
-                 run this as its owner, or as root outside the container: {command}"
+                 namespace may not map the owner of `state`; the log is unchanged, so run this as \
+                 its owner, or as root outside the container: {command}"
             )
-        } else if is_owned && user != ROOT {
+        } else if user == ROOT && self.rights.gid() == UNMAPPED {
+            format!(
+                "the log's service might be unable to open the new files, because the log belongs \
+                 to root, and this user namespace may not map its group; the log is unchanged, so \
+                 give it to the service with `chown -R`, or become root outside the container; \
+                 then run: {command}"
+            )
+        } else if is_owned {
             format!(
                 "the log has other writers than its owner, and the new files cannot get the access \
                  control list that admits them; the log is unchanged, so let them read any backup \

@@ -12,8 +12,8 @@ use std::os::unix::fs::MetadataExt;
 use crate::error::retry::twice;
 use crate::io::dir::Dir;
 use crate::io::dir::fs::{Entry, OpenMode};
-use crate::io::dir::grant::{Grant, ROOT, adopt, warn_of_narrower};
-use crate::io::dir::owner::Owner;
+use crate::io::dir::grant::{Grant, adopt, warn_of_narrower};
+use crate::io::dir::owner::{Owner, ROOT};
 use crate::io::dir::rights::Rights;
 use crate::sync::plain::Mutex;
 
@@ -80,7 +80,7 @@ impl Joining {
     pub(super) fn grant_of(&self, dir: &Dir, model: &str, found: Entry) -> Grant {
         let Entry { uid, gid, mode, .. } = found;
         let path = dir.real_path().join(model);
-        let owner = Owner::shown_as(&path, uid, gid);
+        let owner = Owner::shown_as(&path, uid, gid, mode);
         let error = match Rights::read(&path, mode, owner.group) {
             Ok(rights) => {
                 let grant = Grant::for_file(owner.user, &rights);

@@ -17,6 +17,8 @@ use crate::command::{assert_exit, damage_the_middle, stderr};
 const MAP: &str = "0 5002 1\n1 200000 65536\n";
 /// The container's 65534, as the host knows it.
 const NOBODY: u32 = 265_533;
+/// The container's 110, which stands for a system user.
+const SYSTEM_USER: u32 = 200_109;
 const AS_ROOT: &str = "";
 const AS_NOBODY: &str = "setpriv --reuid=65534 --regid=65534 --clear-groups";
 
@@ -86,6 +88,10 @@ fn a_new_file_is_narrower_with_a_warning_and_never_goes_to_nobody() {
         (AS_ROOT, "chown -R 5002 $1; chmod -R g+rX $1"),
         (AS_ROOT, "chgrp -R 5002 $1; chmod -R g+rwX $1"),
         (AS_ROOT, "chmod -R g+rX $1; setfacl -R -m u:5002:rwX $1"),
+        // Root has access through a supplementary group or a list, which must not pass for its
+        // override of the mode.
+        (AS_ROOT, "chown -R 200109:6000 $1; chmod -R g+rwX $1"),
+        (AS_ROOT, "chown -R 200109 $1; chmod -R g+rX $1; setfacl -R -m u:5002:rwX $1"),
         // This user cannot give a file away, and would name the owners in its list.
         ("setpriv --reuid=1 --regid=1 --clear-groups", "chown -R 200000 $1; chmod -R g+rX $1"),
         ("setpriv --reuid=1 --regid=1 --clear-groups", "chgrp -R 200000 $1; chmod -R g+rwX $1"),
@@ -130,11 +136,11 @@ fn an_unmapped_group_that_a_file_inherits_and_a_real_entry_for_nobody_stay() {
 }
 
 #[test]
-fn a_service_that_really_is_nobody_gets_every_file_from_itself_and_from_root() {
-    let Some(site) = site("a_service_that_really_is_nobody_gets_every_file") else { return };
-    for user in [AS_ROOT, AS_NOBODY] {
-        begin(&site, "chown -R 265533:265533 $1; chmod -R g+rX $1");
-        site.must(Root, 0o022, "install -d -m 750 -o 265533 -g 265533 new");
+fn a_service_that_really_is_nobody_or_in_nogroup_gets_every_file_from_itself_and_from_root() {
+    let Some(site) = site("a_service_that_really_is_nobody_or_in_nogroup") else { return };
+    for (user, owner) in [(AS_ROOT, NOBODY), (AS_NOBODY, NOBODY), (AS_ROOT, SYSTEM_USER)] {
+        begin(&site, "chmod -R g+rX $1");
+        site.must(Root, 0o022, &format!("mkdir -m 750 new; chown -R {owner}:{NOBODY} log new"));
         let step = |script: &str, made: &str| {
             let output = run_inside(&site, user, script);
             assert_exit(&output, 0);
@@ -142,7 +148,7 @@ fn a_service_that_really_is_nobody_gets_every_file_from_itself_and_from_root() {
             for name in site.openers(made).keys() {
                 let found = site.path(name).metadata().unwrap();
                 let rights = (found.uid(), found.gid(), found.mode() & 0o770);
-                assert_eq!(rights, (NOBODY, NOBODY, 0o640), "{user}: {script}: {name}");
+                assert_eq!(rights, (owner, NOBODY, 0o640), "{user}: {script}: {name}");
             }
         };
         step("ringwal backup log backup", "backup");
@@ -152,5 +158,35 @@ fn a_service_that_really_is_nobody_gets_every_file_from_itself_and_from_root() {
         step("ringwal consumers log --set billing", "log");
         step("ringwal restore backup log", "log");
         step("ringwal append new --generate 1", "new");
+    }
+}
+
+#[test]
+fn a_nogroup_in_doubt_stays_if_the_files_inherit_it() {
+    let Some(site) = site("a_nogroup_in_doubt_stays_if_the_files_inherit_it") else { return };
+    begin(&site, "chown -R 200109:265533 $1; chmod -R g+rwX $1; chmod g+s $1");
+    assert_exit(&run_inside(&site, AS_ROOT, APPEND), 0);
+    for name in site.openers("log").keys() {
+        let found = site.path(name).metadata().unwrap();
+        assert_eq!((found.gid(), found.mode() & 0o777), (NOBODY, 0o660), "{name}");
+    }
+}
+
+#[test]
+fn a_refusal_never_tells_the_owner_to_be_the_owner_and_its_advice_works() {
+    let Some(site) = site("a_refusal_never_tells_the_owner_to_be_the_owner") else { return };
+    const RESTORE: &str = "ringwal restore backup log";
+    for (sharing, remedy) in [
+        // The log is root's, and its service writes through a group in doubt, or through a list.
+        ("chown -R 5002:265533 $1; chmod -R g+rwX $1", "chown -R 110 log"),
+        ("chown -R 5002:5002 $1; setfacl -R -m u:5001:rwX $1", "setfacl -R -b log"),
+    ] {
+        begin(&site, sharing);
+        site.must(Root, 0o000, "ringwal backup log backup; chmod -R o+rX backup");
+        let output = run_inside(&site, AS_ROOT, RESTORE);
+        assert_exit(&output, 2);
+        let said = stderr(&output);
+        assert!(!said.contains("as its owner") && said.contains(&remedy[..8]), "{said}");
+        assert_exit(&run_inside(&site, AS_ROOT, &format!("{remedy}; {RESTORE}")), 0);
     }
 }
