@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Traces the command on both backends, and fails if it makes a system call that "Containers" in
-# docs/backends.md does not list. Needs strace, and x86-64 with glibc.
+# Traces the command on both backends, and the library's reads of each kind of log from a cold cache.
+# Fails if they make a system call that "Containers" in docs/backends.md does not list. Needs strace,
+# and x86-64 with glibc. As root with mkfs.btrfs, it also traces them on btrfs.
 #
 #   scripts/system-calls.sh [RINGWAL]     without RINGWAL, it builds the command
 set -euo pipefail
@@ -16,7 +17,9 @@ fi
 ringwal=$(realpath "${1:-${CARGO_TARGET_DIR:-target}/release/ringwal}")
 work=$(mktemp -d "${TMPDIR:-/var/tmp}/ringwal-system-calls.XXXXXX")
 memory=$(mktemp -d /dev/shm/ringwal-system-calls.XXXXXX)
-trap 'rm -rf "$work" "$memory"' EXIT
+trap '! mountpoint -q "$work/btrfs" || umount -l "$work/btrfs"; rm -rf "$work" "$memory"' EXIT
+
+note_calls() { sed -nE 's/^[0-9]+ +([a-z0-9_]+)\(.*/\1/p' "$1" | sort -u >>"$work/calls"; }
 
 # traced CODE ARGUMENT...: runs the command, which must exit with CODE. $fault makes calls fail.
 traced() {
@@ -26,7 +29,7 @@ traced() {
         echo "FAILED: ringwal ${*:2} exited with $code: $(cat err)"
         exit 1
     fi
-    sed -nE 's/^[0-9]+ +([a-z0-9_]+)\(.*/\1/p' trace | sort -u >>"$work/calls"
+    note_calls trace
 }
 
 # signalled SIGNAL CODE ARGUMENT...: the same, with a signal once its periodic work has run.
@@ -91,10 +94,30 @@ life() {
     signalled TERM 143 import --from jsonl - unfinished <silent
 }
 
+# cold_reads DIR: runs the tests of tests/cli/reads/cold.rs with their logs in DIR.
+cold_reads() {
+    local runner="env TMPDIR=$1 strace -f -qq -o $work/trace"
+    cd "$repo"
+    CARGO_TARGET_X86_64_UNKNOWN_LINUX_GNU_RUNNER=$runner \
+        cargo test --locked --profile dev --all-features --test cli -- reads::cold:: | tee "$work/out"
+    grep -q '^test result: ok. [1-9]' "$work/out"
+    note_calls "$work/trace"
+}
+
+cold_reads "$work"
 life auto "$work/auto"
 life std "$work/std"
 # Without direct I/O, the log makes other calls.
 life auto "$memory/auto"
+# btrfs does not say whether a read is direct, so the log has to find out.
+mkdir "$work/btrfs"
+truncate -s 2G "$work/image"
+if [ "$EUID" -eq 0 ] && mkfs.btrfs -q "$work/image" >/dev/null && mount -o loop "$work/image" "$work/btrfs"; then
+    cold_reads "$work/btrfs"
+    life auto "$work/btrfs/auto"
+else
+    echo "SKIPPED the calls on btrfs: they need root and mkfs.btrfs"
+fi
 
 cd "$work"
 sort -u calls >traced

@@ -2,6 +2,8 @@
 
 #[cfg(target_os = "linux")]
 mod amounts;
+#[cfg(target_os = "linux")]
+mod cold;
 mod parts;
 mod resets;
 mod reverse;
