@@ -29,11 +29,16 @@ ROWS = [
     Row("prepared", "write+fdatasync", 65536, PREPARED),
     Row("preallocated", "write+fdatasync", 2300, "--size=22m --runtime=3"),
 ]
+# Only a disk with a cap has a bandwidth that is worth comparing.
+INGEST = Row("ingest", "direct+fdatasync", 4 << 20, "--size=64m --time_based --runtime=3 --direct=1")
+if os.environ["RINGWAL_BENCH_DISK"] == "gp3":
+    ROWS.append(INGEST)
 
 
 def probe_rates(ringwal: str, directory: str) -> dict[Row, float]:
     report = json.loads(subprocess.check_output([ringwal, "probe", directory, "--json"]))
     rates = {(it["files"], it["method"], it["bytes"]): it["per_second"] for it in report["writes"]}
+    rates[INGEST[:3]] = report["ingest"]["mib_per_second"] * 2**20 / INGEST.size
     return {row: rates[row.files, row.method, row.size] for row in ROWS}
 
 
@@ -54,12 +59,12 @@ def main() -> int:
         probes.append(probe_rates(sys.argv[1], directory))
         fios.append({row: fio_rate(row, directory) for row in ROWS})
 
-    print(f"{os.environ['RINGWAL_BENCH_DISK'] + ', writes/s':<36} probe    fio  ratio")
+    print(f"{os.environ['RINGWAL_BENCH_DISK'] + ', writes/s':<37} probe    fio  ratio")
     status = 0
     for row in ROWS:
         probe = statistics.median(it[row] for it in probes)
         fio = statistics.median(it[row] for it in fios)
-        line = f"{row.files:<13}{row.method:<17}{row.size:6}{probe:6.0f}{fio:7.0f}{probe / fio:7.2f}"
+        line = f"{row.files:<13}{row.method:<17}{row.size:7}{probe:6.0f}{fio:7.0f}{probe / fio:7.2f}"
         if abs(probe / fio - 1) > DIFFERENCE_MAX:
             line += "  FAILED"
             status = 1

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs `ringwal probe` beside fio on the imitated disks gp3 and 4ms, and fails if the rates of a
-# direct, a buffered or the Raft row differ by more than 15%. Each figure is the median of three
-# rounds, in which the two tools alternate.
+# direct, a buffered or the Raft row, or on gp3 the bandwidths, differ by more than 15%. Each figure
+# is the median of three rounds, in which the two tools alternate.
 #
 # It needs fio, and what scripts/slow-disk/run.sh needs. RINGWAL names a command to use instead of a
 # release build of this checkout.

@@ -62,6 +62,29 @@ fn assert_is_complete(found: &Value, dir: &str) {
     assert_eq!(found["verdict"]["uses"].as_array().unwrap().len(), 3);
 }
 
+#[test]
+fn every_report_has_the_bandwidth_and_warns_of_burst_credits() {
+    let ingest = &lab::JSON_PROBE.json["ingest"];
+    assert!(ingest["mib_per_second"].as_f64() > Some(0.0), "{ingest}");
+    assert!(ingest["records_compared"].as_u64() > Some(0), "{ingest}");
+    let (_, table) = lab::SEVERAL.stdout.split_once("measured disks").unwrap();
+    let row = table.lines().find_map(|line| line.strip_prefix("ingest, MiB/s")).unwrap();
+    assert_eq!(row.split_whitespace().count(), 3, "{table}");
+    for report in [&lab::PROBE.stdout, &lab::PROBE.html, table, &lab::SEVERAL.html] {
+        assert!(report.contains("MiB/s") && report.contains("credits"), "{report}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_comparison_names_the_devices_and_the_directories_that_share_one() {
+    let (_, table) = lab::SEVERAL.stdout.split_once("measured disks").unwrap();
+    assert!(table.contains("\ndevice "), "{table}");
+    for report in [table, &lab::SEVERAL.html] {
+        assert!(report.contains("1, 2 and 3 share "), "{report}");
+    }
+}
+
 /// Delays the first `pwrite` of 64 KiB of data, which is in neither the row for Raft nor a log.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 const STALL: &str = r#"
@@ -137,14 +160,14 @@ fn several_directories_get_a_report_each_and_then_one_table() {
 }
 
 #[test]
-fn several_directories_print_an_object_each_and_a_requirement_applies_to_all() {
+fn several_directories_print_a_line_of_json_each_and_a_requirement_applies_to_all() {
     let dirs = [memory_dir(), tempfile::tempdir().unwrap(), memory_dir()];
     let [first, second, third] = dirs.each_ref().map(|dir| dir.path().to_str().unwrap());
     let mut args = vec!["probe", second, third, "--secs", "0.1", "--json"];
     args.extend(["--only", "oltp", "--require", "oltp=usable"]);
     let output = run(&args, first.as_ref());
-    let reports = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<Value>();
-    let reports = Vec::from_iter(reports.map(Result::unwrap));
+    let lines = str::from_utf8(&output.stdout).unwrap().lines();
+    let reports = Vec::from_iter(lines.map(|line| serde_json::from_str::<Value>(line).unwrap()));
     assert_eq!(Vec::from_iter(reports.iter().map(|it| &it["dir"])), [first, second, third]);
     let mut is_met = true;
     for report in &reports {

@@ -10,8 +10,8 @@ use ringwal::cli_support::parse::{
     MICROSECOND, THREADS_MAX, parse_bytes, parse_secs, parse_size, parse_threads, parse_whole,
 };
 
-use crate::lab::bench::ingest::IngestCase;
 use crate::lab::measure::case::{Case, Mode};
+use crate::lab::measure::ingest::{IngestCase, WIDE_WINDOW_BYTES};
 use crate::options::engine::EngineArgs;
 use crate::output::exit::Failure;
 
@@ -26,11 +26,13 @@ the cases, --rounds and --secs. For a quick look, give --threads 16 --size 100 -
 Lists are comma-separated, and every combination is a case. Each round uses new files in a \
 temporary directory, which is removed afterwards. A case has two logs on disk at once, three with \
 --beside-std, and twice as many with --grow. Segments and baseline files are allocated in the same \
-way before the measurement starts.
+way before the measurement starts: zero-filled for threads and tasks, and preallocated and written \
+once for ingest. On a virtual disk, the place of a file can change its speed by 30%.
 
-The log is compared with raw I/O and with a baseline WAL, in interleaved time slices. For blocking \
-threads the baseline WAL is leader-based group commit. For tickets and tasks it is a channel and a \
-writer thread. It always waits for its write, even with --durability queued.
+The log is compared with raw I/O and with a baseline WAL, in interleaved time slices. A record that \
+is due in a slice counts, however late it is acknowledged. For blocking threads the baseline WAL is \
+leader-based group commit. For tickets and tasks it is a channel and a writer thread. It always \
+waits for its write, even with --durability queued.
 
 Columns (latencies are in microseconds):
   acked/s     acknowledged appends per second
@@ -381,7 +383,6 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Acknowledged sequence numbers are kept in memory for the comparison.
 const RECOVERED_RECORDS_MAX: u64 = 1 << 25;
 const INGEST_BYTES: u64 = 256 << 20;
-const WIDE_WINDOW_BYTES: usize = 16 << 20;
 const RATE: u32 = 2000;
 /// A time slice needs a few records, and one thread must be able to submit them all.
 const RATES: RangeInclusive<i64> = 10..=1_000_000;

@@ -23,7 +23,6 @@
 mod aged;
 mod args;
 mod compare;
-mod ingest;
 mod recovery;
 mod report;
 mod rounds;

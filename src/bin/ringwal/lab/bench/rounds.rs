@@ -7,7 +7,6 @@ use ringwal::io::{QueueOptions, StdStorage, Strategy, open_queue};
 use ringwal::{Backend, BackendKind};
 
 use crate::lab::bench::aged::{AgedResult, AgedRow, Plan, measure as measure_aged};
-use crate::lab::bench::ingest::{IngestCase, measure as measure_ingest};
 use crate::lab::bench::recovery::Recoverable;
 use crate::lab::bench::report::results::{
     CaseResult, CaseRound, IngestResult, RecoveryResult, Results, WalRound, interleaved_baselines,
@@ -17,6 +16,7 @@ use crate::lab::measure::baseline::files::RawFile;
 use crate::lab::measure::baseline::raw::{Baseline, RawFiles};
 use crate::lab::measure::baseline::ring::Ring;
 use crate::lab::measure::case::Case;
+use crate::lab::measure::ingest::{IngestCase, measure as measure_ingest};
 use crate::lab::measure::load::{Engine, Kind, LoadResult, Raw, Variant, measure as measure_load};
 use crate::lab::measure::sample::{Figure, Sample};
 use crate::lab::measure::scratch::remove_dir;

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `case`, `setting` | the workload of one measurement, and the settings of a run |
 //! | `load` | threads and tasks that append to a log or to the baseline WAL |
+//! | `ingest` | sustained appends with truncation |
 //! | `baseline` | raw writes and reads, and the baseline WAL |
 //! | `records` | record content and verification |
 //! | `machine` | CPU time, device counters, background load |
@@ -12,6 +13,7 @@
 
 pub(crate) mod baseline;
 pub(crate) mod case;
+pub(crate) mod ingest;
 pub(crate) mod load;
 pub(crate) mod machine;
 pub(crate) mod records;

@@ -39,7 +39,7 @@ pub(crate) struct ProbeArgs {
     /// Approximate duration for each directory, such as 20s or 2m; a bare number is in seconds.
     #[arg(long, value_name = "TIME", default_value = "20", value_parser = parse_secs)]
     pub(crate) secs: Duration,
-    /// Print the report as one JSON object for each directory.
+    /// Print the report as a JSON object. With several directories, each object takes one line.
     #[arg(long)]
     pub(crate) json: bool,
     /// Also write an HTML report to this file.

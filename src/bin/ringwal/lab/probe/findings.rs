@@ -27,6 +27,7 @@ pub(crate) struct Findings {
     /// Methods that this machine refuses, and why.
     pub(crate) left_out: Vec<(String, String)>,
     pub(crate) logs: Vec<LogLoad>,
+    pub(crate) bandwidth: Bandwidth,
     pub(crate) steal: CpuSteal,
 }
 
@@ -213,6 +214,15 @@ impl LogLoad {
     pub(crate) fn describe_appenders(&self) -> String {
         appenders(self.appenders, self.tasks)
     }
+}
+
+/// The log under a sustained load of large records.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bandwidth {
+    /// The durable bytes of records, without headers and padding.
+    pub(crate) mib_per_second: f64,
+    /// Records that were read back and verified.
+    pub(crate) compared: u64,
 }
 
 /// A slower write counts as late. This is also the p99 limit for a Raft log.

@@ -5,6 +5,7 @@ use ringwal::cli_support::time::rfc3339;
 use serde_json::{Map, Value, json};
 
 use crate::lab::measure::machine::disk::Fact;
+use crate::lab::probe::bandwidth::LARGE_RECORD_BYTES;
 use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::Report;
@@ -47,6 +48,11 @@ pub(crate) fn to_json(Report { findings, verdict }: &Report) -> Value {
             .collect::<Vec<_>>(),
         "log_record_bytes": RECORD_BYTES,
         "log": findings.logs.iter().map(log).collect::<Vec<_>>(),
+        "ingest": {
+            "record_bytes": LARGE_RECORD_BYTES,
+            "mib_per_second": findings.bandwidth.mib_per_second,
+            "records_compared": findings.bandwidth.compared,
+        },
         "verdict": {
             "summary": verdict.summary,
             "uses": verdict.uses.iter().map(|it| json!({

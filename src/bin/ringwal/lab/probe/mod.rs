@@ -11,6 +11,7 @@
 //! 3. Every acknowledged record is verified, as in `bench`.
 
 mod args;
+mod bandwidth;
 mod findings;
 mod json;
 mod logs;
@@ -83,7 +84,9 @@ pub(crate) fn run(args: &ProbeArgs) -> Result<ExitCode, Failure> {
         let findings = findings?;
         let disk = disks.push_mut(Report { verdict: verdict::judge(&findings), findings });
         if args.json {
-            printed.push(print(format_args!("{:#}\n", exact(json::to_json(disk)))));
+            let object = exact(json::to_json(disk));
+            let text = if is_several { format!("{object}\n") } else { format!("{object:#}\n") };
+            printed.push(print(text));
         } else {
             printed.push(print(format_args!("{disk}{}", if is_several { "\n" } else { "" })));
         }
@@ -145,7 +148,7 @@ fn find(args: &ProbeArgs, stop: &Stop, named: &Path, dir: &Path) -> Result<Findi
         _ => Some(share(usual * rest)),
     };
     let depths = if args.only.is_some() { &writes::DEPTHS[..1] } else { &writes::DEPTHS[..] };
-    let steps = writes::SIZES.len() * depths.len() + 1 + logs::LOADS.len();
+    let steps = writes::SIZES.len() * depths.len() + 2 + logs::LOADS.len();
     let progress = Progress::of_measurements(steps as u64);
     let steal = StealMark::now();
     let at = SystemTime::now();
@@ -165,6 +168,9 @@ fn find(args: &ProbeArgs, stop: &Stop, named: &Path, dir: &Path) -> Result<Findi
             logs.push(logs::measure(&setting, &dir.join("log"), load)?);
         }
     }
+    // This comes last, because it can use up the credits that the latencies depend on.
+    progress.add(1);
+    let bandwidth = bandwidth::measure(&share(BANDWIDTH_SHARE * rest), &dir.join("ingest"))?;
     // Only now, because ext4 shows `fast_commit` once a sync has used it.
     let storage = Arc::new(StdStorage::new(dir));
     let (_, backend) = open_queue(storage, &QueueOptions::default(), "raw-auto")?;
@@ -179,15 +185,18 @@ fn find(args: &ProbeArgs, stop: &Stop, named: &Path, dir: &Path) -> Result<Findi
         writes: writes.measured,
         left_out: writes.left_out,
         logs,
+        bandwidth,
         steal: steal.since(),
     })
 }
 
 /// The share of `--secs` for each measurement. The rest is for preparation and verification.
 const WAKE_UP_SHARE: f64 = 0.015;
-const WRITE_SHARE: f64 = 0.0125;
+const WRITE_SHARE: f64 = 0.01;
 const RAFT_SHARE: f64 = 0.15;
-const LOG_SHARE: f64 = 0.075;
-const ONLY_SHARE: f64 = 0.75;
+const LOG_SHARE: f64 = 0.06;
+/// Reading its records back takes as long again.
+const BANDWIDTH_SHARE: f64 = 0.05;
+const ONLY_SHARE: f64 = 0.72;
 /// With `--only`, the other rows keep this part of their shares.
 const BESIDE_ONLY: f64 = 0.4;

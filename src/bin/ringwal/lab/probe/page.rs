@@ -10,7 +10,8 @@ use crate::lab::probe::findings::{DurableWrites, Files, Findings, LATE, LogLoad,
 use crate::lab::probe::json::to_json;
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::text::{
-    facts, few_samples_note, log_cells, rate_cell, write_cells, write_notes,
+    bandwidth_cell, bandwidth_note, facts, few_samples_note, log_cells, rate_cell, write_cells,
+    write_notes,
 };
 use crate::lab::probe::verdict::{Grade, KEEP_DEFAULTS, Report, Verdict};
 use crate::lab::probe::writes::SIZES;
@@ -22,6 +23,11 @@ pub(crate) fn page(report: &Report) -> Page {
     let mut sections = vec![judged(verdict)];
     sections.extend(writes(findings));
     sections.push(log(findings));
+    sections.push(Section {
+        finding: format!("The log ingests {} MiB/s", bandwidth_cell(findings)),
+        note: bandwidth_note(),
+        content: Vec::new(),
+    });
     sections.push(settings(verdict));
     Page {
         command: "ringwal probe",

@@ -1,5 +1,6 @@
 //! The comparison of several disks, for the terminal and as a page.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::{self, PathBuf};
 
@@ -8,9 +9,12 @@ use crate::lab::html::lines::Lines;
 use crate::lab::html::{Chart, Content, Page, Section, Table, run_facts, with_options};
 use crate::lab::measure::rough::tail_curve;
 use crate::lab::probe::args::ProbeArgs;
+use crate::lab::probe::findings::Findings;
 use crate::lab::probe::json::to_json;
-use crate::lab::probe::text::{facts, few_samples_note, write_wrapped};
-use crate::lab::probe::verdict::{Grade, Report, Verdict};
+use crate::lab::probe::text::{
+    bandwidth_cell, bandwidth_note, facts, few_samples_note, write_wrapped,
+};
+use crate::lab::probe::verdict::{Grade, Report, listed};
 use crate::lab::report::rows::{printable, write_rows};
 
 const LIMITS: &str = "The limits for good and for usable are in parentheses.";
@@ -39,11 +43,11 @@ impl Several<'_> {
     }
 
     fn table(&self) -> Table {
-        let labels = column(&self.disks[0].verdict).into_iter().map(|(label, _)| vec![label]);
+        let labels = column(&self.disks[0]).into_iter().map(|(label, _)| vec![label]);
         let mut table = Table::new([""], labels.collect());
         for (number, disk) in (1..).zip(self.disks) {
             table.heading.push(format!("{number}: {}", printable(&disk.findings.dir)));
-            for (row, (_, cell)) in table.rows.iter_mut().zip(column(&disk.verdict)) {
+            for (row, (_, cell)) in table.rows.iter_mut().zip(column(disk)) {
                 row.push(cell);
             }
         }
@@ -53,7 +57,33 @@ impl Several<'_> {
     fn notes(&self) -> Vec<(String, String)> {
         let missing = |dir: &PathBuf| ("not measured".to_owned(), printable(dir.display()));
         let times = self.disks.iter().flat_map(|it| &it.verdict.uses).map(|it| &it.times);
-        self.missing.iter().map(missing).chain(few_samples_note(times)).collect()
+        let mut notes = Vec::from_iter(self.missing.iter().map(missing));
+        notes.extend(self.shared_devices().map(|note| ("same device".to_owned(), note)));
+        notes.push(("ingest".to_owned(), bandwidth_note()));
+        notes.extend(few_samples_note(times));
+        notes
+    }
+
+    /// A sentence for each device that has several of the directories.
+    fn shared_devices(&self) -> impl Iterator<Item = String> {
+        // Two mounts of tmpfs have the same source, so the key of a mount includes its number.
+        let mut numbers = BTreeMap::<_, BTreeSet<usize>>::new();
+        for (number, Report { findings, .. }) in (1..).zip(self.disks) {
+            for drive in &findings.disk.drives {
+                numbers.entry((drive, None)).or_default().insert(number);
+            }
+            if findings.disk.drives.is_empty()
+                && let Ok(mount) = &findings.mount
+            {
+                numbers.entry((&mount.source, Some(mount.device))).or_default().insert(number);
+            }
+        }
+        numbers.retain(|_, numbers| numbers.len() > 1);
+        numbers.into_iter().map(|((name, _), numbers)| {
+            let numbers = Vec::from_iter(numbers.iter().map(usize::to_string));
+            let numbers = listed(&Vec::from_iter(numbers.iter().map(String::as_str)));
+            format!("{numbers} share {}, so they are not independent disks.", printable(name))
+        })
     }
 
     pub(crate) fn page(&self) -> Page {
@@ -89,8 +119,8 @@ impl Several<'_> {
 }
 
 /// The cells of a disk, each with the label of its row.
-fn column(verdict: &Verdict) -> Vec<(String, String)> {
-    let mut cells = Vec::new();
+fn column(Report { findings, verdict }: &Report) -> Vec<(String, String)> {
+    let mut cells = vec![("device".to_owned(), printable(device(findings)))];
     for judged in &verdict.uses {
         cells.push((judged.name.to_owned(), judged.grade.to_string()));
         cells.extend(judged.limits.iter().map(|limit| limit.row(&judged.times)));
@@ -100,8 +130,18 @@ fn column(verdict: &Verdict) -> Vec<(String, String)> {
             cells.push(("  etcd's requirement".to_owned(), cell.to_owned()));
         }
     }
+    cells.push(("ingest, MiB/s".to_owned(), bandwidth_cell(findings)));
     cells.push(("warnings".to_owned(), verdict.warnings.len().to_string()));
     cells
+}
+
+/// The block device, or else what is mounted, such as the export of a server.
+fn device(findings: &Findings) -> String {
+    match (findings.disk.full_name(), &findings.mount) {
+        (Some(name), _) => name,
+        (None, Ok(mount)) => mount.source.clone(),
+        (None, Err(_)) => "unknown".to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -122,6 +162,7 @@ mod tests {
         let several = Several { disks: &disks(), missing: &[] };
         assert!(several.headline().contains("1 of 3"), "{}", several.headline());
         let expected = [
+            ["device", "sda", "sda", "sda"],
             ["raft", "good", "usable", "not durable"],
             ["  p99 (10 ms / 100 ms)", "1.3 ms", "~33 ms", "20 us"],
             ["  max (100 ms / 1 s)", "3.8 ms", "96 ms", "58 us"],
@@ -130,10 +171,34 @@ mod tests {
             ["  mean (5 ms / 15 ms)", "528 us", "13 ms", "7.9 us"],
             ["events", "good", "good", "not durable"],
             ["  p99 (100 ms / 1 s)", "1.4 ms", "36 ms", "22 us"],
+            ["ingest, MiB/s", "120", "4.8", "8,000"],
             ["warnings", "0", "0", "1"],
         ];
         assert_eq!(several.table().rows, expected);
         assert!(several.to_string().contains("the smallest count is 188"), "{several}");
+    }
+
+    #[test]
+    fn only_the_directories_on_one_drive_or_one_mount_are_said_to_share_it() {
+        let on = |drives: &[&str], minor| {
+            let mut findings = disk_of(400.0);
+            findings.disk.drives = drives.iter().map(|&name| name.to_owned()).collect();
+            let mount = findings.mount.as_mut().unwrap();
+            mount.source = "tmpfs".to_owned();
+            mount.device = (0, minor);
+            report(findings)
+        };
+        let disks = [
+            on(&["sda"], 1),
+            on(&["sdb"], 2),
+            on(&["sdc", "sda"], 3),
+            on(&[], 4),
+            on(&[], 5),
+            on(&[], 4),
+        ];
+        let notes = Vec::from_iter(Several { disks: &disks, missing: &[] }.shared_devices());
+        let shared = Vec::from_iter(notes.iter().map(|note| note.split_once(',').unwrap().0));
+        assert_eq!(shared, ["1 and 3 share sda", "4 and 6 share tmpfs"]);
     }
 
     #[test]

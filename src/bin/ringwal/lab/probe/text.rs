@@ -6,10 +6,11 @@ use crate::lab::measure::machine::facts;
 use crate::lab::measure::machine::facts::{Facts, known};
 use crate::lab::measure::rough;
 use crate::lab::measure::sample::Figure;
+use crate::lab::probe::bandwidth::LARGE_RECORD_BYTES;
 use crate::lab::probe::findings::{DurableWrites, Findings, LogLoad, Times};
 use crate::lab::probe::logs::RECORD_BYTES;
 use crate::lab::probe::verdict::{KEEP_DEFAULTS, Report};
-use crate::lab::report::quantity::{Count, Date, Micros, count, micros};
+use crate::lab::report::quantity::{Bytes, Count, Date, Micros, count, micros};
 use crate::lab::report::rows::{printable, write_rows};
 
 const COLUMNS: usize = 100;
@@ -39,6 +40,9 @@ impl fmt::Display for Report {
         if let Some((label, note)) = few_samples_note(findings.logs.iter().map(|it| &it.times)) {
             write_wrapped(f, &label, &note)?;
         }
+        writeln!(f)?;
+        write_wrapped(f, "Ingest", &format!("{} MiB/s", bandwidth_cell(findings)))?;
+        write_wrapped(f, "", &bandwidth_note())?;
 
         writeln!(f, "\n{}\n", verdict.summary.replace(". ", ".\n"))?;
         for judged in &verdict.uses {
@@ -102,6 +106,22 @@ const MERGED: &str = "*";
 pub(crate) fn rate_cell(row: &DurableWrites) -> String {
     let mark = if row.is_merged() { MERGED } else { "" };
     format!("{mark}{}", Count(row.per_second))
+}
+
+/// The bandwidth in MiB/s.
+pub(crate) fn bandwidth_cell(findings: &Findings) -> String {
+    match findings.bandwidth.mib_per_second {
+        small if small < 10.0 => format!("{small:.1}"),
+        large => count(large),
+    }
+}
+
+pub(crate) fn bandwidth_note() -> String {
+    format!(
+        "This is the rate at which records of {} become durable, with the load of bench --mode \
+         ingest. A volume with burst credits can be slower once it has used them up.",
+        Bytes(LARGE_RECORD_BYTES as f64)
+    )
 }
 
 /// The notes below the table of writes, each with its label.

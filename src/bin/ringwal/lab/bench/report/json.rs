@@ -4,7 +4,6 @@ use ringwal::{Histogram, Metrics};
 use serde_json::{Map, Value, json};
 
 use crate::lab::bench::args::BenchArgs;
-use crate::lab::bench::ingest::{INGEST_FIGURES, IngestFigure, Ingested};
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged;
 use crate::lab::bench::report::results::{
@@ -12,6 +11,7 @@ use crate::lab::bench::report::results::{
     Results, WalRound, wal_design,
 };
 use crate::lab::measure::case::Mode;
+use crate::lab::measure::ingest::{INGEST_FIGURES, IngestFigure, Ingested};
 use crate::lab::measure::sample::{Counts, Figure, QUANTILES, Sample, Tick};
 use crate::lab::process::command_line;
 

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use ringwal::{Backend, Metrics};
 
 use crate::lab::bench::aged::AgedResult;
-use crate::lab::bench::ingest::{IngestCase, IngestFigure, Ingested};
 use crate::lab::bench::recovery::{Recovered, RecoveryFigure};
 use crate::lab::measure::baseline::raw::Baseline;
 use crate::lab::measure::case::{Case, Mode};
+use crate::lab::measure::ingest::{IngestCase, IngestFigure, Ingested};
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::measure::machine::cpu_steal::CpuSteal;

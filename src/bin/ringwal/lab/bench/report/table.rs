@@ -6,7 +6,6 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::lab::bench::args::BenchArgs;
-use crate::lab::bench::ingest::{INGEST_FIGURES, Ingested};
 use crate::lab::bench::recovery::{RECOVERY_FIGURES, Recovered};
 use crate::lab::bench::report::aged::write_ages;
 use crate::lab::bench::report::changed_options::ChangedOptions;
@@ -15,6 +14,7 @@ use crate::lab::bench::report::results::{
     BaselineResult, CaseResult, CaseRound, Environment, IngestResult, Ratio, RecoveryResult,
     Results, wal_design,
 };
+use crate::lab::measure::ingest::{INGEST_FIGURES, Ingested};
 use crate::lab::measure::machine::Device;
 use crate::lab::measure::rough::{cell, fewest, mark};
 use crate::lab::measure::sample::{Figure, Sample};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::lab::measure::machine::block_device;
+use crate::lab::measure::machine::{block_device, whole_device};
 use crate::util::mount::Mount;
 
 /// A fact, or why it is not known.
@@ -28,6 +28,8 @@ pub(crate) struct Disk {
     pub(crate) zeros_by_command: Fact,
     /// The underlying devices of a stacked device.
     pub(crate) made_of: Vec<String>,
+    /// The whole devices at the bottom of that stack, or else the device itself.
+    pub(crate) drives: Vec<String>,
 }
 
 impl Disk {
@@ -56,7 +58,17 @@ impl Disk {
             forced_writes: yes_or_no("queue/fua"),
             zeros_by_command: yes_or_no("queue/write_zeroes_max_bytes"),
             made_of: slaves.map(|entry| entry.file_name().to_string_lossy().into()).collect(),
+            drives: path.as_deref().map(drives_below).unwrap_or_default(),
         }
+    }
+
+    /// The name, with the devices that it is stacked on.
+    pub(crate) fn full_name(&self) -> Option<String> {
+        let name = self.name.as_ref().ok()?;
+        if self.made_of.is_empty() {
+            return Some(name.clone());
+        }
+        Some(format!("{name} (on {})", self.made_of.join(", ")))
     }
 
     /// All facts, with their names in JSON.
@@ -84,12 +96,15 @@ pub(crate) fn yes(is_so: bool) -> String {
 fn by_source(dir: &Path) -> Option<(String, PathBuf)> {
     let source = Mount::of(dir).ok()?.source;
     let device = fs::canonicalize(source.starts_with("/dev/").then_some(source)?).ok()?;
-    let name = device.file_name()?.to_string_lossy().into_owned();
-    let path = fs::canonicalize(Path::new("/sys/class/block").join(&name)).ok()?;
-    match path.parent().filter(|_| path.join("partition").try_exists().unwrap_or(false)) {
-        Some(whole) => Some((whole.file_name()?.to_string_lossy().into_owned(), whole.into())),
-        None => Some((name, path)),
-    }
+    whole_device(&Path::new("/sys/class/block").join(device.file_name()?))
+}
+
+/// The whole devices at the bottom of the stack whose top has the directory `device` in `/sys`.
+fn drives_below(device: &Path) -> Vec<String> {
+    let Some((name, whole)) = whole_device(device) else { return Vec::new() };
+    let slaves = fs::read_dir(whole.join("slaves")).into_iter().flatten().flatten();
+    let below = Vec::from_iter(slaves.flat_map(|entry| drives_below(&entry.path())));
+    if below.is_empty() { vec![name] } else { below }
 }
 
 /// The kernel counts 512-byte sectors, regardless of the device's block size.
@@ -122,6 +137,22 @@ mod tests {
         for (name, fact) in disk.facts() {
             assert!(fact.as_ref().is_err_and(|why| !why.is_empty()), "{name}: {fact:?}");
         }
-        assert!(disk.made_of.is_empty());
+        assert!(disk.made_of.is_empty() && disk.drives.is_empty());
+    }
+
+    #[cfg(unix)]
+    #[test]
+    fn an_encrypted_volume_on_a_partition_is_on_the_whole_drive() {
+        let sys = tempfile::tempdir().unwrap();
+        let path = |name: &str| sys.path().join(name);
+        for dir in ["sda/sda2", "dm-0/slaves", "dm-1/slaves"] {
+            fs::create_dir_all(path(dir)).unwrap();
+        }
+        fs::write(path("sda/sda2/partition"), "2").unwrap();
+        std::os::unix::fs::symlink(path("sda/sda2"), path("dm-0/slaves/sda2")).unwrap();
+        std::os::unix::fs::symlink(path("dm-0"), path("dm-1/slaves/dm-0")).unwrap();
+        for device in ["sda", "sda/sda2", "dm-0", "dm-1"] {
+            assert_eq!(drives_below(&path(device)), ["sda"], "{device}");
+        }
     }
 }

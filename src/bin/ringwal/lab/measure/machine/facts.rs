@@ -27,14 +27,10 @@ pub(crate) fn lines(host: &Host, disk: &Disk, mount: &Result<Mount, String>) -> 
     );
     let bytes = disk.bytes.as_ref().ok().and_then(|text| text.parse().ok());
     let bytes = bytes.map_or_else(|| "unknown size".to_owned(), |it| Bytes(it).to_string());
-    let made_of = match disk.made_of.is_empty() {
-        true => String::new(),
-        false => format!(" (on {})", disk.made_of.join(", ")),
-    };
     let disk = format!(
-        "{}{made_of}, {bytes}, model: {}, scheduler: {}, block size: {} (physical {}), write \
+        "{}, {bytes}, model: {}, scheduler: {}, block size: {} (physical {}), write \
          cache: {}, FUA: {}, write zeroes: {}",
-        known(&disk.name),
+        disk.full_name().as_deref().unwrap_or("unknown"),
         known(&disk.model),
         known(&disk.scheduler),
         known(&disk.logical_block_bytes),

@@ -79,8 +79,18 @@ pub(crate) fn block_device(dir: &Path) -> Result<(String, PathBuf), String> {
     let dev = fs::metadata(dir).map_err(|error| error.to_string())?.dev();
     let major = libc::major(dev);
     let minor = libc::minor(dev);
-    let path = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}"))
-        .map_err(|_| "the file system is not on a single block device".to_owned())?;
+    whole_device(format!("/sys/dev/block/{major}:{minor}").as_ref())
+        .ok_or_else(|| "the file system is not on a single block device".to_owned())
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(crate) fn block_device(_dir: &Path) -> Result<(String, PathBuf), String> {
+    Err("it is known on Linux only".to_owned())
+}
+
+/// The name and the directory of a device in `/sys`, or for a partition, those of its disk.
+fn whole_device(device: &Path) -> Option<(String, PathBuf)> {
+    let path = fs::canonicalize(device).ok()?;
     let whole = match path.parent() {
         Some(parent) if path.join("partition").try_exists().unwrap_or(false) => {
             parent.to_path_buf()
@@ -88,12 +98,7 @@ pub(crate) fn block_device(dir: &Path) -> Result<(String, PathBuf), String> {
         _ => path,
     };
     let name = whole.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    Ok((name, whole))
-}
-
-#[cfg(not(target_os = "linux"))]
-pub(crate) fn block_device(_dir: &Path) -> Result<(String, PathBuf), String> {
-    Err("it is known on Linux only".to_owned())
+    Some((name, whole))
 }
 
 /// The counters of a device since it was attached.

@@ -60,7 +60,7 @@ fn summary(uses: &[Judged]) -> String {
 }
 
 /// `a`, `a and b`, or `a, b and c`.
-fn listed(names: &[&str]) -> String {
+pub(crate) fn listed(names: &[&str]) -> String {
     match names {
         [] => String::new(),
         [one] => (*one).to_owned(),

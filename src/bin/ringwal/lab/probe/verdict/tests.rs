@@ -7,7 +7,9 @@ use crate::lab::measure::machine::cpu_steal::CpuSteal;
 use crate::lab::measure::machine::disk::{Disk, Fact};
 use crate::lab::measure::machine::host::Host;
 use crate::lab::measure::sample::QUANTILES;
-use crate::lab::probe::findings::{DurableWrites, Files, Io, Job, LogLoad, Method, Times};
+use crate::lab::probe::findings::{
+    Bandwidth, DurableWrites, Files, Io, Job, LogLoad, Method, Times,
+};
 use crate::lab::probe::logs::LOADS;
 use crate::lab::probe::raft;
 use crate::lab::probe::writes::{DEPTHS, SIZES};
@@ -96,6 +98,7 @@ pub(crate) fn disk_of(micros: f64) -> Findings {
             forced_writes: fact("yes"),
             zeros_by_command: fact("no"),
             made_of: Vec::new(),
+            drives: vec!["sda".to_owned()],
         },
         mount: mounted("ext4", &["rw", "relatime"]),
         io: Io {
@@ -112,6 +115,7 @@ pub(crate) fn disk_of(micros: f64) -> Findings {
         writes: writes_of(micros),
         left_out: Vec::new(),
         logs: LOADS.into_iter().map(load).collect(),
+        bandwidth: Bandwidth { mib_per_second: 48_000.0 / micros, compared: 1000 },
         steal: CpuSteal::default(),
     }
 }

@@ -1,11 +1,11 @@
 //! The sections on sustained ingest, recovery and aged logs.
 
 use crate::lab::bench::aged::results::AGED_RATIOS;
-use crate::lab::bench::ingest::Ingested;
 use crate::lab::bench::recovery::RECOVERY_FIGURES;
 use crate::lab::bench::report::results::Results;
 use crate::lab::bench::report::table::ingest_row;
 use crate::lab::html::{Content, Section, Table};
+use crate::lab::measure::ingest::Ingested;
 use crate::lab::measure::machine::cache_drop::CacheDrop;
 use crate::lab::report::quantity::Bytes;
 use crate::lab::report::rows::{number, range};

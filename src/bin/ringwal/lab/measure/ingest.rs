@@ -9,7 +9,7 @@
 //! slice ends, and is verified then, outside the measured time.
 
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use ringwal::{Log, Metrics, Seq};
@@ -24,6 +24,8 @@ use crate::lab::measure::sample::{Figure, Sample, timed_every};
 use crate::lab::measure::setting::{Setting, check_stop};
 use crate::output::exit::Failure;
 
+/// The bytes in flight of a load whose window should rarely be the limit.
+pub(crate) const WIDE_WINDOW_BYTES: usize = 16 << 20;
 const RAW_WRITE: Baseline = Baseline::BatchBound { records: 1, size: 4 << 20 };
 /// The log is truncated this many times per slice.
 const TRUNCATIONS: u64 = 8;
@@ -72,7 +74,7 @@ pub(crate) const INGEST_FIGURES: [(IngestFigure, &str, &str, usize); 7] = [
 impl Ingested {
     /// The throughput in bytes of records, without headers and padding.
     pub(crate) fn mib_per_second(&self) -> Option<f64> {
-        Some(self.log.figure(Figure::PerSecond)? * self.size as f64 / MIB)
+        mib_per_second(&self.log, self.size)
     }
 
     pub(crate) fn ratio(&self) -> Option<f64> {
@@ -82,6 +84,11 @@ impl Ingested {
     fn cpu_seconds_per_gib(&self) -> Option<f64> {
         Some(self.log.figure(Figure::CpuMicros)? / 1e6 * 1024.0 * MIB / self.size as f64)
     }
+}
+
+/// The throughput of a sample whose records have `size` bytes.
+pub(crate) fn mib_per_second(sample: &Sample, size: usize) -> Option<f64> {
+    Some(sample.figure(Figure::PerSecond)? * size as f64 / MIB)
 }
 
 /// Measures one round in the new directory `dir`.
@@ -97,12 +104,12 @@ pub(crate) fn measure(
     let log = setting.engine.builder(&dir).open()?;
     let mut ingest = Ingest { setting, case, dir: &dir, log: &log, content, appended: 0 };
     for _ in 0..WARM_UP_SLICES {
-        ingest.slice()?;
+        ingest.slice(Duration::MAX)?;
     }
     files.measure(&setting.warm_up(), &RAW_WRITE)?;
     let (mut sample, mut raw) = (Sample::empty(), Sample::empty());
     while sample.spent.elapsed < setting.duration {
-        let slice = ingest.slice()?;
+        let slice = ingest.slice(Duration::MAX)?;
         let duration = slice.spent.elapsed;
         raw.add(files.measure(&Setting { duration, ..*setting }, &RAW_WRITE)?);
         sample.add(slice);
@@ -110,6 +117,24 @@ pub(crate) fn measure(
     log.close()?;
     let (metrics, not_direct) = (log.metrics(), files.not_direct);
     Ok(Ingested { size: case.size, log: sample, raw, metrics, not_direct })
+}
+
+/// Measures a new log in `dir`, without a baseline or a warm-up. A slice ends with the time, because
+/// a whole one can take a slow disk many seconds.
+pub(crate) fn measure_briefly(
+    setting: &Setting<'_>,
+    dir: &Path,
+    case: IngestCase,
+) -> Result<Sample, Failure> {
+    let content = Content::new(0, 0, case.size);
+    let log = setting.engine.builder(dir).open()?;
+    let mut ingest = Ingest { setting, case, dir, log: &log, content, appended: 0 };
+    let mut sample = Sample::empty();
+    while sample.spent.elapsed < setting.duration {
+        sample.add(ingest.slice(setting.duration - sample.spent.elapsed)?);
+    }
+    log.close()?;
+    Ok(sample)
 }
 
 struct Ingest<'a> {
@@ -122,8 +147,8 @@ struct Ingest<'a> {
 }
 
 impl Ingest<'_> {
-    /// Runs one time slice, and verifies its records.
-    fn slice(&mut self) -> Result<Sample, Failure> {
+    /// Runs one time slice, which submits no further record after `time_max`, and verifies it.
+    fn slice(&mut self, time_max: Duration) -> Result<Sample, Failure> {
         check_stop(self.setting.stop)?;
         let (log, before) = (self.log, self.appended);
         let retained = self.case.retained_bytes / self.case.size as u64;
@@ -136,7 +161,7 @@ impl Ingest<'_> {
                 })
             });
             let truncator = truncator.map_err(|error| Failure::Setup("a thread", error))?;
-            let sample = self.append(retained / 2, ask);
+            let sample = self.append(retained / 2, time_max, ask);
             truncator.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
             sample
         })?;
@@ -144,8 +169,14 @@ impl Ingest<'_> {
         Ok(sample)
     }
 
-    fn append(&mut self, records: u64, truncate: Sender<()>) -> Result<Sample, Failure> {
-        let mut sample = Sample { records, ..Sample::empty() };
+    fn append(
+        &mut self,
+        records: u64,
+        time_max: Duration,
+        truncate: Sender<()>,
+    ) -> Result<Sample, Failure> {
+        let mut sample = Sample::empty();
+        let before = self.appended;
         let window = self.case.window;
         let mark = Mark::now(self.setting.device);
         let parts = (0..TRUNCATIONS).flat_map(|part| {
@@ -153,7 +184,10 @@ impl Ingest<'_> {
             let _failed = truncate.send(());
             records * part / TRUNCATIONS..records * (part + 1) / TRUNCATIONS
         });
-        let tickets = parts.map(|_| {
+        // Only a limited slice reads the clock for each record, which would slow small ones down.
+        let is_due =
+            |nth: &u64| *nth == 0 || time_max == Duration::MAX || mark.elapsed() < time_max;
+        let tickets = parts.take_while(is_due).map(|_| {
             let since = self.appended.is_multiple_of(timed_every(window)).then(Instant::now);
             let commit = self.log.submit(self.content.record(self.appended))?;
             self.appended += 1;
@@ -164,6 +198,7 @@ impl Ingest<'_> {
         })?;
         // At a lower durability the tickets do not wait for the sync, but the baseline does.
         self.log.flush()?;
+        sample.records = self.appended - before;
         sample.spent = mark.spent(self.setting.device, mark.elapsed());
         Ok(sample)
     }
