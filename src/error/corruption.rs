@@ -66,6 +66,10 @@ pub enum CorruptionKind {
 pub enum Witness {
     /// A later batch of the same segment, which was written when they were known to be durable.
     /// Its header counts even if the rest of it is damaged.
+    ///
+    /// So the last header leaves only those records without proof that were still waiting for a
+    /// sync: with 16 threads that call `append`, at most 16 records. With `submit`, they can fill
+    /// `queue_bytes`, and with unsynced appends, they span about `sync_after`.
     LaterBatch,
     /// A later segment, because a segment is named only when all earlier records are durable.
     LaterSegment,
