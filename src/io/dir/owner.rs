@@ -27,7 +27,6 @@ use nix::fcntl::{AT_FDCWD, AtFlags};
 use nix::unistd::{AccessFlags, faccessat};
 
 use crate::io::dir::process::{maps_every_id, own_id};
-use crate::io::dir::rights::{READ, WRITE};
 use crate::sys::open_file;
 
 pub(crate) const ROOT: u32 = 0;
@@ -107,7 +106,7 @@ fn root_overrides(path: &Path, uid: u32, mode: u32) -> bool {
     }
     // Root may be in the group, or in the file's list, whose entries the group's bits limit.
     let explained = mode >> 3 | mode;
-    [(READ, AccessFlags::R_OK), (WRITE, AccessFlags::W_OK)].into_iter().any(|(bit, access)| {
+    [(0o4, AccessFlags::R_OK), (0o2, AccessFlags::W_OK)].into_iter().any(|(bit, access)| {
         explained & bit == 0 && faccessat(AT_FDCWD, path, access, AtFlags::AT_EACCESS).is_ok()
     })
 }

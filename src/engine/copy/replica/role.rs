@@ -255,7 +255,7 @@ impl Replica {
     /// | is stopped, and has committed record 80 | the replica's | 81 skips nothing for either |
     /// | is stopped, and has committed record 120 | the leader's | 101 skips nothing for either |
     /// | is stopped, and is unreliable | the leader's | its position means nothing |
-    /// | is running, and began at record 101 or earlier | the replica's | it gets 101 and the rest |
+    /// | is running, and began at record 101 or earlier | the replica's | it will get 101 |
     /// | is running, and began later or cannot resume | the leader's | it may never get 101 |
     ///
     /// A consumer *begins* where it is created or reset. It is *unreliable* if it has not committed

@@ -29,10 +29,10 @@ temporary directory, which is removed afterwards. A case has two logs on disk at
 way before the measurement starts: zero-filled for threads and tasks, and preallocated and written \
 once for ingest. On a virtual disk, the place of a file can change its speed by 30%.
 
-The log is compared with raw I/O and with a baseline WAL, in interleaved time slices. A record that \
-is due in a slice counts, however late it is acknowledged. For blocking threads the baseline WAL is \
-leader-based group commit. For tickets and tasks it is a channel and a writer thread. It always \
-waits for its write, even with --durability queued.
+The log is compared with raw I/O and with a baseline WAL, in interleaved time slices. A record \
+that is due in a slice counts, however late it is acknowledged. For blocking threads the baseline \
+WAL is leader-based group commit. For tickets and tasks it is a channel and a writer thread. It \
+always waits for its write, even with --durability queued.
 
 Columns (latencies are in microseconds):
   acked/s     acknowledged appends per second

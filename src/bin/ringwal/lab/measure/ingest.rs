@@ -119,8 +119,8 @@ pub(crate) fn measure(
     Ok(Ingested { size: case.size, log: sample, raw, metrics, not_direct })
 }
 
-/// Measures a new log in `dir`, without a baseline or a warm-up. A slice ends with the time, because
-/// a whole one can take a slow disk many seconds.
+/// Measures a new log in `dir`, without a baseline or a warm-up. A slice ends with the time,
+/// because a whole one can take a slow disk many seconds.
 pub(crate) fn measure_briefly(
     setting: &Setting<'_>,
     dir: &Path,
