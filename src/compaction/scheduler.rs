@@ -84,6 +84,11 @@ impl Scheduler {
     pub(super) fn round(&mut self, store: &impl Compact) -> Option<Instant> {
         let space = store.space();
         self.refusals = self.refusals.max(space.throttle.begin_round());
+        if matches!(space.log.health(), Err(Error::NoSpace { .. })) {
+            // An unhealthy service gets no write whose refusal would ask for a compaction.
+            space.throttle.record_refusal(&space.log);
+            self.refusals = self.refusals.max(Pressure::DiskFull);
+        }
         space.update_held();
         let is_over_limit = space.check_limit(store.live_bytes());
         let deferred_until = self.backoff_end(space, is_over_limit);

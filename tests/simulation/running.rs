@@ -196,7 +196,7 @@ fn a_blocked_tail_panics_if_no_record_can_come() {
     let log = builder(&disk).open().unwrap();
     for mut tail in tails(&log, &disk) {
         let panic = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| tail.next()));
-        assert!(panic.unwrap_err().downcast_ref::<&str>().unwrap().starts_with("deadlock"));
+        assert!(panic.unwrap_err().downcast_ref::<String>().unwrap().contains("second thread"));
     }
     assert_eq!(log.append("still open").unwrap(), Seq::FIRST);
 }

@@ -156,7 +156,9 @@ impl Builder {
     ///
     /// In a user namespace, as in a rootless container, a process can neither give a file to an
     /// unmapped user nor name that user in a list. Unmapped users appear there as 65534, so a new
-    /// file gets that id only if the process, or the real owner of `state`, has it.
+    /// file gets that id only if it is provably real: the process or the real owner of `state` has
+    /// it. Root can also prove it of the group, if another user owns `state` and only that user may
+    /// write to it.
     ///
     /// To admit unmapped users, give the log's directory a default list with the entries of
     /// `state`, which new files inherit. **The directory's list then decides which unmapped users
