@@ -60,11 +60,11 @@ fn measure<L: Compacting>(setup: &Setup, cold: u64, rate: f64) -> Outcome<Vec<Fi
     let dir = setup.new_dir()?;
     let log = L::open(dir.path())?;
     for nth in 0..cold {
-        log.write_cold(nth)?;
+        drop(log.write_cold(nth)?);
     }
     let mut hot = (cold as f64 * GARBAGE) as u64;
     for nth in 0..hot - 1 {
-        log.write_hot(nth)?;
+        drop(log.write_hot(nth)?);
     }
     log.write_hot(hot - 1)?.wait()?;
 
@@ -165,7 +165,8 @@ impl Compacting for TwoStreams {
     fn write_hot(&self, nth: u64) -> Outcome<Commit> {
         if nth.is_multiple_of(HOT_RECORDS) {
             let mut batch = StreamBatch::new();
-            self.all.submit(batch.truncate_before("hot", nth.saturating_sub(HOT_RECORDS))?)?;
+            batch.truncate_before("hot", nth.saturating_sub(HOT_RECORDS))?;
+            drop(self.all.submit(&batch)?);
         }
         Ok(self.hot.submit(numbered::<RECORD_BYTES>(nth))?.1)
     }
