@@ -12,6 +12,8 @@ pub mod kept;
 #[cfg(feature = "cli-support")]
 pub mod left_out;
 #[cfg(feature = "cli-support")]
+pub mod output_file;
+#[cfg(feature = "cli-support")]
 pub mod parse;
 pub mod pauses;
 #[cfg(feature = "cli-support")]

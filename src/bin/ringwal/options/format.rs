@@ -21,12 +21,33 @@ pub(crate) struct StyleArgs {
 impl StyleArgs {
     /// Fails if the options contradict each other.
     pub(crate) fn check(&self) -> Result<(), String> {
-        if self.timestamps && self.framing == Some(Framing::Len32) {
+        if self.timestamps && self.has_lengths() {
             let told = "--framing len32 has no place for a time: remove --timestamps, or use \
                         --format jsonl without --framing";
             return Err(told.to_owned());
         }
         Ok(())
+    }
+
+    /// Whether the options ask for a length before each record.
+    pub(crate) fn has_lengths(&self) -> bool {
+        self.framing == Some(Framing::Len32)
+    }
+
+    /// The options that print the same records as lines, each after a space.
+    pub(crate) fn options_for_lines(&self) -> String {
+        let format = if self.has_lengths() { Some(Format::Jsonl) } else { self.format };
+        let mut options = String::new();
+        if let Some(format) = format.and_then(|format| format.to_possible_value()) {
+            options += &format!(" --format {}", format.get_name());
+        }
+        if self.framing == Some(Framing::Lines) {
+            options += " --framing lines";
+        }
+        if self.timestamps {
+            options += " --timestamps";
+        }
+        options
     }
 
     /// Whether the options ask for nothing but JSON.
@@ -50,6 +71,14 @@ pub(crate) struct Style {
     pub(crate) format: Format,
     pub(crate) framing: Framing,
     pub(crate) has_times: bool,
+}
+
+impl Style {
+    /// Whether a record with these bytes would take several lines, without an option that asks for
+    /// that.
+    pub(crate) fn would_split(self, data: &[u8]) -> bool {
+        self.format == Format::Text && data.contains(&b'\n')
+    }
 }
 
 /// The framing of records in a byte stream.

@@ -35,6 +35,8 @@ pub(crate) enum Failure {
     Input(io::Error),
     /// Standard output could not be written.
     Output(io::Error),
+    /// The file of `tail --output` could not be written or examined.
+    OutputFile(PathBuf, io::Error),
     /// Standard error could not be written.
     Messages(io::Error),
     /// A resource of the command itself could not be set up.
@@ -98,6 +100,12 @@ impl fmt::Display for Failure {
             Failure::Log(error) => fmt_error(error.root_cause(), f),
             Failure::Input(error) => write!(f, "standard input: {error}{}", LimitHint(error)),
             Failure::Output(error) => write!(f, "standard output: {error}{}", LimitHint(error)),
+            Failure::OutputFile(path, error) => write!(
+                f,
+                "{}: {error}{}; the next run prints the records that are not committed",
+                path.display(),
+                LimitHint(error)
+            ),
             Failure::Messages(error) => write!(f, "standard error: {error}{}", LimitHint(error)),
             Failure::Setup(what, error) => write!(f, "{what}: {error}{}", LimitHint(error)),
             Failure::Raw(path, error) => {

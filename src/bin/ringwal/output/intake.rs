@@ -1,4 +1,4 @@
-//! What standard output leads to, how much it takes in one write, and how much it has taken.
+//! What the output leads to, how much it takes in one write, and how much it has taken.
 
 use std::sync::OnceLock;
 use std::sync::atomic::AtomicU64;
@@ -18,6 +18,11 @@ pub(crate) fn identify_sink() {
     SINK.get_or_init(stdout_sink);
 }
 
+/// Notes that the records go to a file, whatever standard output is.
+pub(crate) fn set_file_sink() {
+    SINK.set(Sink::File).expect("the sink is set before it is identified");
+}
+
 /// Without [`identify_sink`], any output is treated as a file.
 pub(crate) fn sink() -> Sink {
     SINK.get().copied().unwrap_or(Sink::File)
@@ -35,7 +40,7 @@ pub(super) fn whole_write_bytes() -> usize {
     }
 }
 
-/// The bytes of records that standard output has taken.
+/// The bytes of records that the output has taken.
 pub(crate) fn written_bytes() -> u64 {
     WRITTEN_BYTES.load(SeqCst)
 }

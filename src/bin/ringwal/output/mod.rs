@@ -3,6 +3,7 @@
 pub(crate) mod advice;
 pub(crate) mod consumers;
 pub(crate) mod damage;
+pub(crate) mod destination;
 pub(crate) mod diverged;
 pub(crate) mod exit;
 pub(crate) mod export_file;

@@ -61,33 +61,33 @@ pub(crate) fn print_each(
     records: impl Iterator<Item = Result<Record>>,
     mut show: impl FnMut(&mut dyn Write, &Record) -> Result<io::Result<()>, Failure>,
 ) -> Result<bool, Failure> {
-    print_through(records, |out, record| show(out, record))
+    print_through(RecordWriter::new(), records, |out, record| show(out, record))
 }
 
-/// [`print_each`] for a caller that needs the writer's offset.
+/// [`print_each`] for a caller that chooses the writer, or needs its offset.
 pub(crate) fn print_through(
+    mut out: RecordWriter,
     records: impl Iterator<Item = Result<Record>>,
     mut show: impl FnMut(&mut RecordWriter, &Record) -> Result<io::Result<()>, Failure>,
 ) -> Result<bool, Failure> {
-    let mut out = RecordWriter::new();
     for record in records {
         match record.map_err(Failure::from).and_then(|record| show(&mut out, &record)) {
             Ok(written) => {
                 let written = written.and_then(|()| out.end_record());
-                if !unless_closed(written).map_err(Failure::Output)? {
+                if !unless_closed(written).map_err(|error| out.failure(error))? {
                     return Ok(false);
                 }
             }
             Err(failure) => {
                 // Flush the records that precede the error.
                 if let Err(error) = unless_closed(out.flush()) {
-                    say_also(format_args!("ringwal: {}", Failure::Output(error)));
+                    say_also(format_args!("ringwal: {}", out.failure(error)));
                 }
                 return Err(failure);
             }
         }
     }
-    unless_closed(out.flush()).map_err(Failure::Output)
+    unless_closed(out.flush()).map_err(|error| out.failure(error))
 }
 
 /// Writes a record to `out`, which leads to standard output. On a terminal, only [`Format::Raw`]
@@ -98,30 +98,37 @@ pub(crate) fn write_formatted(
     dir: &Path,
     style: Style,
 ) -> Result<io::Result<()>, Failure> {
-    if style.has_times
-        && !style.format.is_json()
-        && let Err(error) = write!(out, "{} ", time::show(record.time_nanos()))
-    {
-        return Ok(Err(error));
-    }
     if style.format == Format::Raw || !stdout_is_terminal() {
-        return write_unescaped(out, record, dir, style);
+        return write_verbatim(out, record, dir, style);
     }
     if style.format == Format::Text {
-        return Ok(writeln!(out, "{}", Escaped::one_line(record.data())));
+        let text = Escaped::one_line(record.data());
+        return Ok(write_time(out, record, style).and_then(|()| writeln!(out, "{text}")));
     }
     // JSON escapes only the C0 controls and the line separators.
     let mut line = Vec::new();
-    let written = write_unescaped(&mut line, record, dir, style)?;
+    let written = write_verbatim(&mut line, record, dir, style)?;
     Ok(written.and_then(|()| write!(out, "{}", Escaped::lines(&line))))
 }
 
-fn write_unescaped(
+/// Begins a line that is not JSON with the record's time, if the style has times.
+fn write_time(out: &mut dyn Write, record: &Record, style: Style) -> io::Result<()> {
+    if style.has_times && !style.format.is_json() {
+        write!(out, "{} ", time::show(record.time_nanos()))?;
+    }
+    Ok(())
+}
+
+/// Writes a record to `out`, which does not lead to a terminal.
+pub(crate) fn write_verbatim(
     mut out: &mut dyn Write,
     record: &Record,
     dir: &Path,
     style: Style,
 ) -> Result<io::Result<()>, Failure> {
+    if let Err(error) = write_time(out, record, style) {
+        return Ok(Err(error));
+    }
     let data = record.data();
     let time_nanos = style.has_times.then(|| record.time_nanos());
     let head = LineHead { seq: record.seq().get(), time_nanos };

@@ -1,4 +1,4 @@
-//! Buffers records for standard output, and writes them whole.
+//! Buffers records for their destination, and writes them whole.
 //!
 //! 1. Each write ends at the end of a record, unless that record exceeds the buffer. So programs
 //!    that append to one file do not split each other's records.
@@ -8,16 +8,18 @@
 
 use std::io::{self, Write};
 
-use crate::output::intake::{WRITE_BYTES_MAX, add_written, sink, whole_write_bytes, written_bytes};
-use crate::output::stdio::{Stdout, stdout};
+use crate::output::destination::Destination;
+use crate::output::exit::Failure;
+use crate::output::intake::{WRITE_BYTES_MAX, add_written, whole_write_bytes, written_bytes};
+use crate::output::stdio::stdout;
 use crate::output::stopping::{begin_write, end_writes, is_signalled};
 use crate::output::torn_record::TornRecord;
 
 const BUFFER_BYTES: usize = WRITE_BYTES_MAX;
 
-/// Standard output with a buffer. Dropping it discards what is not flushed.
+/// A destination with a buffer. Dropping it discards what is not flushed.
 pub(crate) struct RecordWriter {
-    out: Stdout,
+    out: Destination,
     buffer: Vec<u8>,
     /// The offsets in `buffer` at which records end, in ascending order.
     ends: Vec<usize>,
@@ -25,9 +27,19 @@ pub(crate) struct RecordWriter {
 }
 
 impl RecordWriter {
+    /// Writes to standard output.
     pub(crate) fn new() -> RecordWriter {
+        RecordWriter::to(Destination::Stdout(stdout()))
+    }
+
+    pub(crate) fn to(out: Destination) -> RecordWriter {
         let buffer = Vec::with_capacity(BUFFER_BYTES);
-        RecordWriter { out: stdout(), buffer, ends: Vec::new(), torn: None }
+        RecordWriter { out, buffer, ends: Vec::new(), torn: None }
+    }
+
+    /// The failure for a write that has returned `error`.
+    pub(super) fn failure(&self, error: io::Error) -> Failure {
+        self.out.failure(error)
     }
 
     /// The value of [`written_bytes`] once the buffer is written.
@@ -59,7 +71,7 @@ impl RecordWriter {
         if written.is_err()
             && let Some(torn) = self.torn.take()
         {
-            torn.remove();
+            torn.remove(&self.out);
         }
         if self.torn.is_none() {
             end_writes()?;
@@ -91,7 +103,7 @@ impl RecordWriter {
             }
             begin_write(self.torn.is_some())?;
             let end = self.end_of_write(done).map_or(limit, |end| end.min(limit));
-            let bytes = match self.out.write_once(&self.buffer[done..end], sink()) {
+            let bytes = match self.out.write_once(&self.buffer[done..end]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(bytes) => bytes,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -108,9 +120,11 @@ impl RecordWriter {
         let passed = &self.ends[..self.ends.partition_point(|&it| it <= end)];
         match (passed.last(), &mut self.torn) {
             (Some(&last), _) if last == end => self.torn = None,
-            (Some(&last), _) if last > start => self.torn = Some(TornRecord::begin(end - last)),
+            (Some(&last), _) if last > start => {
+                self.torn = Some(TornRecord::begin(&self.out, end - last))
+            }
             (_, Some(torn)) => torn.extend(end - start),
-            (_, None) => self.torn = Some(TornRecord::begin(end - start)),
+            (_, None) => self.torn = Some(TornRecord::begin(&self.out, end - start)),
         }
     }
 }

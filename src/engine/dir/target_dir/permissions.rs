@@ -85,6 +85,20 @@ impl CopyPermissions {
         }
     }
 
+    /// Makes an export take the place of the open file `old`, which may have no name. It gets the
+    /// owner of that file, even if that is root: the owner of the source would be a new reader.
+    #[cfg(feature = "cli-support")]
+    pub(crate) fn succeed(&mut self, old: &File) -> io::Result<()> {
+        let found = old.metadata()?;
+        let path = PathBuf::from(format!("/dev/fd/{}", std::os::fd::AsRawFd::as_raw_fd(old)));
+        let owner = Owner::of(&path, &found);
+        // Without that path, a list that denies what the mode grants would go unnoticed.
+        let rights = Rights::of(&path, &found).unwrap_or_else(|_| Rights::of_mode(0, owner.group));
+        self.owner = Some(owner);
+        self.replaced = Some(Model { mode: 0o600, rights, default: DefaultList::of(&path) });
+        Ok(())
+    }
+
     /// Whether the rights of `source`, or of a directory above it, keep some users from reading it.
     pub(crate) fn is_private(source: &Path) -> bool {
         // A replica is on another machine, so it shares no directory with the log but the root.
@@ -178,9 +192,10 @@ impl CopyPermissions {
         Ok(self.grant(&found, &rights, 0o600))
     }
 
-    /// The mode with which to create an export, before its group is known.
+    /// The mode with which to create an export, before its group is known. A replacement stays
+    /// private until it has the owner and the rights of the old file.
     pub(crate) fn export_mode(&self) -> u32 {
-        let Some(source) = &self.source else { return 0o600 };
+        let (Some(source), None) = (&self.source, &self.replaced) else { return 0o600 };
         Grant::for_file(ROOT, &source.readers()).first_mode()
     }
 

@@ -1,14 +1,16 @@
 //! The options and the help of `ringwal tail`.
 
 use std::num::NonZeroU64;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use ringwal::cli_support::argument_word;
 use ringwal::cli_support::parse::parse_time;
 use ringwal::{Bookmark, TailFrom};
 
 use crate::commands::tail::bookmark::{Stored, parse_stored};
 use crate::options::format::StyleArgs;
 use crate::options::range::parse_start;
+use crate::output::advice::log_arguments;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -21,7 +23,7 @@ Examples:
   # From record 4711 on.
   ringwal tail /var/lib/app/log --from 4711 --format jsonl | jq .text
   # What is new since the last such call.
-  ringwal tail /var/lib/app/log --consumer audit >> audit.txt
+  ringwal tail /var/lib/app/log --consumer audit --output audit.txt
   # The same for a program, which writes back each bookmark once it has processed the records.
   mkfifo pipe && my-sink < pipe | ringwal tail /var/lib/app/log --consumer billing --acks > pipe
 
@@ -30,14 +32,33 @@ Without --follow, tail ends with the records that were written when it began. Th
 the next record is freed, or if a followed log is deleted, moved, replaced or rolled back.
 Without --acks, --follow waits out a lack of threads or descriptors.
 
---consumer alone needs a regular file of its own, which it syncs before each commit. The exit code
-is 1 if that file is deleted, which a network or FUSE mount can hide. A rotation should rename it
-and restart tail before it compresses it; logrotate's copytruncate loses records.
+--consumer needs one of --output, --acks, --bookmark and --commit-on-read.
+
+With --output, tail appends lines to a regular file outside the log's directory, and locks it. A
+symbolic link is refused. A new file has no more readers than the log, or than the file that it
+replaces. Tail commits records once it has synced them, if the path still names that file and no
+other program has changed its length. Otherwise it prints them again, as it does after a kill or a
+failure, so a record can be repeated. It gives up after 10 such changes of the length in a row.
+It cuts off an unfinished last line that begins an uncommitted record, with up to 256 MiB of zeros
+after it. For any other, the exit code is 1, and the file must be renamed.
+
+To rotate the file, rename it; tail needs no restart and no signal. Never use logrotate's
+copytruncate, which destroys committed records. For a directory that tail's user, app, owns:
+
+  /var/log/app/audit.txt {
+      su app app
+      daily
+      rotate 30
+      missingok
+      nocreate
+      compress
+      delaycompress
+  }
 
 With --commit-on-read, tail commits what its reader takes, even if that program then fails, and on
 a terminal or outside Linux all that it writes. It waits until all is read, the reader closes its
-end, or a signal arrives. Both forms stop at a record that contains a newline, unless you pass
---format or --framing.
+end, or a signal arrives. It syncs a file before each commit, and exits 1 if that is deleted. Like
+--output, it stops at a record that contains a newline, unless you pass --format or --framing.
 
 With --acks, a line {\"bookmark\":\"...\"} follows whenever no more records are ready, and between
 batches after about each MiB. Once the program has processed the records before it, it writes the
@@ -89,6 +110,10 @@ pub(crate) struct TailArgs {
     /// is created at the first record.
     #[arg(long, value_name = "NAME")]
     pub(super) consumer: Option<String>,
+    /// Append the records to this file, and commit them once they are durable there.
+    #[arg(long, value_name = "FILE", requires = "consumer")]
+    #[arg(conflicts_with_all = ["acks", "bookmark", "commit_on_read", "last", "since"])]
+    pub(super) output: Option<PathBuf>,
     /// Print JSON records and bookmarks, and commit only the bookmarks that a program writes back
     /// to standard input. It gets each record at least once.
     #[arg(long, requires = "consumer", conflicts_with_all = ["last", "since"])]
@@ -134,7 +159,38 @@ impl TailArgs {
         if self.bookmark_every.is_some() && !self.has_acks() {
             return Err("--bookmark-every needs --acks or --bookmark".to_owned());
         }
+        if let Some(name) = &self.consumer
+            && self.output.is_none()
+            && !self.has_acks()
+            && !self.commit_on_read
+        {
+            return Err(self.missing_choice(name));
+        }
+        if self.output.is_some() && self.style.has_lengths() {
+            let told = "--output needs lines, because with --framing len32 a torn record cannot be \
+                        told from other bytes; pass --format jsonl instead";
+            return Err(told.to_owned());
+        }
+        if self.output.as_deref() == Some(Path::new("-")) {
+            let told = "--output needs a file, and - is not one; to feed a program, use --acks";
+            return Err(told.to_owned());
+        }
         self.style.check()
+    }
+
+    /// The message for a consumer without an option that says when a record is committed.
+    fn missing_choice(&self, name: &str) -> String {
+        format!(
+            "--consumer needs to know when a record is safe to commit; to append to a file, run\n  \
+             ringwal tail {} --consumer {}{}{} --output FILE\n\
+             For a program, pass --acks if it writes each bookmark back, --bookmark if it also \
+             stores them, or --commit-on-read, which can both skip and repeat records (see \
+             `ringwal help tail`)",
+            log_arguments(&self.dir),
+            argument_word(name.as_ref()),
+            if self.follow { " --follow" } else { "" },
+            self.style.options_for_lines()
+        )
     }
 
     /// Whether the sink says what is committed.

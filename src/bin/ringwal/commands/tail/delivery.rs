@@ -36,20 +36,6 @@ const LOOK_BYTES: u64 = 64 << 10;
 /// run, is open only for writing.
 static NEEDS_NAME: OnceLock<bool> = OnceLock::new();
 
-/// Refuses an output from which records can vanish. Nothing shows whether the reader of a pipe has
-/// processed what it has read, a terminal may lead to a pipe, as with `ssh -t`, and a closed output
-/// looks like `/dev/null`.
-pub(super) fn require_file() -> Result<(), Failure> {
-    if regular_stdout().map_err(Failure::Output)?.is_some() {
-        return Ok(());
-    }
-    let told = "standard output is not a regular file, so --consumer cannot know which records \
-                were processed; redirect it to a file, or pass --acks if the reader writes each \
-                bookmark back, --bookmark if it also stores them, or --commit-on-read, which can \
-                both skip and repeat records (see `ringwal help tail`)";
-    Err(Failure::Request(told.to_owned()))
-}
-
 /// Refuses a datagram socket, whose count falls to zero without any sign if its peer closes it.
 pub(super) fn require_stream() -> Result<(), Failure> {
     if stdout_sends_datagrams() {

@@ -4,14 +4,16 @@
 //! that is in use or whose writer was killed.
 //!
 //! The records are its work, so it waits for their reader. A signal ends it at the end of a
-//! record. A consumer commits only what that reader has taken ([`delivery`]). With `--acks`, it
-//! commits what the reader has acknowledged, and a signal waits for that ([`acks`]).
+//! record. A consumer commits only what that reader has taken ([`delivery`]), or what is durable
+//! in the file of `--output` ([`mod@file`]). With `--acks`, it commits what the reader has
+//! acknowledged, and a signal waits for that ([`acks`]).
 
 mod acks;
 mod advice;
 mod args;
 mod bookmark;
 mod delivery;
+mod file;
 mod silence;
 mod since;
 mod source;
@@ -24,17 +26,16 @@ use ringwal::replication::ShardId;
 use ringwal::{Builder, Error, Log, Record, Seq, TailFrom, Witness};
 
 pub(crate) use crate::commands::tail::args::TailArgs;
-use crate::commands::tail::delivery::{
-    Delivery, has_reader_gone, note_file_name, require_file, require_stream,
-};
+use crate::commands::tail::delivery::{Delivery, has_reader_gone, note_file_name, require_stream};
+use crate::commands::tail::file::OutputFile;
 use crate::commands::tail::silence::{EXPLAIN_AFTER, Explainer};
 use crate::commands::tail::since::Since;
-use crate::commands::tail::source::{Printed, Source};
-use crate::options::format::Format;
+use crate::commands::tail::source::{Printed, Source, is_new};
 use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
-use crate::output::records::write_formatted;
+use crate::output::intake::set_file_sink;
+use crate::output::records::{write_formatted, write_verbatim};
 use crate::output::stdio::{say, say_also};
 use crate::output::stopping::{delay_signals, end_between_records};
 use crate::output::whole_records::RecordWriter;
@@ -70,10 +71,9 @@ impl Bounds<'_> {
 
 pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
     args.check().map_err(Failure::Request)?;
-    if args.consumer.is_some() {
-        if !args.has_acks() && !args.commit_on_read {
-            require_file()?;
-        }
+    if args.output.is_some() {
+        set_file_sink();
+    } else if args.consumer.is_some() {
         require_stream()?;
         note_file_name().map_err(Failure::Output)?;
     }
@@ -97,19 +97,39 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
 }
 
 fn print_log(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, Failure> {
+    let mut printed = Printed::default();
     let (source, since) = match (&args.consumer, args.from, args.since) {
-        (Some(name), ..) => (Source::open_consumer(log, name)?, None),
+        (Some(name), ..) => (open_consumer(args, dir, log, name, &mut printed)?, None),
         (_, Some(from), _) => (Source::open_tail(log, from)?, None),
         (.., Some(nanos)) => Since::open(dir, ShardId::new(args.shard), nanos)
             .map(|(it, since)| (it, Some(since)))?,
         (None, None, None) => return last_records(args, dir, log),
     };
     let bounds = Bounds { since: since.as_ref(), ..Bounds::of(args, &source) };
-    print_tail(args, dir, source, bounds)?;
+    print_tail(args, dir, source, bounds, printed)?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// Replaces a source that began at `start` and has failed, without repeating what it has printed.
+/// Opens the consumer, and the file of `--output` if there is one.
+fn open_consumer(
+    args: &TailArgs,
+    dir: &Path,
+    log: &Builder,
+    name: &str,
+    printed: &mut Printed,
+) -> Result<Source, Failure> {
+    let Some(path) = &args.output else { return Source::open_consumer(log, name) };
+    let file = printed.file.insert(OutputFile::open(args, dir, path)?);
+    // A refused file must not leave a new consumer behind, which would keep every record.
+    if is_new(log, name)? {
+        file.begin(Seq::FIRST)?;
+    }
+    let source = Source::open_consumer(log, name)?;
+    file.begin(source.next_seq())?;
+    Ok(source)
+}
+
+/// Replaces a source that began at `start` and has ended, and continues after `printed.last`.
 fn reopen(
     args: &TailArgs,
     dir: &Path,
@@ -149,7 +169,7 @@ fn last_records(args: &TailArgs, dir: &Path, log: &Builder) -> Result<ExitCode, 
     let bounds = Bounds::of(args, &tail);
     loop {
         let first = tail.next_seq();
-        let damage = match print_tail(args, dir, tail, bounds) {
+        let damage = match print_tail(args, dir, tail, bounds, Printed::default()) {
             Err(Failure::Log(Error::Corrupt(damage))) => damage,
             Ok(()) if is_passed => return Ok(ExitCode::from(FAILED)),
             shown => return shown.map(|()| ExitCode::SUCCESS),
@@ -180,9 +200,9 @@ fn print_tail(
     dir: &Path,
     source: Source,
     bounds: Bounds<'_>,
+    mut printed: Printed,
 ) -> Result<(), Failure> {
     let start = source.next_seq();
-    let mut printed = Printed::default();
     let mut reported_at = None;
     let mut opened = Ok(source);
     let is_temporary = |failure: &Failure| args.follow && failure.lacks_threads_or_descriptors();
@@ -190,12 +210,17 @@ fn print_tail(
         let ended = opened.and_then(|mut source| {
             match print_source(args, dir, &mut source, start, bounds, &mut printed) {
                 // A second sync of a file could succeed although its records are lost.
-                Err(failure @ Failure::Output(_)) => Err(failure),
+                Err(failure @ (Failure::Output(_) | Failure::OutputFile(..))) => Err(failure),
                 Err(failure) if is_temporary(&failure) => Err(failure),
                 ended => ended.and(source.finish(&mut printed)),
             }
         });
+        let must_repeat = std::mem::take(&mut printed.must_repeat);
         let failure = match ended {
+            Ok(()) if must_repeat => {
+                opened = reopen(args, dir, start, &mut printed);
+                continue;
+            }
             Err(failure) if is_temporary(&failure) => failure,
             // No consumer would have kept the records that a cut removes.
             Err(Failure::Log(error @ Error::Truncated { seq, first_seq })) if seq < first_seq => {
@@ -237,16 +262,18 @@ fn overtaken(error: &Error, dir: &Path) -> Failure {
     let log = log_arguments(dir);
     let advice = format!(
         "run `ringwal consumers {log} --set NAME` to keep the records for a consumer, and read \
-         them with `ringwal tail {log} --consumer NAME`; a program adds --acks"
+         them with `ringwal tail {log} --consumer NAME --output FILE`; a program passes \
+         --acks instead of --output"
     );
     Failure::overtaken(error, &advice)
 }
 
 /// The failure for a record that its reader would take for several, and that is then committed.
-fn would_split(seq: Seq) -> Failure {
+fn would_split(args: &TailArgs, seq: Seq) -> Failure {
+    let len32 = if args.output.is_some() { "" } else { "--framing len32 or " };
     Failure::Advised(format!(
-        "record {seq} contains a newline, so its reader would get several records; pass --framing \
-         len32 or --format jsonl, or --framing lines to print it as it is"
+        "record {seq} contains a newline, so its reader would get several records; pass \
+         {len32}--format jsonl, or --framing lines to print it as it is"
     ))
 }
 
@@ -265,11 +292,13 @@ fn print_source(
         if bounds.since.is_some_and(|since| !since.includes(record)) {
             return Ok(Ok(()));
         }
-        if args.consumer.is_some() && style.format == Format::Text && record.data().contains(&b'\n')
-        {
-            return Err(would_split(record.seq()));
+        if args.consumer.is_some() && style.would_split(record.data()) {
+            return Err(would_split(args, record.seq()));
         }
-        write_formatted(out, record, dir, style)
+        match args.output {
+            Some(_) => write_verbatim(out, record, dir, style),
+            None => write_formatted(out, record, dir, style),
+        }
     };
     let mut explainer = Explainer::new(start);
     loop {

@@ -10,6 +10,7 @@ use ringwal::{
 };
 
 use crate::commands::tail::delivery::{Delivery, pauses, secure_file};
+use crate::commands::tail::file::OutputFile;
 use crate::output::exit::Failure;
 use crate::output::records::print_through;
 use crate::output::shortage::lacks_threads_or_descriptors;
@@ -30,6 +31,10 @@ pub(super) struct Printed {
     pub(super) delivery: Delivery,
     /// The last record that this run has committed.
     pub(super) committed: Option<Seq>,
+    /// The file of `--output`.
+    pub(super) file: Option<OutputFile>,
+    /// That file may lack the uncommitted records, so the consumer must be opened again.
+    pub(super) must_repeat: bool,
 }
 
 enum Handle {
@@ -125,7 +130,14 @@ impl Source {
     fn commit(&mut self, printed: &mut Printed) -> Result<(), Failure> {
         let Handle::Consumer(consumer) = &mut self.handle else { return Ok(()) };
         printed.delivery.commit(|read| {
-            secure_file().map_err(Failure::Output)?;
+            match &mut printed.file {
+                Some(file) => printed.must_repeat = !file.secure()?,
+                None => secure_file().map_err(Failure::Output)?,
+            }
+            if printed.must_repeat {
+                printed.last = None;
+                return Ok(());
+            }
             consumer.commit(read)?;
             printed.committed = Some(read.seq());
             Ok(())
@@ -145,7 +157,7 @@ impl Source {
     }
 
     /// Prints the available records up to `end` with `show`. A consumer commits those that have
-    /// been read. Returns whether standard output still has a reader.
+    /// been read. Returns whether this source can print more.
     pub(super) fn print_available(
         &mut self,
         end: Seq,
@@ -157,6 +169,16 @@ impl Source {
         }
         let is_consumer = matches!(self.handle, Handle::Consumer(_));
         loop {
+            let out = match &mut printed.file {
+                Some(file) => {
+                    if self.next_seq() > end || !self.wait(Duration::ZERO) {
+                        return Ok(true);
+                    }
+                    file.prepare(self.next_seq())?;
+                    RecordWriter::to(file.destination())
+                }
+                None => RecordWriter::new(),
+            };
             let (mut last, mut bytes) = (None, 0);
             let mut shortage = None;
             let chunk = from_fn(|| {
@@ -174,7 +196,7 @@ impl Source {
                 bytes += last.as_ref().map_or(0, |it| RECORD_HEAD_SIZE + it.data().len());
                 Some(next)
             });
-            let has_reader = print_through(chunk, |out, record| {
+            let has_reader = print_through(out, chunk, |out, record| {
                 let written = show(out, record)?;
                 if is_consumer && written.is_ok() {
                     printed.delivery.add(record, out.offset());
@@ -187,7 +209,7 @@ impl Source {
             }
             printed.last = last.map(|it| it.position()).or(printed.last);
             self.commit(printed)?;
-            if printed.delivery.is_over() {
+            if printed.delivery.is_over() || printed.must_repeat {
                 return Ok(false);
             }
             if let Some(error) = shortage {
@@ -207,7 +229,7 @@ pub(super) fn open_or_create<T>(
     begin: impl Fn(Consumer) -> ringwal::Result<T>,
 ) -> Result<T, Failure> {
     let consumers = log.clone().consumers();
-    let is_new = consumers.list()?.iter().all(|info| info.name != name);
+    let is_new = is_new(log, name)?;
     let open = || {
         let consumer = consumers.open(name)?;
         Ok((consumer.next_seq(), begin(consumer)?))
@@ -228,6 +250,10 @@ pub(super) fn open_or_create<T>(
         say(format_args!("ringwal: created consumer {name}; the log begins at record {next}"))?;
     }
     Ok(begun)
+}
+
+pub(super) fn is_new(log: &Builder, name: &str) -> ringwal::Result<bool> {
+    Ok(log.clone().consumers().list()?.iter().all(|info| info.name != name))
 }
 
 fn is_lost<T>(result: &ringwal::Result<T>) -> bool {
