@@ -286,12 +286,22 @@ mixed_streams() {
     echo "mixed: $3 works, before and after a switchover"
 }
 
+# consume COMMAND FILE LOG OPTION...: appends the new records of the consumer audit to FILE. Releases
+# up to 0.6.0 have no --output.
+consume() {
+    if [[ $("$1" help tail) == *--output* ]]; then
+        "$1" tail "${@:3}" --consumer audit --output "$2"
+    else
+        "$1" tail "${@:3}" --consumer audit >>"$2"
+    fi
+}
+
 # The versions take turns as the writer and the consumer, while a follower stays current.
 mixed_writers() {
     local old=$work/ringwal-r$1 log=$scratch/turns-$1 command
     for command in "$RINGWAL" "$old" "$RINGWAL" "$RINGWAL" "$old" "$old" "$RINGWAL"; do
         append "$command" "$log" 10
-        "$command" tail "$log" --consumer audit >>"$log-consumed"
+        consume "$command" "$log-consumed" "$log"
         follow "$RINGWAL" "$RINGWAL" "$log"
         "$old" verify "$log" >/dev/null
     done
@@ -372,7 +382,7 @@ rolling_upgrade() {
         [[ $upgraded != *leader* ]] || leader=$RINGWAL archiver=$RINGWAL_ARCHIVE
         [[ $upgraded != *standby* ]] || standby=$RINGWAL
         append "$leader" "$log" 10
-        "$leader" tail "$log" --shard 0 --consumer audit >>"$log-consumed"
+        consume "$leader" "$log-consumed" "$log" --shard 0
         append "$leader" "$log" 10
         "$archiver" run "$log" "file://$log-archive" --shard 0 --once >/dev/null
         follow "$standby" "$leader" "$log"
@@ -381,7 +391,7 @@ rolling_upgrade() {
     "$RINGWAL" promote "$log-copy" >/dev/null
     "$RINGWAL" demote "$log" --shard 0 >/dev/null
     append "$RINGWAL" "$log-copy" 10
-    "$RINGWAL" tail "$log-copy" --consumer audit >>"$log-consumed"
+    consume "$RINGWAL" "$log-consumed" "$log-copy"
     "$RINGWAL" dump "$log-copy" | cmp - "$log-consumed" || fail "the consumer skipped or repeated"
     "$RINGWAL" follow "$log" --shard 0 --name old --once -- "$RINGWAL" ship "$log-copy" >/dev/null
     same "$log" "$log-copy"

@@ -2,7 +2,7 @@
 //! paused at a system call or blocked by its output, so no test depends on timing.
 
 mod exports;
-mod pauses;
+pub(crate) mod pauses;
 mod tail;
 
 use std::fs;

@@ -131,6 +131,7 @@ fn tail_commits_only_after_its_output_file_is_synced() {
     let tail_to = |path: &Path| {
         let file = std::fs::File::create(path).unwrap();
         let mut tail = crate::command::ringwal(&["tail", "--consumer", "audit"], &dir);
+        tail.arg("--commit-on-read");
         let is_success = tail.stdout(file).output().unwrap().status.success();
         (is_success, json(0, "consumers", &dir)["consumers"][0]["committed_seq"].as_u64())
     };

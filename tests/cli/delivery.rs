@@ -1,5 +1,5 @@
-//! `tail --consumer` needs `--commit-on-read` for a pipe or a socket, and then commits a record
-//! only once it has left that.
+//! `tail --consumer` needs `--commit-on-read` for standard output, and then commits a record only
+//! once it has left a pipe or a socket.
 
 mod files;
 
@@ -126,7 +126,7 @@ impl Drop for Tail {
 }
 
 #[test]
-fn without_an_option_only_a_file_gets_the_records() {
+fn without_an_option_no_output_gets_the_records() {
     let parent = memory_dir();
     let dir = parent.path().join("log");
     Log::open(&dir).unwrap().append("one").unwrap();
@@ -139,6 +139,8 @@ fn without_an_option_only_a_file_gets_the_records() {
     let mut closed = Command::new("sh");
     closed.args(["-c", "exec \"$0\" tail \"$1\" --consumer sink >&-"]);
     for refused in [
+        tail("sink", File::create(parent.path().join("file")).unwrap().into()),
+        tail("sink", tempfile::tempfile().unwrap().into()),
         tail("sink", Stdio::piped()),
         tail("sink", Stdio::null()),
         tail("sink", OwnedFd::from(socket).into()),
@@ -147,14 +149,16 @@ fn without_an_option_only_a_file_gets_the_records() {
     ] {
         assert_exit(&refused, 2);
         let said = stderr(&refused);
-        assert!(["--acks", "--bookmark", "--commit-on-read"].iter().all(|it| said.contains(it)));
+        let options = ["--output", "--acks", "--bookmark", "--commit-on-read"];
+        assert!(options.iter().all(|it| said.contains(it)));
     }
     assert_eq!(support::files(&dir), before);
 
-    let mut on_read = ringwal(&["tail", "--consumer", "screen", "--commit-on-read"], &dir);
-    assert_exit(&on_read.stdout(screen).output().unwrap(), 0);
     // This file has never had a name.
-    assert_exit(&tail("file", tempfile::tempfile().unwrap().into()), 0);
+    for (name, out) in [("screen", screen), ("file", tempfile::tempfile().unwrap().into())] {
+        let mut on_read = ringwal(&["tail", "--consumer", name, "--commit-on-read"], &dir);
+        assert_exit(&on_read.stdout(out).output().unwrap(), 0);
+    }
     let listed = Log::builder(&dir).consumers().list().unwrap();
     assert_eq!(Vec::from_iter(listed.iter().map(|it| it.lag_records)), [0, 0]);
 }

@@ -41,6 +41,7 @@ fn no_failed_call_changes_what_a_command_writes_without_a_word() {
         Case::new("append new --segment-bytes 1MiB --backend std --window 1"),
         Case::new("recover log --segment-bytes 1MiB --backend std"),
         Case::new("tail log --consumer billing --commit-on-read"),
+        Case::new("tail log --consumer billing --output new"),
         Case::new("checkpoint log --set 6 --payload later"),
         Case::new("consumers log --set audit --from checkpoint"),
         Case::new("consumers log --reset billing --from 7"),

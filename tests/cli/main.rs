@@ -35,6 +35,8 @@ mod lost_rights;
 #[cfg(target_os = "linux")]
 mod mounts;
 mod operator;
+#[cfg(target_os = "linux")]
+mod output_file;
 mod probe;
 mod reads;
 #[cfg(unix)]

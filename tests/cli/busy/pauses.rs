@@ -12,7 +12,7 @@ use crate::command::{memory_dir, segments, signal};
 use crate::daemons::Running;
 
 /// Whether strace works. If not, reports `test` as skipped.
-pub(super) fn can_pause(test: &str) -> bool {
+pub(crate) fn can_pause(test: &str) -> bool {
     let trial = Command::new("strace").args(["-D", "-o", "/dev/null", "true"]).output();
     let works = trial.is_ok_and(|it| it.status.success() && it.stderr.is_empty());
     if !works {
@@ -21,7 +21,7 @@ pub(super) fn can_pause(test: &str) -> bool {
     works
 }
 
-pub(super) struct Paused {
+pub(crate) struct Paused {
     process: Running,
     /// Has the files `trace`, `out` and `err`.
     files: TempDir,
@@ -73,8 +73,18 @@ impl Paused {
         Paused::start(line, dir, &[pause, shell].concat())
     }
 
+    /// Starts a command whose calls on `file` get an `injection`, such as `fsync:signal=STOP`.
+    pub(crate) fn injecting(line: &str, dir: &Path, file: &Path, injection: &str) -> Paused {
+        let only = format!("-P{}", file.display());
+        Paused::start(line, dir, &[&only, &format!("-einject={injection}")])
+    }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.process.0.id()
+    }
+
     /// Lets the command run to its next pause. Returns false if it ends instead.
-    pub(super) fn run_to_pause(&mut self) -> bool {
+    pub(crate) fn run_to_pause(&mut self) -> bool {
         if self.pauses > 0 && self.process.0.try_wait().unwrap().is_none() {
             signal(self.process.0.id(), "-CONT");
         }
@@ -87,7 +97,7 @@ impl Paused {
         is_paused
     }
 
-    pub(super) fn finish(&mut self) -> Output {
+    pub(crate) fn finish(&mut self) -> Output {
         support::repeat_while(|| self.run_to_pause());
         Output { status: self.process.wait(), stdout: self.read("out"), stderr: self.read("err") }
     }

@@ -44,46 +44,45 @@ fn run_limited(args: &str, dir: &Path, out: File) -> Output {
 
 #[test]
 fn a_consumer_commits_into_a_renamed_file_but_not_into_a_deleted_one() {
-    for option in [None, Some("--commit-on-read")] {
-        let parent = memory_dir();
-        let [dir, path, rotated] = ["log", "audit", "audit.1"].map(|it| parent.path().join(it));
-        let log = Log::open(&dir).unwrap();
-        let mut command = ringwal(&["tail", "--consumer", "audit", "--follow"], &dir);
-        let redirection = appending(&path);
-        command.args(option).stdout(redirection.try_clone().unwrap()).stderr(Stdio::piped());
-        log.append("one").unwrap();
-        let mut child = command.spawn().unwrap();
-        poll_until(|| committed(&dir) == 1);
+    let parent = memory_dir();
+    let [dir, path, rotated] = ["log", "audit", "audit.1"].map(|it| parent.path().join(it));
+    let log = Log::open(&dir).unwrap();
+    let mut command =
+        ringwal(&["tail", "--consumer", "audit", "--commit-on-read", "--follow"], &dir);
+    let redirection = appending(&path);
+    command.stdout(redirection.try_clone().unwrap()).stderr(Stdio::piped());
+    log.append("one").unwrap();
+    let mut child = command.spawn().unwrap();
+    poll_until(|| committed(&dir) == 1);
 
-        fs::rename(&path, &rotated).unwrap();
-        log.append("two").unwrap();
-        poll_until(|| committed(&dir) == 2);
-        assert_eq!(fs::read_to_string(&rotated).unwrap(), "one\ntwo\n");
+    fs::rename(&path, &rotated).unwrap();
+    log.append("two").unwrap();
+    poll_until(|| committed(&dir) == 2);
+    assert_eq!(fs::read_to_string(&rotated).unwrap(), "one\ntwo\n");
 
-        fs::remove_file(&rotated).unwrap();
-        log.append("three").unwrap();
-        poll_until(|| child.try_wait().unwrap().is_some() || committed(&dir) == 3);
-        child.kill().unwrap();
-        let output = child.wait_with_output().unwrap();
-        assert_eq!(committed(&dir), 2);
-        assert_exit(&output, 1);
-        assert!(stderr(&output).contains("has been deleted"), "{}", stderr(&output));
+    fs::remove_file(&rotated).unwrap();
+    log.append("three").unwrap();
+    poll_until(|| child.try_wait().unwrap().is_some() || committed(&dir) == 3);
+    child.kill().unwrap();
+    let output = child.wait_with_output().unwrap();
+    assert_eq!(committed(&dir), 2);
+    assert_exit(&output, 1);
+    assert!(stderr(&output).contains("has been deleted"), "{}", stderr(&output));
 
-        log.close().unwrap();
-        let mut again = ringwal(&["tail", "--consumer", "audit"], &dir);
-        // A restart loop passes the same file to the next run.
-        assert_exit(&again.args(option).stdout(redirection).output().unwrap(), 1);
-        assert_eq!(committed(&dir), 2);
-        assert_exit(&again.stdout(appending(&path)).output().unwrap(), 0);
-        assert_eq!(fs::read_to_string(&path).unwrap(), "three\n");
-    }
+    log.close().unwrap();
+    let mut again = ringwal(&["tail", "--consumer", "audit", "--commit-on-read"], &dir);
+    // A restart loop passes the same file to the next run.
+    assert_exit(&again.stdout(redirection).output().unwrap(), 1);
+    assert_eq!(committed(&dir), 2);
+    assert_exit(&again.stdout(appending(&path)).output().unwrap(), 0);
+    assert_eq!(fs::read_to_string(&path).unwrap(), "three\n");
 }
 
 #[test]
 fn a_failed_write_leaves_whole_records_for_the_next_run_to_follow() {
     // The longer lines take several writes, and the limit tears the first of the longest.
     for line_bytes in [1001, 400_001, 1_500_001] {
-        for args in ["tail --consumer audit", "tail --from first", "dump"] {
+        for args in ["tail --consumer audit --commit-on-read", "tail --from first", "dump"] {
             for appends in [true, false] {
                 let context = format!("{args}, {line_bytes} bytes, appending: {appends}");
                 let parent = memory_dir();
@@ -100,7 +99,7 @@ fn a_failed_write_leaves_whole_records_for_the_next_run_to_follow() {
                 assert!(left.len() + line_bytes > LIMIT_BLOCKS * 512, "{context}");
 
                 // The next run shares the descriptor's position, as in a loop of a shell.
-                let mut again = ringwal(&["tail", "--consumer", "audit"], &dir);
+                let mut again = ringwal(&["tail", "--consumer", "audit", "--commit-on-read"], &dir);
                 assert_exit(&again.stdout(out).output().unwrap(), 0);
                 assert!(fs::read_to_string(&path).unwrap() == left + &lines, "{context}");
             }
@@ -117,7 +116,7 @@ fn a_torn_record_stays_with_a_warning_if_other_bytes_follow_it() {
     fs::write(&path, &other).unwrap();
     let out = File::options().write(true).open(&path).unwrap();
 
-    let output = run_limited("tail --consumer audit", &dir, out);
+    let output = run_limited("tail --consumer audit --commit-on-read", &dir, out);
     assert_exit(&output, 1);
     assert!(stderr(&output).contains("an incomplete record"), "{}", stderr(&output));
     let left = fs::read_to_string(&path).unwrap();

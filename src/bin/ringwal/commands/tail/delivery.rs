@@ -40,7 +40,7 @@ static NEEDS_NAME: OnceLock<bool> = OnceLock::new();
 pub(super) fn require_stream() -> Result<(), Failure> {
     if stdout_sends_datagrams() {
         let told = "standard output is a datagram socket, which does not show whether a record \
-                    was read; give --consumer a pipe, a file or a stream socket";
+                    was read; give --commit-on-read a pipe, a file or a stream socket";
         return Err(Failure::Request(told.to_owned()));
     }
     Ok(())

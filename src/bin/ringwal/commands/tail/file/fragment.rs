@@ -100,7 +100,7 @@ fn find_fragment(
 ) -> Result<Option<u64>, Failure> {
     // After a power loss, a tail withholds records that it printed before, until the writer is back.
     let mut view = View::open(dir, ShardId::new(args.shard), true)?;
-    let style = args.style.of(view.state().and_then(|state| state.kind));
+    let style = args.style.of(view.recovery().kind);
     let first = next.max(view.recovery().first_seq);
     if first > view.reader.end_seq() {
         return Ok(None);
