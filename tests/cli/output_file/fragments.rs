@@ -81,7 +81,7 @@ fn a_fragment_is_recognized_in_each_kind_of_log_and_each_format() {
         streams.stream(7).unwrap().append("record").unwrap();
     };
     let logs: [&dyn Fn(&Path); 5] =
-        [&raw, &streams, &|dir| store(dir), &|dir| event_log(dir), &|dir| machine_log(dir)];
+        [&raw, &streams, &|dir| store(dir, 3), &|dir| event_log(dir, 3), &machine_log];
     for make in logs {
         for options in [&[][..], &["--timestamps"], &["--format", "digest"]] {
             let audit = Audit::without_log();
