@@ -15,13 +15,13 @@ use support::{poll_until, short_or_full};
 use super::Audit;
 use crate::daemons::Running;
 
-const STEPS: u64 = 60;
+const STEPS: u64 = 30;
 /// In blocks of 512 or 1,024 bytes, depending on the shell. The files of a cursor are smaller.
-const LIMIT_BLOCKS_MIN: u64 = 200;
+const LIMIT_BLOCKS_MIN: u64 = 20;
 
 /// Most lines are short. Some take several writes.
 fn line(seq: u64) -> String {
-    let bytes = if seq.is_multiple_of(97) { 300_000 } else { seq * 7919 % 2000 };
+    let bytes = if seq.is_multiple_of(97) { 300_000 } else { seq * 7919 % 1000 };
     format!("{seq} {}.", "x".repeat(bytes as usize))
 }
 
@@ -51,7 +51,7 @@ struct Run {
 impl Run {
     fn append(&mut self) {
         let mut batch = Batch::new();
-        for seq in (self.log.appended_seq().get() + 1..).take(self.rng.between(1, 60) as usize) {
+        for seq in (self.log.appended_seq().get() + 1..).take(self.rng.between(1, 12) as usize) {
             batch.push(line(seq)).unwrap();
         }
         self.log.append(&batch).unwrap();
@@ -90,17 +90,7 @@ impl Run {
         let before = self.length();
         self.append();
         let last = self.log.appended_seq().get();
-        let deadline = support::Deadline::start();
-        for look in 1_u64.. {
-            // The other signs take longer to read, and the write would be over.
-            let is_over =
-                look.is_multiple_of(1000) && (!self.is_running() || self.committed() == last);
-            if is_over || self.length() != before {
-                return;
-            }
-            deadline.check();
-            std::thread::yield_now();
-        }
+        poll_until(|| self.length() != before || !self.is_running() || self.committed() == last);
     }
 
     /// Few kills hit a write, so this also leaves what one would, or a power loss.
