@@ -14,6 +14,8 @@ pub mod left_out;
 #[cfg(feature = "cli-support")]
 pub mod output_file;
 #[cfg(feature = "cli-support")]
+pub mod output_pacer;
+#[cfg(feature = "cli-support")]
 pub mod parse;
 pub mod pauses;
 #[cfg(feature = "cli-support")]

@@ -1,9 +1,10 @@
 //! The latency of a service while a tool reads its log from the disk, and the tool's time.
 //!
 //! Records of 1 KiB arrive at random times. Each tool gets a new log with default options, which
-//! writes its backlog with direct I/O, so none of that is in the page cache. Copies and outputs are
-//! in memory, which stands for another disk. They must have the whole backlog, and the log every
-//! record. `RINGWAL_BENCH_COMMAND` names another `ringwal` command, such as the last release's.
+//! writes its backlog with direct I/O, so none of that is in the page cache. Outputs are files on
+//! the log's volume, and their sync counts as part of the tool. A replica and one backup are in
+//! memory, which stands for another disk. All must have the whole backlog, and the log every record.
+//! `RINGWAL_BENCH_COMMAND` names another `ringwal` command, such as the last release's.
 
 use std::env;
 use std::fs::{self, File};
@@ -43,17 +44,19 @@ enum Tool {
     BackupBeside,
     Export,
     Dump,
+    DumpReverse,
     Tail,
     Follower,
 }
 
-const TOOLS: [(Tool, &str); 7] = [
+const TOOLS: [(Tool, &str); 8] = [
     (Tool::Verify, "verify"),
     (Tool::Backup, "a backup to another disk"),
     (Tool::BackupBeside, "a backup to the same disk"),
     (Tool::Export, "export"),
     (Tool::Dump, "dump"),
-    (Tool::Tail, "tail"),
+    (Tool::DumpReverse, "dump --reverse"),
+    (Tool::Tail, "a consumer's tail"),
     (Tool::Follower, "a new follower"),
 ];
 
@@ -134,7 +137,8 @@ impl Tool {
         while subject.records() < backlog {
             subject.fill_step(RECORD_BYTES)?;
         }
-        let disk = if self == Tool::BackupBeside { &setup.dir } else { &setup.tmpfs };
+        let is_elsewhere = matches!(self, Tool::Backup | Tool::Follower);
+        let disk = if is_elsewhere { &setup.tmpfs } else { &setup.dir };
         let results = tempfile::tempdir_in(disk)?;
         let run = || self.run(&log, backlog, results.path());
         let measured = serve(|record| subject.submit(record), rate, run)?;
@@ -160,13 +164,19 @@ impl Tool {
             Tool::Backup | Tool::BackupBeside => command.arg("backup").arg(dir).arg(copy),
             Tool::Export => command.arg("export").arg(dir),
             Tool::Dump => command.arg("dump").arg(dir).args(RAW),
-            Tool::Tail => command.arg("tail").arg(dir).args(["--from", "first"]).args(RAW),
+            Tool::DumpReverse => command.args(["dump", "--reverse"]).arg(dir).args(RAW),
+            Tool::Tail => {
+                // `--output` is paced in the same way, but takes no binary records.
+                command.args(["tail", "--consumer", "sink", "--commit-on-read"]).arg(dir).args(RAW)
+            }
             Tool::Follower => {
                 command.arg("follow").arg(copy).args(["--name", "standby", "--once", "--"]);
                 command.arg(program()).arg("ship").arg(dir)
             }
         };
-        succeed(command.stdout(File::create(results.join("output"))?))
+        let output = File::create(results.join("output"))?;
+        succeed(command.stdout(output.try_clone()?))?;
+        Ok(output.sync_all()?)
     }
 
     /// Checks that the tool has delivered the log from its start, and at least the backlog.
@@ -183,6 +193,10 @@ impl Tool {
                 let mut import = Command::new(program());
                 succeed(import.args(["import", "--from", "jsonl"]).arg(output).arg(&copy))?;
                 count_in_log(&copy)?
+            }
+            Tool::DumpReverse => {
+                let output = fs::read(output)?;
+                count(output.rchunks(4 + RECORD_BYTES).map(|framed| Ok(&framed[4..])))?
             }
             Tool::Dump | Tool::Tail => {
                 let output = fs::read(output)?;

@@ -51,7 +51,7 @@ impl NewDir {
         Ok(StdStorage::new(dir))
     }
 
-    /// Paces `storage`, which is in this directory, if it shares the file system of the source.
+    /// Paces `storage`, which is in this directory, while the source takes appends.
     pub(crate) fn paced(&self, storage: StdStorage, shard: ShardId) -> StdStorage {
         let source = self.source.as_deref();
         let pacer = source.and_then(|source| pacer_of_copy(source, shard, storage.dir_file()?));

@@ -2,13 +2,17 @@
 //!
 //! - `writer`: shows a pacer the log's writer, in this process or in another.
 //! - `slots`: paces an iterator over the records of a store.
-//! - `output`: paces the writes of a store's export.
+//! - `output`: paces the writes of a store's export and of a command's output.
 //!
 //! A compaction brings its own pacer, because writers may be waiting for it. Nothing is paced on a
 //! file server, whose pieces may not stay in the cache and would be read twice: FUSE drops a file's
 //! pages each time that it is opened, and some mounts cache nothing.
+//!
+//! A copy is paced on every local file system, because nothing cheap tells whether two of them
+//! share a disk: each btrfs subvolume and each partition has a device number of its own. On an
+//! overlay, the call that writes a piece back has no effect.
 
-mod output;
+pub(crate) mod output;
 pub(crate) mod slots;
 #[cfg(test)]
 #[cfg(all(target_os = "linux", target_pointer_width = "64", not(ringwal_model)))]
@@ -21,6 +25,7 @@ use std::sync::Arc;
 
 use crate::engine::Log;
 use crate::error::Result;
+use crate::filesystem::is_local;
 use crate::io::paced::{PacedFile, Pacer, Writer};
 use crate::io::{Access, Storage, StorageFile, StorageView};
 use crate::segment::name::parse_segment;
@@ -39,7 +44,12 @@ impl Log {
 
 /// Whichever process writes the log in `storage`; `None` if its readers are not paced.
 pub(super) fn writer_of(storage: &dyn Storage, shard: ShardId) -> Option<Arc<dyn Writer>> {
-    has_page_cache(storage).then(|| Arc::new(WriterElsewhere::new(storage.dir(), shard)) as _)
+    has_page_cache(storage).then(|| writer_in(storage.dir(), shard))
+}
+
+/// Whichever process writes the log in `dir`.
+pub(crate) fn writer_in(dir: &Path, shard: ShardId) -> Arc<dyn Writer> {
+    Arc::new(WriterElsewhere::new(dir, shard))
 }
 
 /// Whether the files take hints. A simulated disk has no page cache.
@@ -48,21 +58,9 @@ fn has_page_cache(storage: &dyn Storage) -> bool {
 }
 
 /// The pacer for a copy of the log in `source` that is written into the directory `target`; `None`
-/// if those are on different file systems.
+/// if that is on a file server.
 pub(crate) fn pacer_of_copy(source: &Path, shard: ShardId, target: &File) -> Option<Arc<Pacer>> {
-    let pacer = || Pacer::new(Arc::new(WriterElsewhere::new(source, shard)));
-    share_file_system(source, target).then(pacer)
-}
-
-#[cfg(target_os = "linux")]
-fn share_file_system(log: &Path, copy: &File) -> bool {
-    use std::os::unix::fs::MetadataExt;
-    matches!((log.metadata(), copy.metadata()), (Ok(log), Ok(copy)) if log.dev() == copy.dev())
-}
-
-#[cfg(not(target_os = "linux"))]
-fn share_file_system(_log: &Path, _copy: &File) -> bool {
-    false
+    is_local(target).then(|| Pacer::new(writer_in(source, shard)))
 }
 
 /// A read-only view of `storage` for one job, which paces the bulk reads of the shard's segments.

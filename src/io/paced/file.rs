@@ -1,4 +1,4 @@
-//! [`PacedFile`]: a file whose bulk reads a [`Pacer`] divides into pieces.
+//! [`PacedFile`] and [`BackwardFile`]: files whose bulk reads a [`Pacer`] divides into pieces.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -117,6 +117,51 @@ impl FileView for PacedFile {
 
     fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         // Only single blocks are read in this way. A scan of the disk has an `Uncached` file.
+        self.file.read_uncached_at(buf, offset)
+    }
+}
+
+/// A file in which each read ends where the last one began. A piece that reached beyond a read, as
+/// those of a [`PacedFile`] do, would end in the cache, and so be taken for a sign of a fast disk.
+#[derive(Debug)]
+pub(crate) struct BackwardFile {
+    pub(crate) file: Arc<dyn StorageFile>,
+    pub(crate) pacer: Arc<Pacer>,
+}
+
+impl BackwardFile {
+    /// Whether a read of `bytes` is to be paced. If so, it is counted.
+    fn paces(&self, bytes: u64) -> bool {
+        if bytes < BULK_BYTES_MIN {
+            return false;
+        }
+        let mut job = self.pacer.job.lock();
+        if job.short_bytes + bytes <= FIRST_BYTES {
+            job.short_bytes += bytes;
+            return false;
+        }
+        self.pacer.paces(&mut job, bytes)
+    }
+}
+
+impl FileView for BackwardFile {
+    fn inner(&self) -> &dyn StorageFile {
+        &*self.file
+    }
+
+    fn read(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
+        if !self.paces(buf.len() as u64) {
+            return self.file.read_at(buf, offset);
+        }
+        self.pacer.read_in_pieces(buf.len(), |piece| {
+            let start = offset + piece.start as u64;
+            // The pieces ascend, so the kernel would otherwise read ahead.
+            self.file.prefetch(start..offset + piece.end as u64);
+            self.file.read_at(&mut buf[piece], start)
+        })
+    }
+
+    fn read_uncached(&self, buf: &mut [u8], offset: u64) -> Result<usize> {
         self.file.read_uncached_at(buf, offset)
     }
 }

@@ -7,7 +7,7 @@
 //! | transfer | a piece is |
 //! |---|---|
 //! | a read through the page cache | prefetched, while the caller verifies the one before it |
-//! | a direct read | a part of that read |
+//! | a direct read, or one that goes backwards | a part of that read |
 //! | a copy's write | written back before the next one |
 //! | a compaction's append | durable before the next one |
 //!
@@ -35,7 +35,7 @@ use std::time::Instant;
 
 use crate::sync::plain::Mutex;
 
-pub(crate) use file::{BULK_BYTES_MIN, PacedFile};
+pub(crate) use file::{BULK_BYTES_MIN, BackwardFile, PacedFile};
 use pace::Pace;
 pub(crate) use pace::Progress;
 
@@ -63,6 +63,8 @@ struct Job {
     pace: Pace,
     /// It has prefetched something, and so is no longer short.
     has_begun: bool,
+    /// What it has read backwards while it counted as short.
+    short_bytes: u64,
     is_stopped: bool,
     /// The bytes of the current piece that are not written back.
     dirty_bytes: u64,
@@ -85,7 +87,7 @@ impl Pacer {
     }
 
     fn with(writer: Arc<dyn Writer>, pace: Pace) -> Arc<Pacer> {
-        let job = Job { pace, has_begun: false, is_stopped: false, dirty_bytes: 0 };
+        let job = Job { pace, has_begun: false, short_bytes: 0, is_stopped: false, dirty_bytes: 0 };
         Arc::new(Pacer { writer, job: Mutex::new(job) })
     }
 
@@ -96,7 +98,9 @@ impl Pacer {
 
     /// Notes that the reader has moved, and that its next read may be a short one.
     pub(crate) fn restart(&self) {
-        self.job.lock().has_begun = false;
+        let mut job = self.job.lock();
+        job.has_begun = false;
+        job.short_bytes = 0;
     }
 
     /// Leaves all further transfers alone.
@@ -148,27 +152,49 @@ impl Pacer {
         mut write: impl FnMut(Range<usize>) -> Result<(), E>,
         write_back: impl Fn() -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut job = self.job.lock();
-        let mut dirty_bytes = std::mem::take(&mut job.dirty_bytes);
-        if !self.paces(&mut job, len as u64) {
-            return write(0..len);
-        }
-        let pace = &mut job.pace;
         let mut done = 0;
         while done < len {
-            let piece_bytes = pace.piece_bytes().expect("only a tail outgrows its pieces");
-            let part = (len - done).min(piece_bytes.saturating_sub(dirty_bytes) as usize);
+            let part = (len - done).min(self.write_bytes_max());
             write(done..done + part)?;
+            self.count_write(part as u64, part as u64, &write_back)?;
             done += part;
-            dirty_bytes += part as u64;
-            if dirty_bytes >= piece_bytes {
-                let start = Instant::now();
-                write_back()?;
-                count_piece(pace, start, true);
-                dirty_bytes = 0;
-            }
         }
-        job.dirty_bytes = dirty_bytes;
+        Ok(())
+    }
+
+    /// The rest of the current piece, for a caller that makes its own writes. It is never zero.
+    pub(crate) fn write_bytes_max(&self) -> usize {
+        let job = self.job.lock();
+        match job.pace.piece_bytes() {
+            Some(bytes) if !job.is_stopped && self.writer.is_active() => {
+                // A tail's pieces can shrink below what it has written already.
+                bytes.saturating_sub(job.dirty_bytes).max(1) as usize
+            }
+            _ => usize::MAX,
+        }
+    }
+
+    /// Counts a write of `bytes`, which stand for `log_bytes` of the log, and calls `write_back` if
+    /// the piece is full. An error means the same as for [`write`](Self::write).
+    pub(crate) fn count_write<E>(
+        &self,
+        bytes: u64,
+        log_bytes: u64,
+        write_back: impl FnOnce() -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut job = self.job.lock();
+        let dirty_bytes = std::mem::take(&mut job.dirty_bytes) + bytes;
+        if !self.paces(&mut job, log_bytes) {
+            return Ok(());
+        }
+        let Some(piece_bytes) = job.pace.piece_bytes() else { return Ok(()) };
+        if dirty_bytes < piece_bytes {
+            job.dirty_bytes = dirty_bytes;
+            return Ok(());
+        }
+        let start = Instant::now();
+        write_back()?;
+        count_piece(&mut job.pace, start, true);
         Ok(())
     }
 
@@ -189,5 +215,56 @@ fn count_piece(pace: &mut Pace, requested_at: Instant, was_awaited: bool) {
 impl fmt::Debug for Pacer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pacer").finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::atomic::AtomicU64;
+    use std::sync::atomic::Ordering::Relaxed;
+
+    use super::*;
+
+    struct Growing(AtomicU64);
+
+    impl Writer for Growing {
+        fn is_active(&self) -> bool {
+            true
+        }
+
+        fn progress(&self) -> Progress {
+            Progress { written_bytes: self.0.load(Relaxed), ..Progress::default() }
+        }
+    }
+
+    #[test]
+    fn the_writes_of_a_tail_are_not_paced_while_it_falls_behind() {
+        const BYTES: usize = 8 << 20;
+        let log = Arc::new(Growing(AtomicU64::new(0)));
+        let pacer = Pacer::of_tail(Arc::clone(&log) as _);
+        // Returns whether the last write was paced.
+        let write_while_growing_by = |grown_bytes: usize| {
+            let is_paced = Cell::new(false);
+            for _ in 0..100 {
+                is_paced.set(false);
+                log.0.fetch_add(grown_bytes as u64, Relaxed);
+                let mut written = 0;
+                let write = |part: Range<usize>| {
+                    assert_eq!(part.start, written);
+                    written = part.end;
+                    Ok::<(), ()>(())
+                };
+                let write_back = || {
+                    is_paced.set(true);
+                    Ok(())
+                };
+                pacer.write(BYTES, write, write_back).unwrap();
+                assert_eq!(written, BYTES);
+            }
+            is_paced.get()
+        };
+        assert!(!write_while_growing_by(2 * BYTES));
+        assert!(write_while_growing_by(BYTES / 10));
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use ringwal::{Durability, Log};
 use tempfile::TempDir;
 
-use crate::command::{assert_exit, new_dir};
+use crate::command::{assert_exit, memory_dir, new_dir, stderr};
 use crate::container::can_run;
 
 const RINGWAL: &str = env!("CARGO_BIN_EXE_ringwal");
@@ -16,6 +16,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The first piece of a job has 64 KiB. These match the calls that transfer it.
 const PREFETCHED: [&str; 2] = ["fadvise64(", ", 65536, POSIX_FADV_WILLNEED"];
+const PREFETCHED_BACKWARDS: [&str; 2] = ["fadvise64(", "POSIX_FADV_WILLNEED"];
 const READ_DIRECTLY: [&str; 2] = [".seg>, ", ", 65536, 0)"];
 const WRITTEN_BACK: [&str; 2] = ["sync_file_range(", "WAIT_AFTER"];
 
@@ -54,13 +55,14 @@ impl Site {
         File::open(&self.newest).unwrap().set_modified(time).unwrap();
     }
 
-    /// Runs the command with these options of strace. Returns its output and its calls.
+    /// Runs the command into a file, with these options of strace. Returns its result and its calls.
     fn trace(&self, options: &[&str], command: &str) -> (Output, String) {
         let calls = self.root.path().join("calls");
         let mut strace = Command::new("strace");
         strace.args(["-fy", "-s0", "-e", "trace=fadvise64,pread64,sync_file_range", "-o"]);
         strace.arg(&calls).args(options).arg(RINGWAL).current_dir(self.root.path());
         strace.args(command.split(' ').map(|word| if word == "ringwal" { RINGWAL } else { word }));
+        strace.stdout(File::create(self.root.path().join("out")).unwrap());
         (strace.output().unwrap(), fs::read_to_string(calls).unwrap())
     }
 
@@ -78,15 +80,21 @@ fn remove(dir: &Path) {
 #[test]
 fn each_command_is_paced_beside_appends_and_none_without_them() {
     let Some(site) = Site::new("each_command_is_paced") else { return };
-    let commands: [(&str, &[[&str; 2]]); 11] = [
+    // Usually another file system, which may be on the same disk for all that a copy knows.
+    let other = memory_dir();
+    let backup_to_other = format!("backup log {}", other.path().join("copy").display());
+    let commands: [(&str, &[[&str; 2]]); 14] = [
         ("verify log", &[READ_DIRECTLY]),
         ("verify log --rate 10GiB", &[READ_DIRECTLY]),
         ("inspect log --damage", &[READ_DIRECTLY]),
         ("repair log --from log --dry-run", &[READ_DIRECTLY]),
         ("inspect log --stats", &[PREFETCHED]),
-        ("dump log", &[PREFETCHED]),
-        ("export log", &[PREFETCHED]),
-        ("tail log --from first", &[PREFETCHED]),
+        ("dump log", &[PREFETCHED, WRITTEN_BACK]),
+        ("dump log --reverse", &[PREFETCHED_BACKWARDS, WRITTEN_BACK]),
+        ("export log", &[PREFETCHED, WRITTEN_BACK]),
+        ("tail log --from first", &[PREFETCHED, WRITTEN_BACK]),
+        ("tail log --consumer copy --output audit", &[PREFETCHED, WRITTEN_BACK]),
+        (&backup_to_other, &[PREFETCHED, WRITTEN_BACK]),
         ("follow copy --name copy --once -- ringwal ship log", &[PREFETCHED]),
         ("backup log copy", &[PREFETCHED, WRITTEN_BACK]),
         ("salvage log --to copy", &[PREFETCHED, READ_DIRECTLY, WRITTEN_BACK]),
@@ -103,7 +111,8 @@ fn each_command_is_paced_beside_appends_and_none_without_them() {
                 assert!(!calls.contains(PREFETCHED[1]), "{command} has prefetched");
             }
             remove(&site.copy());
-            if command.starts_with("follow") {
+            remove(&other.path().join("copy"));
+            if command.starts_with("follow") || command.contains("--consumer") {
                 site.log.consumers().remove("copy").unwrap();
             }
         }
@@ -123,5 +132,53 @@ fn a_copy_fails_with_the_error_of_a_writeback_that_its_sync_would_not_repeat() {
         assert_exit(&output, 1);
         assert!(String::from_utf8_lossy(&output.stderr).contains("Input/output error"));
         assert!(!site.copy().try_exists().unwrap(), "{command}");
+    }
+}
+
+#[test]
+fn an_output_fails_with_the_error_of_a_writeback_and_commits_nothing() {
+    let Some(site) = Site::new("an_output_fails_with_the_error_of_a_writeback") else { return };
+    let fails = |command: &str| {
+        site.appended_at(SystemTime::now() + HOUR);
+        let (output, _) = site.trace(&["-e", "inject=sync_file_range:error=EIO:when=1"], command);
+        assert_exit(&output, 1);
+        assert!(stderr(&output).contains("Input/output error"), "{command}: {}", stderr(&output));
+    };
+    for command in ["dump log", "export log", "tail log --from first"] {
+        fails(command);
+    }
+    // The second time, the write is that of the records before one that stops the command.
+    for first in [1, 64] {
+        if first == 64 {
+            let last = site.log.append("two\nlines").unwrap();
+            site.log.checkpoint(last, "").unwrap();
+        }
+        for option in ["--commit-on-read", "--output audit"] {
+            let set = format!("consumers log --set audit --from {first}");
+            assert_exit(&site.trace(&[], &set).0, 0);
+            fails(&format!("tail log --consumer audit {option}"));
+            let committed = site.log.consumers().list().unwrap()[0].committed.unwrap();
+            assert_eq!(committed.seq().get(), first - 1, "{option}");
+            site.log.consumers().remove("audit").unwrap();
+        }
+        assert_eq!(fs::metadata(site.root.path().join("audit")).unwrap().len(), 0);
+    }
+}
+
+#[test]
+fn a_reader_that_goes_backwards_waits_only_for_pieces_that_it_has_not_read() {
+    let Some(site) = Site::new("a_reader_that_goes_backwards") else { return };
+    site.appended_at(SystemTime::now() + HOUR);
+    let (_, calls) = site.trace(&[], "dump log --reverse");
+    let mut pieces = Vec::new();
+    for call in calls.lines().filter(|call| call.contains("POSIX_FADV_WILLNEED")) {
+        let [file, offset, bytes, _] = Vec::from_iter(call.split(", "))[..] else { panic!() };
+        let [offset, bytes] = [offset, bytes].map(|number| number.parse::<u64>().unwrap());
+        pieces.push((file.rsplit('/').next().unwrap(), offset, offset + bytes));
+    }
+    pieces.sort_unstable();
+    assert!(pieces.len() > 2, "{calls}");
+    for [before, after] in pieces.array_windows() {
+        assert!(before.0 != after.0 || before.2 <= after.1, "{before:?} overlaps {after:?}");
     }
 }

@@ -31,6 +31,7 @@ use crate::output::damage::with_covered_hint;
 use crate::output::exit::Failure;
 use crate::output::json::{Integer, exact, kind_name};
 use crate::output::losses::{CopyKind, report_encryption, report_left_out, warn_of_part};
+use crate::output::pacing::pace_output;
 use crate::output::reading::Reading;
 use crate::output::selection::Order;
 use crate::output::stdio::{print, say, say_also};
@@ -86,6 +87,7 @@ pub(crate) fn run(args: &ExportArgs) -> Result<ExitCode, Failure> {
     args.range.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
+    pace_output(&dir, shard, false);
     let Begun { log, kind, origin } = begin(&dir, shard, &args.range)?;
     #[cfg(unix)]
     restrict_output(&dir);

@@ -14,6 +14,7 @@ pub(crate) mod json;
 pub(crate) mod losses;
 pub(crate) mod machine;
 pub(crate) mod new_dir;
+pub(crate) mod pacing;
 pub(crate) mod progress;
 pub(crate) mod reading;
 pub(crate) mod records;

@@ -71,7 +71,11 @@ pub(crate) fn print_through(
     mut show: impl FnMut(&mut RecordWriter, &Record) -> Result<io::Result<()>, Failure>,
 ) -> Result<bool, Failure> {
     for record in records {
-        match record.map_err(Failure::from).and_then(|record| show(&mut out, &record)) {
+        let shown = record.map_err(Failure::from).and_then(|record| {
+            out.pass(&record);
+            show(&mut out, &record)
+        });
+        match shown {
             Ok(written) => {
                 let written = written.and_then(|()| out.end_record());
                 if !unless_closed(written).map_err(|error| out.failure(error))? {

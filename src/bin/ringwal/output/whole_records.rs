@@ -8,9 +8,12 @@
 
 use std::io::{self, Write};
 
+use ringwal::Record;
+
 use crate::output::destination::Destination;
 use crate::output::exit::Failure;
 use crate::output::intake::{WRITE_BYTES_MAX, add_written, whole_write_bytes, written_bytes};
+use crate::output::pacing::Paced;
 use crate::output::stdio::stdout;
 use crate::output::stopping::{begin_write, end_writes, is_signalled};
 use crate::output::torn_record::TornRecord;
@@ -20,6 +23,7 @@ const BUFFER_BYTES: usize = WRITE_BYTES_MAX;
 /// A destination with a buffer. Dropping it discards what is not flushed.
 pub(crate) struct RecordWriter {
     out: Destination,
+    paced: Option<Paced>,
     buffer: Vec<u8>,
     /// The offsets in `buffer` at which records end, in ascending order.
     ends: Vec<usize>,
@@ -34,7 +38,7 @@ impl RecordWriter {
 
     pub(crate) fn to(out: Destination) -> RecordWriter {
         let buffer = Vec::with_capacity(BUFFER_BYTES);
-        RecordWriter { out, buffer, ends: Vec::new(), torn: None }
+        RecordWriter { paced: Paced::of(&out), out, buffer, ends: Vec::new(), torn: None }
     }
 
     /// The failure for a write that has returned `error`.
@@ -45,6 +49,14 @@ impl RecordWriter {
     /// The value of [`written_bytes`] once the buffer is written.
     pub(crate) fn offset(&self) -> u64 {
         written_bytes() + self.buffer.len() as u64
+    }
+
+    /// Shows the pacer how far the command has come in the log.
+    #[inline]
+    pub(crate) fn pass(&self, record: &Record) {
+        if let Some(paced) = &self.paced {
+            paced.pacer.pass(record);
+        }
     }
 
     /// Marks the end of a record.
@@ -81,7 +93,10 @@ impl RecordWriter {
 
     /// The end of the last record that fits in a write from `start`, or else of the first one.
     fn end_of_write(&self, start: usize) -> Option<usize> {
-        let bytes_max = if is_signalled() { 0 } else { whole_write_bytes() };
+        let mut bytes_max = if is_signalled() { 0 } else { whole_write_bytes() };
+        if let Some(paced) = &self.paced {
+            bytes_max = bytes_max.min(paced.pacer.write_bytes_max());
+        }
         let ends = &self.ends[self.ends.partition_point(|&end| end <= start)..];
         let fitting = ends.partition_point(|&end| end - start <= bytes_max);
         ends.get(fitting.saturating_sub(1)).copied()
@@ -112,6 +127,9 @@ impl RecordWriter {
             add_written(bytes);
             self.note_write(done, done + bytes);
             done += bytes;
+            if let Some(paced) = &self.paced {
+                paced.pacer.count_write(&paced.file, bytes)?;
+            }
         }
     }
 

@@ -10,13 +10,13 @@ use std::io::Write;
 use std::sync::Arc;
 
 use super::output::PacedOutput;
-use super::share_file_system;
 use crate::engine::Log;
 use crate::engine::catalog::borrowed::BorrowedFile;
 use crate::engine::catalog::file_cache::FileCache;
 use crate::engine::catalog::segments::Segments;
 use crate::engine::read::reader::Reader;
 use crate::engine::read::slot::Slot;
+use crate::filesystem::is_local;
 use crate::io::paced::{BULK_BYTES_MIN, PacedFile, Pacer};
 use crate::seq::Seq;
 
@@ -57,10 +57,9 @@ impl SlotPacer {
         }
     }
 
-    /// Paces the writes to `file` instead, if it shares the log's file system.
+    /// Paces the writes to `file` instead, unless it is on a file server.
     pub(crate) fn into_output(self, file: &File) -> impl Write {
-        let is_shared = share_file_system(self.files.storage.dir(), file);
-        PacedOutput { file, pacer: if is_shared { self.pacer } else { None } }
+        PacedOutput { file, pacer: if is_local(file) { self.pacer } else { None } }
     }
 
     fn prepare(&mut self, slots: &[Slot]) {

@@ -41,7 +41,8 @@ impl Writer for Shared {
 
     fn progress(&self) -> Progress {
         let metrics = self.metrics();
-        // It comes from a histogram, so it may be up to twice the real time.
+        // It comes from a histogram, so it may be up to twice the real time. Like the beacon's,
+        // it is the minimum since the open, because recent commits may have waited behind pieces.
         let commit_time = Duration::from_micros(metrics.commit_micros.quantile(0.0));
         Progress { written_bytes: metrics.written_bytes, commit_time }
     }

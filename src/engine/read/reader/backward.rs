@@ -3,10 +3,13 @@
 //! A stretch is only a hint. If its scan fails, the reader looks up the one batch that it needs
 //! next. So damage fails no record after it, and only that lookup reports an error.
 
+use std::sync::Arc;
+
 use super::Reader;
 use super::stretch::{Back, Rest};
 use crate::engine::record::Record;
 use crate::error::{Error, Result};
+use crate::io::paced::BackwardFile;
 use crate::segment::seek::{Boundary, Shape, first_header};
 use crate::seq::Seq;
 
@@ -116,7 +119,9 @@ impl Reader {
             None if first_header(&*segment.file, first_seq.get()).is_some() => return None,
             None => Rest::by_headers(&segment, self.shard.get(), self.until)?,
         };
-        segment.file = self.paced(segment.file, &segment.info);
+        if let Some(pacer) = self.pacer.clone() {
+            segment.file = Arc::new(BackwardFile { file: segment.file, pacer });
+        }
         let hint = rest.load_stretch(&segment)?;
         scan.next = Seq::new(hint.at.seq).max(self.next).max(first_seq);
         let mut current = scan.scan_of(segment, Some(hint), None).ok()?;

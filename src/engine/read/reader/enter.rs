@@ -73,11 +73,7 @@ impl Reader {
 
     /// Paces the reads of the batches that `segment` has now. A search is not paced, because a
     /// short read may be waiting for it.
-    pub(super) fn paced(
-        &self,
-        file: Arc<dyn StorageFile>,
-        segment: &SegmentInfo,
-    ) -> Arc<dyn StorageFile> {
+    fn paced(&self, file: Arc<dyn StorageFile>, segment: &SegmentInfo) -> Arc<dyn StorageFile> {
         let Some(pacer) = &self.pacer else { return file };
         let active = match (&self.segments, segment.last_seq) {
             (Segments::Live(shared), Seq::NONE) => shared.queue().active(),

@@ -14,6 +14,7 @@ use crate::options::format::StyleArgs;
 use crate::options::log_dir::{log_dir, require_log};
 use crate::options::range::RangeArgs;
 use crate::output::exit::Failure;
+use crate::output::pacing::pace_output;
 use crate::output::reading::Reading;
 use crate::output::records::write_formatted;
 use crate::output::selection::Order;
@@ -97,6 +98,7 @@ pub(crate) fn run(args: &DumpArgs) -> Result<ExitCode, Failure> {
     args.range.check().map_err(Failure::Request)?;
     let (dir, shard) = (log_dir(&args.dir), ShardId::new(args.shard));
     require_log(&dir, shard)?;
+    pace_output(&dir, shard, false);
     let view = View::open(&dir, shard, args.range.is_part() || args.reverse)?;
     warn_of_lost_history(&dir, shard);
     let kind = view.recovery().kind;

@@ -22,6 +22,7 @@ use ringwal::{Position, Record};
 
 use crate::output::exit::Failure;
 use crate::output::intake::{sink, written_bytes};
+use crate::output::pacing::sync_output;
 use crate::output::stdio::{Sink, regular_stdout, stdout_sends_datagrams};
 use crate::output::stopping::{delay_signals, is_signalled};
 use crate::util::signal::STOP_TICK;
@@ -59,7 +60,7 @@ pub(super) fn note_file_name() -> io::Result<()> {
 /// syncs still succeed then, as after a rotation has compressed it, but nobody gets the records.
 pub(super) fn secure_file() -> io::Result<()> {
     let Some(file) = regular_stdout()? else { return Ok(()) };
-    file.sync_all()?;
+    sync_output(&file)?;
     // After the sync, so that a deletion during that wait counts.
     if NEEDS_NAME.get() == Some(&true) && !has_name(&file)? {
         return Err(io::Error::other(

@@ -35,6 +35,7 @@ use crate::options::log_dir::{is_incomplete_replica, log_dir, require_log};
 use crate::output::advice::log_arguments;
 use crate::output::exit::{FAILED, Failure};
 use crate::output::intake::set_file_sink;
+use crate::output::pacing::{has_writeback_failed, pace_output};
 use crate::output::records::{write_formatted, write_verbatim};
 use crate::output::stdio::{say, say_also};
 use crate::output::stopping::{delay_signals, end_between_records};
@@ -87,6 +88,7 @@ pub(crate) fn run(args: &TailArgs) -> Result<ExitCode, Failure> {
             dir.display()
         ))?;
     }
+    pace_output(&dir, shard, args.follow);
     let log = Log::builder(&dir).shard(shard);
     match &args.consumer {
         Some(name) if args.has_acks() => {
@@ -210,7 +212,14 @@ fn print_tail(
         let ended = opened.and_then(|mut source| {
             match print_source(args, dir, &mut source, start, bounds, &mut printed) {
                 // A second sync of a file could succeed although its records are lost.
-                Err(failure @ (Failure::Output(_) | Failure::OutputFile(..))) => Err(failure),
+                Err(failure @ (Failure::Output(_) | Failure::OutputFile(..))) => {
+                    if has_writeback_failed()
+                        && let Some(file) = &printed.file
+                    {
+                        file.discard_unsynced();
+                    }
+                    Err(failure)
+                }
                 Err(failure) if is_temporary(&failure) => Err(failure),
                 ended => ended.and(source.finish(&mut printed)),
             }

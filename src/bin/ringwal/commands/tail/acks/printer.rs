@@ -101,6 +101,7 @@ impl Printer {
             };
             let ends_batch = !consumer.is_inside_batch();
             drop(consumer);
+            out.writer.pass(&record);
             let written = write_formatted(&mut out.writer, &record, &self.dir, style)?;
             written.and_then(|()| out.end_record(record, ends_batch)).map_err(Failure::Output)?;
         };

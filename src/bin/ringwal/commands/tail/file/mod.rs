@@ -24,6 +24,7 @@ use crate::commands::tail::file::open::{is_named, open};
 use crate::output::destination::Destination;
 use crate::output::exit::Failure;
 use crate::output::intake::written_bytes;
+use crate::output::pacing::sync_output;
 use crate::output::stdio::{flush_messages, say_also};
 use crate::util::signal::STOP_TICK;
 
@@ -95,16 +96,23 @@ impl OutputFile {
         self.sync_and_check().map_err(|error| self.failure(error))
     }
 
-    fn sync_and_check(&mut self) -> io::Result<bool> {
-        let end = self.start + (written_bytes() - self.written_at_start);
-        if let Err(error) = self.file.sync_all() {
-            // The cache still shows these records, so the next run would append to them. After a
-            // restart, the zeros or the old bytes in their place would be part of its first line.
-            if self.length().is_ok_and(|length| length == end) {
-                let _failing_anyway = self.file.set_len(self.start);
-            }
-            return Err(error);
+    /// Removes the records that a failed sync or writeback may have lost. The cache still shows
+    /// them, so the next run would append to them. After a restart, the zeros or the old bytes in
+    /// their place would then be part of its first line.
+    pub(super) fn discard_unsynced(&self) {
+        if self.length().is_ok_and(|length| length == self.end()) {
+            let _failing_anyway = self.file.set_len(self.start);
         }
+    }
+
+    /// The length that this command has given the file.
+    fn end(&self) -> u64 {
+        self.start + (written_bytes() - self.written_at_start)
+    }
+
+    fn sync_and_check(&mut self) -> io::Result<bool> {
+        sync_output(&self.file).inspect_err(|_| self.discard_unsynced())?;
+        let end = self.end();
         // After the sync, so that a change during that wait counts.
         let is_named = is_named(&self.file, &self.path)?;
         let is_intact = self.length()? == end;
