@@ -6,7 +6,8 @@
 //!
 //! But a disk can become slower, as a volume does once its burst is used up. So from time to time,
 //! a few smallest pieces *measure* it, and a piece may also take a millisecond longer than those.
-//! A factor would not do: the pieces of two jobs wait behind each other, and both would grow.
+//! The delay that they find may be that of another job's pieces, and then two jobs would outbid
+//! each other. So a measurement also limits the size to about what takes that millisecond.
 
 use std::time::Duration;
 
@@ -43,6 +44,12 @@ const MEASURING_PIECES: usize = 5;
 /// The most pieces between two measurements, which then take about 2% of the time.
 const MEASURE_AFTER: u32 = 128;
 
+/// A piece that is too slow at the least allowed size counts as this many, because the disk may
+/// have changed.
+const SLOW_PIECE_WEIGHT: u32 = 4;
+/// A measurement always allows this size, which cloud volumes count as one request.
+const REQUEST_BYTES: u64 = 256 << 10;
+
 /// What a pacer knows of the log's writer.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
@@ -60,8 +67,11 @@ pub(super) struct Pace {
     required_bytes: u64,
     fastest_piece: Duration,
     commit_time: Duration,
-    /// The result of the last measurement.
-    smallest_piece: Duration,
+    /// The time and the size that the last measurement allows a piece.
+    allowed_time: Duration,
+    allowed_bytes: u64,
+    /// The time of the last awaited piece, unless that has measured.
+    last_piece: Duration,
     /// The pieces before the next measurement, and the times of those of a running one.
     pieces_left: u32,
     measured: Vec<Duration>,
@@ -80,7 +90,9 @@ impl Pace {
             required_bytes: PIECE_BYTES_MIN,
             fastest_piece: Duration::MAX,
             commit_time: Duration::ZERO,
-            smallest_piece: Duration::ZERO,
+            allowed_time: Duration::ZERO,
+            allowed_bytes: 0,
+            last_piece: Duration::ZERO,
             pieces_left: MEASURE_AFTER,
             measured: Vec::new(),
             written_bytes: None,
@@ -121,14 +133,13 @@ impl Pace {
         }
         let mut target = PIECE_TIME_MIN;
         if was_awaited {
-            self.pieces_left -= 1;
+            self.last_piece = took;
             self.fastest_piece = self.fastest_piece.min(took);
             // A small piece is mostly latency: at 1 ms per request, pieces of 64 KiB cannot exceed
             // 65 MB/s. A piece that takes 2.5 times as long as the fastest one spends most of its
             // time on bytes. Where commits are slower still, a piece may take as long as one of
             // them: it waits behind a flush however small it is.
             target = target.max(self.fastest_piece * 5 / 2).max(self.commit_time);
-            target = target.max(self.smallest_piece + PIECE_TIME_MIN);
         } else if took > target || self.fitting_bytes >= UNAWAITED_BYTES_MAX {
             // The piece arrived while the reader's owner did something else, perhaps for an hour.
             // That time says nothing about the disk.
@@ -136,25 +147,35 @@ impl Pace {
         }
         // One piece may be slow only because it met a commit. With the square root, a piece that
         // takes four times the target halves the size instead of quartering it.
-        let scaled = self.fitting_bytes as f64 * target.div_duration_f64(took).sqrt();
-        let floor = (RATE_MIN * took.as_secs_f64()).max(PIECE_BYTES_MIN as f64);
-        if was_awaited && scaled < floor {
-            // No allowed size meets the target, so the disk may have become slower.
-            self.pieces_left = 0;
-        }
-        let bytes = (scaled.max(floor) as u64).min(2 * self.fitting_bytes);
+        let size_for =
+            |time: Duration| self.fitting_bytes as f64 * time.div_duration_f64(took).sqrt();
+        let wanted =
+            size_for(target).max(size_for(self.allowed_time).min(self.allowed_bytes as f64));
+        let least = (RATE_MIN * took.as_secs_f64()).max(PIECE_BYTES_MIN as f64);
+        let bytes = (wanted.max(least) as u64).min(2 * self.fitting_bytes);
         self.fitting_bytes = bytes.min(self.fitting_bytes_max());
+        if was_awaited {
+            let weight = if wanted < least { SLOW_PIECE_WEIGHT } else { 1 };
+            self.pieces_left = self.pieces_left.saturating_sub(weight);
+        }
     }
 
     fn measure(&mut self, took: Duration, was_awaited: bool) {
         // The time of any other piece may be that of the reader's owner.
         self.measured.push(if was_awaited { took } else { Duration::ZERO });
-        if self.measured.len() == MEASURING_PIECES {
-            self.measured.sort_unstable();
-            self.smallest_piece = self.measured[MEASURING_PIECES / 2];
-            self.measured.clear();
-            self.pieces_left = MEASURE_AFTER;
+        if self.measured.len() < MEASURING_PIECES {
+            return;
         }
+        self.measured.sort_unstable();
+        let smallest_piece = self.measured[MEASURING_PIECES / 2];
+        self.allowed_time = smallest_piece + PIECE_TIME_MIN;
+        // What the last usual piece has spent on its bytes. That is one sample, so it at most
+        // doubles the size.
+        let bytes_time = self.last_piece.saturating_sub(smallest_piece).max(PIECE_TIME_MIN / 2);
+        let bytes = self.fitting_bytes as f64 * PIECE_TIME_MIN.div_duration_f64(bytes_time);
+        self.allowed_bytes = REQUEST_BYTES.max(bytes as u64);
+        self.measured.clear();
+        self.pieces_left = MEASURE_AFTER;
     }
 
     /// Counts `bytes` of the log that were read or copied. At the end of a round, it enlarges the pieces of a
