@@ -16,7 +16,6 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 /// The first piece of a job has 64 KiB. These match the calls that transfer it.
 const PREFETCHED: [&str; 2] = ["fadvise64(", ", 65536, POSIX_FADV_WILLNEED"];
-const PREFETCHED_BACKWARDS: [&str; 2] = ["fadvise64(", "POSIX_FADV_WILLNEED"];
 const READ_DIRECTLY: [&str; 2] = [".seg>, ", ", 65536, 0)"];
 const WRITTEN_BACK: [&str; 2] = ["sync_file_range(", "WAIT_AFTER"];
 
@@ -90,7 +89,7 @@ fn each_command_is_paced_beside_appends_and_none_without_them() {
         ("repair log --from log --dry-run", &[READ_DIRECTLY]),
         ("inspect log --stats", &[PREFETCHED]),
         ("dump log", &[PREFETCHED, WRITTEN_BACK]),
-        ("dump log --reverse", &[PREFETCHED_BACKWARDS, WRITTEN_BACK]),
+        ("dump log --reverse", &[WRITTEN_BACK]),
         ("export log", &[PREFETCHED, WRITTEN_BACK]),
         ("tail log --from first", &[PREFETCHED, WRITTEN_BACK]),
         ("tail log --consumer copy --output audit", &[PREFETCHED, WRITTEN_BACK]),
@@ -176,6 +175,8 @@ fn a_reader_that_goes_backwards_waits_only_for_pieces_that_it_has_not_read() {
         let [offset, bytes] = [offset, bytes].map(|number| number.parse::<u64>().unwrap());
         pieces.push((file.rsplit('/').next().unwrap(), offset, offset + bytes));
     }
+    // The others are the headers of batches.
+    pieces.retain(|(_, start, end)| end - start > 4096);
     pieces.sort_unstable();
     assert!(pieces.len() > 2, "{calls}");
     for [before, after] in pieces.array_windows() {
