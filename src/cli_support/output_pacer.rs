@@ -33,9 +33,8 @@ pub struct OutputPacer {
 impl OutputPacer {
     /// For the log in `dir`. A command that `follows` it is not paced while it falls behind.
     pub fn new(dir: &Path, shard: ShardId, follows: bool) -> OutputPacer {
-        let writer = writer_in(dir, shard);
         OutputPacer {
-            pacer: if follows { Pacer::of_tail(writer) } else { Pacer::new(writer) },
+            pacer: Pacer::of_output(writer_in(dir, shard), follows),
             follows,
             offset: AtomicU64::new(u64::MAX),
             passed_bytes: AtomicU64::new(0),

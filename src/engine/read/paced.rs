@@ -8,7 +8,7 @@
 //! file server, whose pieces may not stay in the cache and would be read twice: FUSE drops a file's
 //! pages each time that it is opened, and some mounts cache nothing.
 //!
-//! A copy is paced on every local file system, because nothing cheap tells whether two of them
+//! A copy is paced on every local file system, because nothing cheap shows whether two of them
 //! share a disk: each btrfs subvolume and each partition has a device number of its own. On an
 //! overlay, the call that writes a piece back has no effect.
 

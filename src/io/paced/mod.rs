@@ -86,6 +86,12 @@ impl Pacer {
         Pacer::with(writer, Pace::of_compaction())
     }
 
+    /// For the writes of what a reader returns, which has a pacer of its own.
+    #[cfg(feature = "cli-support")]
+    pub(crate) fn of_output(writer: Arc<dyn Writer>, is_tail: bool) -> Arc<Pacer> {
+        Pacer::with(writer, Pace::of_output(is_tail))
+    }
+
     fn with(writer: Arc<dyn Writer>, pace: Pace) -> Arc<Pacer> {
         let job = Job { pace, has_begun: false, short_bytes: 0, is_stopped: false, dirty_bytes: 0 };
         Arc::new(Pacer { writer, job: Mutex::new(job) })

@@ -81,6 +81,8 @@ pub(super) struct Pace {
     round_bytes: u64,
     is_tail: bool,
     is_compaction: bool,
+    /// The part of the usual time that a piece may take.
+    time_share: f64,
 }
 
 impl Pace {
@@ -99,6 +101,7 @@ impl Pace {
             round_bytes: 0,
             is_tail,
             is_compaction: false,
+            time_share: 1.0,
         }
     }
 
@@ -112,6 +115,13 @@ impl Pace {
         }
         let bytes = COMPACTION_BYTES.max(COMPACTION_RATE * self.commit_time.as_secs_f64());
         PIECE_BYTES_MAX.min(bytes as u64)
+    }
+
+    /// For the output of a reader. Its pieces are shorter, because a commit may also wait behind
+    /// the piece that the reader has prefetched.
+    #[cfg(feature = "cli-support")]
+    pub(super) fn of_output(is_tail: bool) -> Pace {
+        Pace { time_share: 0.6, ..Pace::new(is_tail) }
     }
 
     /// Whole blocks; `None` if a tail must not be paced.
@@ -149,8 +159,8 @@ impl Pace {
         // takes four times the target halves the size instead of quartering it.
         let size_for =
             |time: Duration| self.fitting_bytes as f64 * time.div_duration_f64(took).sqrt();
-        let wanted =
-            size_for(target).max(size_for(self.allowed_time).min(self.allowed_bytes as f64));
+        let wanted = size_for(target.mul_f64(self.time_share))
+            .max(size_for(self.allowed_time).min(self.allowed_bytes as f64));
         let least = (RATE_MIN * took.as_secs_f64()).max(PIECE_BYTES_MIN as f64);
         let bytes = (wanted.max(least) as u64).min(2 * self.fitting_bytes);
         self.fitting_bytes = bytes.min(self.fitting_bytes_max());

@@ -1,4 +1,4 @@
-//! Checks, creates and locks the file of `--output`, and tells whether its path still names it.
+//! Checks, creates and locks the file of `--output`, and checks that its path still names it.
 
 use std::fs::{self, File, FileType, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -12,7 +12,7 @@ use crate::output::exit::Failure;
 pub(super) fn open(path: &Path, dir: &Path, replaced: Option<&File>) -> Result<File, Failure> {
     let opened = open_regular(path, dir, replaced).and_then(|file| {
         lock(&file)?;
-        // Also for a file that exists: whoever created it may not have synced its name.
+        // Also for a file that exists: its creator may not have synced its name.
         sync_name(&file, path)?;
         Ok(file)
     });
