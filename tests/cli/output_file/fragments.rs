@@ -112,3 +112,18 @@ fn the_start_reads_only_the_end_of_a_huge_file() {
         assert_eq!(fs::metadata(&audit.path).unwrap().len(), HOLE_BYTES + added.len() as u64);
     }
 }
+
+#[test]
+fn a_fragment_is_compared_with_the_records_that_its_shard_still_has() {
+    let audit = Audit::new(&["of shard 0"]);
+    let log = ringwal::Log::builder(&audit.dir).shard(1.into()).open().unwrap();
+    log.append("freed").unwrap();
+    log.rotate().unwrap();
+    log.truncate_before(log.append("kept").unwrap()).unwrap();
+    log.close().unwrap();
+    for (fragment, code, left) in [("of", 1, "of"), ("fr", 1, "fr"), ("ke", 0, "kept\n")] {
+        fs::write(&audit.path, fragment).unwrap();
+        audit.tail(code, &["--shard", "1"]);
+        assert_eq!(audit.read("audit"), left);
+    }
+}
