@@ -172,16 +172,19 @@ impl Compactor {
         may_wait: Result<()>,
     ) -> Result<Claim<'s>> {
         let space = store.space();
+        space.log.require_own_process()?;
+        if let Some(claim) = space.throttle.try_admit(bytes) {
+            return Ok(claim);
+        }
+        may_wait.inspect_err(|_| self.wake(store))?;
+        let mut waiter = space.throttle.wait_for_credit(bytes, &space.log);
         loop {
-            space.log.require_own_process()?;
-            let event = space.throttle.next_event(&space.log);
-            self.check(store);
-            if let Some(claim) = space.throttle.try_admit(bytes) {
+            self.wake(store);
+            if let Some(claim) = waiter.admission().await {
                 return Ok(claim);
             }
-            self.wake(store);
-            may_wait.clone()?;
-            event.await;
+            space.log.require_own_process()?;
+            self.check(store);
         }
     }
 

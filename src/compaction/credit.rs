@@ -12,12 +12,10 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::compaction::space::{Space, Tally};
+use crate::compaction::space::{COMPACTED_PER_CREDIT, Space, Tally};
 use crate::{Result, Segment, Seq, Slot};
 
-/// Throttled writers may write one byte for this many bytes of segments that are compacted.
-pub(super) const COMPACTED_PER_CREDIT: u64 = 3;
-/// They may write one byte for this many keys or streams that a compaction looks through.
+/// Throttled writers may write one byte for this many keys or streams that a compaction looks through.
 const SCANNED_PER_CREDIT: u64 = 16;
 
 impl Space {
@@ -35,7 +33,7 @@ impl Space {
 
     /// Begins to compact the segments of `run`.
     pub(crate) fn begin_run(&self, run: &[Segment]) -> RunCredit<'_> {
-        // Nothing is freed before the run ends, so the advance is the credit of one segment at most.
+        // Nothing is freed before the run ends, so at most one segment's credit comes in advance.
         let segments = self.bytes_of(run).div_ceil(self.padded(self.segment_bytes)).max(1);
         RunCredit {
             space: self,

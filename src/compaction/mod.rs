@@ -10,6 +10,7 @@
 //! | `extent` | how far a compaction may go beside consumers and readers |
 //! | `horizon` | how far a call goes that continues an earlier one |
 //! | `throttle` | the writers that wait for compaction |
+//! | `wait_list` | the order in which they continue |
 //! | `credit` | what those writers may write, for the progress of a compaction |
 //! | `pacing` | when a compaction spares the disk |
 //! | `copies` | copies live records, and points their keys or streams to the copies |
@@ -30,6 +31,7 @@ mod retired;
 mod scheduler;
 mod space;
 mod throttle;
+mod wait_list;
 
 pub(crate) use backlog::Held;
 pub(crate) use compactor::{Compactor, is_disk_full};

@@ -24,7 +24,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::compaction::backlog::{Backlog, Held};
-use crate::compaction::credit::COMPACTED_PER_CREDIT;
 use crate::compaction::group::GROUP_BYTES;
 use crate::compaction::horizon::{Horizon, OpenId};
 use crate::compaction::pacing::Pacing;
@@ -38,6 +37,8 @@ use crate::{Error, Log, Result, Segment, Seq, Slot, Truncated};
 
 /// The minimum number of times that usage is checked while one segment fills.
 const CHECKS_PER_SEGMENT: u64 = 8;
+/// Throttled writers may write one byte for this many bytes of segments that are compacted.
+pub(super) const COMPACTED_PER_CREDIT: u64 = 3;
 /// The maximum size of a run in segments.
 const RUN_SEGMENTS: u64 = 8;
 /// The same in bytes, unless it has one segment. A run of several earns most of its credit only at
@@ -152,15 +153,17 @@ impl Space {
     /// Records a batch of copies, given its last record, and the number and size of its records.
     /// The caller holds no lock, because writers may wake.
     pub(crate) fn record_copies(&self, last: &Slot, records: u64, bytes: u64) {
-        let batch_bytes = self.padded(HEADER_SIZE as u64 + bytes);
-        self.record_growth(last, batch_bytes);
+        let overhead_bytes = self.padded(HEADER_SIZE as u64 + bytes) - bytes;
+        // The bound has space only for the credit that live bytes earn. Padding that the copies
+        // need again is neither live nor freed, so its credit is taken back.
+        self.record_growth(last, bytes + overhead_bytes - overhead_bytes / COMPACTED_PER_CREDIT);
         if let Some(pacing) = &self.pacing {
             pacing.count_copies(records);
         }
         self.copied(bytes);
         let mut copying = self.copying.lock();
         copying.record_bytes += bytes;
-        copying.overhead_bytes += batch_bytes - bytes;
+        copying.overhead_bytes += overhead_bytes;
     }
 
     /// The pacer of this log's compactions.

@@ -7,13 +7,16 @@
 //!    Writers can save some credit during a compaction, and lose it at its end.
 //! 3. The compactor works in numbered rounds, one per wakeup. A writer that found the disk full
 //!    requests a round and retries until that round has ended.
-//! 4. Every change is an event that wakes all waiters. The lock is a leaf, and is not held while a
-//!    waker is cloned, woken or dropped.
+//! 4. Every change is an event that wakes those writers. Writers that wait for credit are woken
+//!    when they are admitted, and at the end of a round, so that they request the next one.
+//! 5. The lock is a leaf, and is not held while a waker is cloned, woken or dropped.
 
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll};
 
+use crate::compaction::wait_list::WaitList;
 use crate::sync::plain::Mutex;
 use crate::wakers::{Key, Wakers};
 use crate::{Log, Purpose, Seq};
@@ -62,7 +65,9 @@ struct State {
     rounds_begun: u64,
     rounds_ended: u64,
     events: u64,
+    /// Those that wait for the next event.
     waiters: Wakers,
+    wait_list: WaitList,
 }
 
 /// Keeps the credit for a write from the time that it is admitted. Only its append shows what it
@@ -135,12 +140,30 @@ impl Throttle {
     /// Admits a write of about `bytes`, unless it must wait for credit.
     pub(super) fn try_admit(&self, bytes: u64) -> Option<Claim<'_>> {
         let state = self.state.lock();
-        let claimed_bytes = self.claimed_bytes.load(Ordering::Relaxed);
-        if self.is_engaged() && state.credit <= claimed_bytes.cast_signed() {
+        if self.free_credit(&state) <= 0 {
             return None;
         }
         self.claimed_bytes.fetch_add(bytes, Ordering::Relaxed);
         Some(Claim { throttle: self, bytes })
+    }
+
+    /// Adds a write of about `bytes` to the wait list.
+    pub(super) fn wait_for_credit<'a>(&'a self, bytes: u64, log: &'a Log) -> CreditWaiter<'a> {
+        let mut state = self.state.lock();
+        // A grant since the write was refused has not seen it.
+        let id = if self.free_credit(&state) > 0 {
+            self.claimed_bytes.fetch_add(bytes, Ordering::Relaxed);
+            None
+        } else {
+            Some(state.wait_list.push(bytes))
+        };
+        CreditWaiter { throttle: self, log, id, bytes, rounds_ended: state.rounds_ended }
+    }
+
+    /// The credit that no admitted write has claimed.
+    fn free_credit(&self, state: &State) -> i64 {
+        let claimed_bytes = self.claimed_bytes.load(Ordering::Relaxed).cast_signed();
+        if self.is_engaged() { state.credit - claimed_bytes } else { i64::MAX }
     }
 
     /// Charges the writers for the log's growth up to `end`, a segment and an offset, except for
@@ -220,6 +243,7 @@ impl Throttle {
 
     fn update(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.state.lock();
+        let rounds_ended = state.rounds_ended;
         change(&mut state);
         let is_engaged = state.is_over_limit && !state.is_stalled && !state.is_stopped;
         if !is_engaged {
@@ -229,9 +253,65 @@ impl Throttle {
         state.credit = state.credit.min(self.credit_max);
         self.is_engaged.store(is_engaged, Ordering::Relaxed);
         state.events += 1;
-        let mut waiters = state.waiters.take();
+        let mut woken = state.waiters.take();
+        let credit = self.free_credit(&state);
+        self.claimed_bytes.fetch_add(state.wait_list.admit(credit, &mut woken), Ordering::Relaxed);
+        if state.rounds_ended != rounds_ended {
+            state.wait_list.wake_all(&mut woken);
+        }
         drop(state);
-        waiters.wake();
+        woken.wake();
+    }
+}
+
+/// A write in the wait list. In a forked child it never waits, and takes no lock.
+pub(super) struct CreditWaiter<'a> {
+    throttle: &'a Throttle,
+    log: &'a Log,
+    /// `None` once it knows that it is admitted. Its `bytes` are claimed from its admission on.
+    id: Option<u64>,
+    bytes: u64,
+    rounds_ended: u64,
+}
+
+impl<'a> CreditWaiter<'a> {
+    /// Waits for the admission. Returns `None` instead if a round ends first.
+    pub(super) async fn admission(&mut self) -> Option<Claim<'a>> {
+        poll_fn(|context| self.poll(context)).await;
+        let throttle = self.throttle;
+        self.id.is_none().then(|| Claim { throttle, bytes: std::mem::take(&mut self.bytes) })
+    }
+
+    fn poll(&mut self, context: &Context<'_>) -> Poll<()> {
+        let (Some(id), Ok(())) = (self.id, self.log.require_own_process()) else {
+            return Poll::Ready(());
+        };
+        let waker = context.waker().clone();
+        let mut state = self.throttle.state.lock();
+        let rounds_ended = state.rounds_ended;
+        let Some(waiting) = state.wait_list.get_mut(id) else {
+            self.id = None;
+            return Poll::Ready(());
+        };
+        if std::mem::replace(&mut self.rounds_ended, rounds_ended) != rounds_ended {
+            return Poll::Ready(());
+        }
+        let replaced = waiting.waker.replace(waker);
+        drop(state);
+        drop(replaced);
+        Poll::Pending
+    }
+}
+
+impl Drop for CreditWaiter<'_> {
+    fn drop(&mut self) {
+        if self.log.require_own_process().is_err() {
+            return;
+        }
+        let waiting = self.id.and_then(|id| self.throttle.state.lock().wait_list.remove(id));
+        if waiting.is_none() {
+            drop(Claim { throttle: self.throttle, bytes: self.bytes });
+        }
     }
 }
 

@@ -12,7 +12,7 @@ use crate::compaction::Compact;
 use crate::io::paced::PIECES;
 use crate::kv::{DataWal, WriteBatch};
 use crate::streams::{StreamBatch, Streams};
-use crate::wakers::may_block;
+use crate::wakers::{may_block, poll_once};
 use crate::{Durability, SimDisk};
 
 const SEGMENT_BYTES: u64 = 256 << 10;
@@ -275,6 +275,31 @@ fn credit_is_limited_and_admits_no_more_writes_than_it_covers() {
     assert!(!throttle.is_short_of_credit() && throttle.try_admit(1000).is_some());
     throttle.end_compaction();
     assert!(throttle.is_short_of_credit() && throttle.try_admit(1).is_none());
+}
+
+#[test]
+fn waiting_writes_are_admitted_in_order_and_one_that_gives_up_keeps_no_credit() {
+    let log = Log::builder("sim").disk(&disk()).open().unwrap();
+    let throttle = Throttle::new(10_000, 4096);
+    throttle.set_over_limit(true);
+    let mut waiters = Vec::from_iter((0..5).map(|_| throttle.wait_for_credit(1000, &log)));
+    let poll = |waiter: &mut CreditWaiter<'_>| {
+        poll_once(&mut Box::pin(waiter.admission())).map(|claim| claim.is_some())
+    };
+    drop(waiters.remove(1));
+    throttle.grant(1500);
+    // This one is admitted, and never learns of it.
+    drop(waiters.remove(0));
+    let expected = [Poll::Ready(true), Poll::Pending, Poll::Pending];
+    assert_eq!(Vec::from_iter(waiters.iter_mut().map(poll)), expected);
+    assert_eq!(throttle.claimed_bytes.load(Ordering::Relaxed), 0);
+
+    throttle.end_compaction();
+    throttle.begin_round();
+    throttle.end_round();
+    assert_eq!([(); 2].map(|()| poll(&mut waiters[1])), [Poll::Ready(false), Poll::Pending]);
+    throttle.stop();
+    assert_eq!(Vec::from_iter(waiters[1..].iter_mut().map(poll)), [Poll::Ready(true); 2]);
 }
 
 /// The pieces that a call of `compact` waits for on a real disk, if `write` runs at each grant;
