@@ -62,7 +62,7 @@ RUSTDOCFLAGS="--cfg docsrs -D warnings" CARGO_TARGET_DIR=$target/docsrs \
 
 say "licences, sources and advisories"
 if cargo deny --version >/dev/null 2>&1; then
-    cargo deny --locked check
+    cargo deny --locked --workspace check
 else
     echo "SKIPPED advisories: there is no cargo-deny; tests/repo/package.rs checks licences and sources"
 fi
