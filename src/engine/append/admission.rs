@@ -188,7 +188,7 @@ impl<'a> Admission<'a> {
             permit.spend();
             // A rotation intervened. Its end wakes the first waiter, which may need this capacity.
             if let Err(queued) = &mut placed {
-                queued.queue.release_permit(permit_bytes);
+                queued.queue.cancel_permit(permit_bytes);
             }
         }
         if let Err(queued) = &mut placed {

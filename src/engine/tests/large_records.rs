@@ -1,10 +1,12 @@
 //! Large records, which are copied without the queue's lock.
 
+use std::pin::pin;
+
 use crate::engine::Log;
 use crate::engine::append::admission::AFTER_COPY;
 use crate::error::Error;
 use crate::io::{BackendKind, SimDisk};
-use crate::wakers::block_on;
+use crate::wakers::{block_on, poll_once};
 use crate::{Batch, Seq};
 
 const LARGE: usize = 1 << 20;
@@ -62,6 +64,40 @@ fn a_rotation_during_the_copy_loses_neither_the_record_nor_capacity() {
     log.append(vec![1; LARGE]).unwrap();
     log.append(vec![2; LARGE]).unwrap();
     assert!(records(&log) == [b"first".to_vec(), vec![1; LARGE], vec![2; LARGE]]);
+}
+
+/// Fills the capacity with a permit, so that the copy of a large record gets an extra buffer. The
+/// queue freezes during that copy, as in a rotation, and `give_up` must then leave the append.
+fn check_capacity_after(give_up: fn(&Log, &[u8])) {
+    let builder = Log::builder("log").first_segment_bytes(8 << 20).queue_bytes(LARGE);
+    let log = builder.disk(&SimDisk::new(1)).open().unwrap();
+    log.append("first").unwrap();
+    let can_reserve = || poll_once(&mut pin!(log.reserve(LARGE / 2))).is_ready();
+    let permit = block_on(log.reserve(LARGE)).unwrap();
+    assert!(!can_reserve());
+
+    let other = log.clone();
+    AFTER_COPY.set(Some(Box::new(move || other.shared().queue().freeze())));
+    give_up(&log, &vec![7; 2 * LARGE]);
+    log.shared().queue().thaw();
+
+    assert!(!can_reserve(), "the first permit still has all the capacity");
+    drop(permit);
+    assert!(can_reserve());
+}
+
+#[test]
+fn an_extra_copy_that_is_refused_adds_no_capacity() {
+    check_capacity_after(|log, record| {
+        assert!(matches!(log.try_submit(record), Err(Error::QueueFull)));
+    });
+}
+
+#[test]
+fn an_extra_copy_that_has_to_wait_adds_no_capacity() {
+    check_capacity_after(|log, record| {
+        assert!(poll_once(&mut pin!(log.submit_async(record))).is_pending());
+    });
 }
 
 #[test]

@@ -54,8 +54,17 @@ impl WriteQueue {
         self.reserved_bytes > 0
     }
 
-    /// Releases the bytes of a permit that is dropped or used.
-    pub(crate) fn release_permit(&mut self, permit_bytes: PermitBytes) {
+    /// Releases a permit that will not be used. A copy may have been an extra buffer, which ends
+    /// here: otherwise its bytes would be added to the capacity until another buffer returns.
+    pub(crate) fn cancel_permit(&mut self, permit_bytes: PermitBytes) {
+        self.release_permit(permit_bytes);
+        if permit_bytes.is_for_copy {
+            self.pool.extra_bytes = self.pool.extra_bytes.saturating_sub(permit_bytes.bytes);
+        }
+    }
+
+    /// Releases the bytes of a permit, so that a batch can use them.
+    pub(super) fn release_permit(&mut self, permit_bytes: PermitBytes) {
         let left = self.reserved_bytes.checked_sub(permit_bytes.bytes);
         self.reserved_bytes = left.expect("a permit is released only once");
         if permit_bytes.is_for_copy {

@@ -42,7 +42,7 @@ fn a_dropped_permit_releases_its_capacity() {
     let mut queue = queue_with(limits(), segments_of(1 << 20));
     let permit_bytes = reserve(&mut queue, 30_000).unwrap();
     assert!(matches!(reserve(&mut queue, 100), Err(Blocked::Capacity)));
-    queue.release_permit(permit_bytes);
+    queue.cancel_permit(permit_bytes);
     reserve(&mut queue, 100).unwrap();
 }
 
