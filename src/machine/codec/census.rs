@@ -111,7 +111,8 @@ impl<'o> Census<'o> {
             .collect()
     }
 
-    /// Whether the decoded value has this name, here or in a guide.
+    /// Whether the decoded value has this stored field or variant: either at the same path, or
+    /// inside one of the fields or variants to which an alias may have renamed its parent.
     fn is_known(&self, node: Node) -> bool {
         node < self.known_nodes || self.found[node].is_declared
     }
