@@ -42,7 +42,7 @@ fn write_through_an_outage(hosts: &Hosts) -> u64 {
 #[test]
 fn twice_the_leaders_size_outlasts_an_outage_and_once_does_not() {
     let Some(root) = with_own_mounts("twice_the_leaders_size_outlasts_an_outage") else { return };
-    assert!(PAGE.contains("| replica of any kind | twice its leader's largest size"));
+    assert!(PAGE.contains("A replica needs twice its leader's largest size"));
     for_each_kind(&KINDS, |kind| {
         let hosts = Hosts::new(&root, kind);
         let leader_bytes_max = write_through_an_outage(&hosts);
