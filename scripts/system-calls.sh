@@ -65,7 +65,7 @@ life() {
     [ "$EUID" -ne 0 ] || chown -R 1000 log
     traced 0 recover log --backend "$1"
     signalled TERM 0 "${append[@]}" --retain-bytes 1GiB <silent
-    signalled TERM 143 tail log --follow --consumer audit --format digest
+    signalled TERM 143 tail log --follow --consumer audit --format digest --output audit
     signalled TERM 0 follow replica --name standby -- "$ringwal" ship log
     traced 0 promote replica
     traced 0 demote replica

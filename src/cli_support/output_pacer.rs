@@ -1,4 +1,4 @@
-//! [`OutputPacer`] paces the records that a command prints into a file, while the log takes appends.
+//! [`OutputPacer`] paces a command's output to a file, while the log takes appends.
 //!
 //! The command makes the writes itself, because each must end at the end of a record.
 //!

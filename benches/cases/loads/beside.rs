@@ -3,8 +3,8 @@
 //! Records of 1 KiB arrive at random times. Each tool gets a new log with default options, which
 //! writes its backlog with direct I/O, so none of that is in the page cache. Outputs are files on
 //! the log's volume, and their sync counts as part of the tool. A replica and one backup are in
-//! memory, which stands for another disk. All must have the whole backlog, and the log every record.
-//! `RINGWAL_BENCH_COMMAND` names another `ringwal` command, such as the last release's.
+//! memory, which stands for another disk. All must have the whole backlog, and the log every
+//! record. `RINGWAL_BENCH_COMMAND` names another `ringwal` command, such as the last release's.
 
 use std::env;
 use std::fs::{self, File};

@@ -159,8 +159,8 @@ impl Pace {
         // takes four times the target halves the size instead of quartering it.
         let size_for =
             |time: Duration| self.fitting_bytes as f64 * time.div_duration_f64(took).sqrt();
-        let wanted = size_for(target.mul_f64(self.time_share))
-            .max(size_for(self.allowed_time).min(self.allowed_bytes as f64));
+        let allowed = size_for(self.allowed_time).min(self.allowed_bytes as f64);
+        let wanted = size_for(target.mul_f64(self.time_share)).max(allowed);
         let least = (RATE_MIN * took.as_secs_f64()).max(PIECE_BYTES_MIN as f64);
         let bytes = (wanted.max(least) as u64).min(2 * self.fitting_bytes);
         self.fitting_bytes = bytes.min(self.fitting_bytes_max());
@@ -188,8 +188,8 @@ impl Pace {
         self.pieces_left = MEASURE_AFTER;
     }
 
-    /// Counts `bytes` of the log that were read or copied. At the end of a round, it enlarges the pieces of a
-    /// tail that has not gained on the log.
+    /// Counts `bytes` of the log that were read or copied. At the end of a round, it enlarges
+    /// the pieces of a tail that has not gained on the log.
     pub(super) fn count_bytes(&mut self, bytes: u64, writer: impl FnOnce() -> Progress) {
         let looks = self.round_bytes / LOOK_BYTES;
         self.round_bytes += bytes;

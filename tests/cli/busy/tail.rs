@@ -99,9 +99,15 @@ fn an_overtaken_tail_fails_and_the_advised_consumer_gets_every_record() {
 
         let [set, tail] = advised(&failed, &dir).try_into().unwrap();
         assert_exit(&run(&words(&set.replace("NAME", "job")), &dir), 0);
-        let output = blocked(&tail.replace("NAME", "job --commit-on-read"), &dir, |_| overtake());
+        // Only a pipe can block it.
+        let piped = tail.replace("NAME --output FILE", "job --commit-on-read");
+        let output = blocked(&piped, &dir, |_| overtake());
         assert_exit(&output, 0);
         assert_eq!(lines(&output), 2);
+        let file = parent.path().join("file");
+        let to_file = tail.replace("NAME", "job").replace("FILE", file.to_str().unwrap());
+        assert_exit(&run(&words(&to_file), &dir), 0);
+        assert_eq!(fs::read_to_string(file).unwrap().lines().count(), 2);
     }
 }
 

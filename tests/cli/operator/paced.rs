@@ -54,7 +54,7 @@ impl Site {
         File::open(&self.newest).unwrap().set_modified(time).unwrap();
     }
 
-    /// Runs the command into a file, with these options of strace. Returns its result and its calls.
+    /// Runs the command into a file, with these options of strace. Returns its result and calls.
     fn trace(&self, options: &[&str], command: &str) -> (Output, String) {
         let calls = self.root.path().join("calls");
         let mut strace = Command::new("strace");
@@ -169,17 +169,22 @@ fn a_reader_that_goes_backwards_waits_only_for_pieces_that_it_has_not_read() {
     let Some(site) = Site::new("a_reader_that_goes_backwards") else { return };
     site.appended_at(SystemTime::now() + HOUR);
     let (_, calls) = site.trace(&[], "dump log --reverse");
-    let mut pieces = Vec::new();
-    for call in calls.lines().filter(|call| call.contains("POSIX_FADV_WILLNEED")) {
-        let [file, offset, bytes, _] = Vec::from_iter(call.split(", "))[..] else { panic!() };
-        let [offset, bytes] = [offset, bytes].map(|number| number.parse::<u64>().unwrap());
-        pieces.push((file.rsplit('/').next().unwrap(), offset, offset + bytes));
+    let mut reads = Vec::new();
+    let mut pieces = 0;
+    for call in calls.lines().filter(|call| call.contains("wal-00000000000000000001.seg")) {
+        let numbers = call.split([',', ')']).filter_map(|word| word.trim().parse::<u64>().ok());
+        // Shorter transfers are those of headers and of a search.
+        match Vec::from_iter(numbers)[..] {
+            [bytes @ (32_768..), offset] if call.contains("pread64") => {
+                reads.push(offset..offset + bytes);
+            }
+            [offset, bytes @ (32_768..)] if call.contains("WILLNEED") => {
+                let is_read = reads.iter().any(|read| read.contains(&(offset + bytes - 1)));
+                assert!(!is_read, "{call}\n{calls}");
+                pieces += 1;
+            }
+            _ => {}
+        }
     }
-    // The others are the headers of batches.
-    pieces.retain(|(_, start, end)| end - start > 4096);
-    pieces.sort_unstable();
-    assert!(pieces.len() > 2, "{calls}");
-    for [before, after] in pieces.array_windows() {
-        assert!(before.0 != after.0 || before.2 <= after.1, "{before:?} overlaps {after:?}");
-    }
+    assert!(pieces > 1 && reads.len() > 1, "{calls}");
 }

@@ -19,6 +19,9 @@ use crate::output::stopping::{begin_write, end_writes, is_signalled};
 use crate::output::torn_record::TornRecord;
 
 const BUFFER_BYTES: usize = WRITE_BYTES_MAX;
+/// The first bytes of an output are not paced. A short one then needs no look at the log's writer,
+/// which lists the log's directory.
+const SHORT_BYTES: u64 = 64 << 10;
 
 /// A destination with a buffer. Dropping it discards what is not flushed.
 pub(crate) struct RecordWriter {
@@ -49,6 +52,11 @@ impl RecordWriter {
     /// The value of [`written_bytes`] once the buffer is written.
     pub(crate) fn offset(&self) -> u64 {
         written_bytes() + self.buffer.len() as u64
+    }
+
+    /// `None` while the output is short.
+    fn paced(&self) -> Option<&Paced> {
+        if written_bytes() < SHORT_BYTES { None } else { self.paced.as_ref() }
     }
 
     /// Shows the pacer how far the command has come in the log.
@@ -94,7 +102,7 @@ impl RecordWriter {
     /// The end of the last record that fits in a write from `start`, or else of the first one.
     fn end_of_write(&self, start: usize) -> Option<usize> {
         let mut bytes_max = if is_signalled() { 0 } else { whole_write_bytes() };
-        if let Some(paced) = &self.paced {
+        if let Some(paced) = self.paced() {
             bytes_max = bytes_max.min(paced.pacer.write_bytes_max());
         }
         let ends = &self.ends[self.ends.partition_point(|&end| end <= start)..];
@@ -127,7 +135,7 @@ impl RecordWriter {
             add_written(bytes);
             self.note_write(done, done + bytes);
             done += bytes;
-            if let Some(paced) = &self.paced {
+            if let Some(paced) = self.paced() {
                 paced.pacer.count_write(&paced.file, bytes)?;
             }
         }

@@ -98,7 +98,7 @@ fn find_fragment(
     dir: &Path,
     next: Seq,
 ) -> Result<Option<u64>, Failure> {
-    // After a power loss, a tail withholds records that it printed before, until the writer is back.
+    // Not a tail: after a power loss, that withholds printed records until the writer is back.
     let mut view = View::open(dir, ShardId::new(args.shard), true)?;
     let style = args.style.of(view.recovery().kind);
     let first = next.max(view.recovery().first_seq);

@@ -5,7 +5,7 @@
 //!    them in it. Otherwise they are printed again.
 //! 2. The same is checked before records are written, so that a rotation of an idle file repeats
 //!    none. Only that check opens the path again ([`open`]).
-//! 3. Records begin on a new line. The command cuts off only what it can print again ([`fragment`]).
+//! 3. Records begin on a new line. Only what can be printed again is cut off ([`fragment`]).
 
 mod fragment;
 mod open;
