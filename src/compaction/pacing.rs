@@ -69,6 +69,10 @@ impl Pacing {
     }
 }
 
+// A log can be used after a panic, which at most leaves a piece unread.
+impl std::panic::UnwindSafe for Pacing {}
+impl std::panic::RefUnwindSafe for Pacing {}
+
 impl Writers {
     fn are_appending(&self) -> bool {
         let appended_seq = self.log.appended_seq().get();

@@ -169,7 +169,7 @@ impl Throttle {
     /// Charges the writers for the log's growth up to `end`, a segment and an offset, except for
     /// `copies_bytes` of it.
     ///
-    /// A write's size does not tell its cost. It takes a whole block if it is synced alone, and no
+    /// A write's size does not show its cost. It takes a whole block if it is synced alone, and no
     /// more than its own bytes if it shares a batch. The sum does not depend on the order of the
     /// calls, which may differ from that of the appends.
     #[cold]

@@ -13,6 +13,7 @@ use crate::operator::procedures::{commands, follow, paste};
 use crate::replace::old_dir;
 
 const BACKUP: &str = include_str!("../../../docs/backup.md");
+const PRODUCTION: &str = include_str!("../../../docs/production.md");
 const RECOVERY: &str = include_str!("../../../docs/recovery.md");
 const SHARDS: &str = include_str!("../../../docs/shards.md");
 
@@ -103,9 +104,9 @@ fn the_steps_for_a_corrupt_log_leave_one_that_opens() {
         for shard in (0..service.count).step_by(3) {
             let (root, dir) = new_dir();
             service.write(&dir, 1..=3);
-            assert_eq!(follow(RECOVERY, "## Scrubbing", root.path()), [0]);
+            assert_eq!(follow(PRODUCTION, "## Scrub", root.path()), [0]);
             service.damage(&dir, shard);
-            assert_eq!(follow(RECOVERY, "## Scrubbing", root.path()), [1]);
+            assert_eq!(follow(PRODUCTION, "## Scrub", root.path()), [1]);
             assert_eq!(paste(&commands(RECOVERY, HEADING)[0], root.path()), 1);
             assert_stops(&salvage_of(shard).replace("loss 1", "loss 0"), root.path());
             if service.kind == Kind::Raw {

@@ -157,8 +157,8 @@ fn advise(error: &Error, dir: &Path) {
             "ringwal: the replica is damaged or unreadable, and was not promoted\n\
              first:   copy it before a reboot, as the page cache may have what the disk has \
              lost:\n         ringwal salvage {dir} --to NEWDIR\n\
-             next:    repair it from that copy, the old leader or a backup, and promote \
-             again:\n         ringwal repair {dir} --from COPY\n\
+             next:    repair it from the old leader, a backup, or that copy if it has lost no \
+             record, and promote again:\n         ringwal repair {dir} --from COPY\n\
              or else: make the salvaged log the leader, without the lost records:\n         \
              ringwal restore NEWDIR {dir}"
         ));

@@ -41,6 +41,7 @@ other program has changed its length. Otherwise it prints them again, as it does
 failure, so a record can be repeated. It gives up after 10 such changes of the length in a row.
 It cuts off an unfinished last line that begins an uncommitted record, with up to 256 MiB of zeros
 after it. For any other, the exit code is 1, and the file must be renamed.
+In a backlog, it commits after each 16 MiB of records, so the disk needs space for their lines.
 
 To rotate the file, rename it; tail needs no restart and no signal. Never use logrotate's
 copytruncate, which destroys committed records. For a directory that tail's user, app, owns:

@@ -58,7 +58,7 @@ pub(super) fn cut_unfinished_line(
         None => None,
     };
     let Some(start) = start else {
-        return Err(refused("that begins no uncommitted record in this format"));
+        return Err(refused("or zeros, where no uncommitted record begins in this format"));
     };
     // The search can take long.
     if file.metadata().map_err(failed)?.len() != length {
