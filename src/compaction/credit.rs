@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use crate::compaction::space::{COMPACTED_PER_CREDIT, Space, Tally};
 use crate::{Result, Segment, Seq, Slot};
 
-/// Throttled writers may write one byte for this many keys or streams that a compaction looks through.
+/// Throttled writers may write one byte for this many keys or streams that a compaction scans.
 const SCANNED_PER_CREDIT: u64 = 16;
 
 impl Space {
