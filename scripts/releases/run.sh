@@ -17,13 +17,14 @@
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(realpath -m "${RELEASES_DIR:-target/releases}")
-# The commit of each release that introduced a stored format, by its place among all releases.
-# docs/upgrading.md lists the formats.
+# The commit of the last release, and of each that introduced a stored format, by its place among all
+# releases. docs/upgrading.md lists the formats.
 commits=(
     [1]=5a835a48 [2]=a52bf6c [3]=3816483e [4]=bf14c942 [5]=5b55982d [6]=29124881 [7]=3d2414f6
     [8]=3868c365 [19]=da767ce5 [20]=006ba312 [21]=51c0a373 [22]=785d9985 [23]=63695d5d
+    [24]=2178cf04
 )
-last=23
+last=24
 export CARGO_PROFILE_DEV_DEBUG=0
 # Earlier releases deny lints that later compilers have extended.
 export RUSTFLAGS="${RUSTFLAGS:-} --cap-lints allow"
@@ -148,12 +149,12 @@ golden() {
         "$work/golden-r$1" "$target"
     elif [ "$1" = 22 ]; then
         golden_compacted "$1" "$target"
-    elif [ "$1" = 23 ]; then
+    elif [ "$1" -ge 23 ]; then
         build "$1" ringwal
         program machine "$(source_of "$1")" "machine-r$1"
         mkdir "$target"
         golden_machines "$1" "$target/machine"
-        golden_spool "$1" "$target/spool"
+        [ "$1" != 23 ] || golden_spool "$1" "$target/spool"
     else
         source=$(source_of "$1")
         program copies "$source" copies --cfg "release_$1"

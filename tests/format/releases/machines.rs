@@ -17,7 +17,7 @@ use super::copies::follow;
 use super::ledger::{Ledger, command_after, state_after};
 use super::sample;
 
-const RELEASES: [u8; 6] = [5, 6, 7, 8, 21, 23];
+const RELEASES: [u8; 7] = [5, 6, 7, 8, 21, 23, 24];
 
 /// Checks the state, and then reopens it after a further command, and after a further snapshot.
 fn assert_continues(dir: &Path, commands: u64) {
