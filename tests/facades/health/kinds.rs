@@ -25,6 +25,7 @@ pub(super) const KINDS: [Kind; 5] =
 #[derive(Clone, Copy)]
 pub(super) enum Place<'a> {
     Simulated(&'a SimDisk),
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "its tests need Linux"))]
     Real(&'a Path),
 }
 
@@ -133,6 +134,7 @@ impl AnyLog {
         each!(self, failure)
     }
 
+    #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "its tests need Linux"))]
     pub(super) fn metrics(&self) -> Metrics {
         each!(self, metrics)
     }
